@@ -1,14 +1,14 @@
-"""Alerts: tells the operator by mail or webhook when a fault begins or ends (`--alert`). Start at `notifier`.
+"""Alerts: notifies the operator by mail or webhook when a fault begins or ends (`--alert`). Start at `notifier`.
 
-notifier    decides what is sent when, and by which peer: a pure state machine
-channel     the tellers of one receiver, and reminders
-faults      which faults are told, and the words of a message
-message     the text of an alert
-early_warnings     the faults that warn ahead of time
-progress    whether a repair advances
-receivers   the mail addresses and webhooks
-formats     what each chat service gets
-service     looks at the cluster, and carries out what the tellers decide
+notifier        decides when a receiver gets a message, and from which peer: a pure state machine
+channel         the two notifiers that a peer runs for each receiver, and the weekly reminder
+faults          derives the current faults from the cluster's status
+early_warnings  the faults that do no harm yet, such as a certificate about to expire
+progress        distinguishes a repair that advances from one that has stalled
+message         the text of an alert
+receivers       parses `--alert`, and sends to a mail address or webhook
+formats         the request that each chat service expects
+service         polls cluster health, runs the notifiers, and sends their messages
 
 May import `peer.status`, `peer.accounts`, `peer.outgoing`, `peer.replication`.
 """

@@ -1,10 +1,12 @@
-"""The notifiers of one receiver on one peer, and when they remind it. Pure.
+"""The two notifiers that a peer runs for each receiver of alerts, and the weekly reminder. Pure.
 
-Up to version 0.27, a peer takes a fault that it does not know for resolved, and says so. So the faults that were added
-since have a notifier and a record of their own, which such a peer never sees.
+A notifier decides when to send, and shares its record of the reported faults with the other peers. There are two for the
+sake of rolling upgrades: a peer of version 0.27 or older that finds an unknown fault in the record would report it as
+resolved. So the *original* notifier handles the faults that those versions know, and the *extended* one, whose record
+they never read, handles all faults added since.
 
 ALERT-9  No fault is in the record of a version that cannot detect it.
-ALERT-10  While a fault lasts that was told, a reminder follows `remind_after_s` after the last message of either notifier.
+ALERT-10  While a reported fault lasts, a reminder follows `remind_after_s` after the last message of either notifier.
 """
 
 from __future__ import annotations
@@ -14,33 +16,36 @@ from typing import Final
 
 from peer.alerts.notifier import TIMES, AlertTimes, Notification, Notifier, NotifierState, SentRecord
 
-FIRST_CODES: Final = frozenset(
+ORIGINAL_CODES: Final = frozenset(
     {
         "backup_damaged", "backup_failing", "backup_held", "backup_late", "cut_off", "degraded", "disk", "disk_full",
         "disk_read_only", "down", "encryption_key", "filling", "link_down", "nearly_full", "objects_damaged",
         "requests_failing", "restore_stopped", "unavailable",
     }
 )  # fmt: skip
-"""The codes of the faults that versions 0.24 to 0.27 detect. Add none."""
+"""The fault codes that versions 0.24 to 0.27 detect. Never add one. A fault is a code, or "CODE SUBJECT"."""
 
 
 class Channel:
-    """`records`: the last messages of the first and of the later faults. All pairs are in this order."""
+    """`records`, `notifiers` and `others` are pairs: first for the original notifier, then for the extended one.
+
+    Each item of `others` has the states of the other peers' notifiers, by member id.
+    """
 
     def __init__(
         self, me: str, records: Sequence[SentRecord], now_s: float, times: AlertTimes = TIMES
     ) -> None:
-        self.notifiers = [Notifier(me, told, now_s, times) for told in records]
+        self.notifiers = [Notifier(me, record, now_s, times) for record in records]
 
     @property
-    def told(self) -> set[str]:
-        """The faults that the receiver knows of."""
+    def reported_faults(self) -> set[str]:
         return {fault for notifier in self.notifiers for fault in notifier.state.last_sent.faults}
 
     def adopt(self, others: Sequence[Mapping[str, NotifierState]], now_s: float) -> None:
-        for notifier, stances in zip(self.notifiers, others, strict=True):
-            for stance in stances.values():
-                notifier.adopt(stance.last_sent, now_s)
+        """Learn of the messages that other peers have sent."""
+        for notifier, states in zip(self.notifiers, others, strict=True):
+            for state in states.values():
+                notifier.adopt(state.last_sent, now_s)
 
     def evaluate(
         self,
@@ -49,13 +54,17 @@ class Channel:
         now_s: float,
         wall_us: int,
     ) -> list[tuple[Notifier, Notification]]:
-        """As `Notifier.look`. The second notifier reminds, because the turn of the first may be with an older peer."""
-        first, later = self.notifiers
-        known_to_all = {fault for fault in faults if fault.partition(" ")[0] in FIRST_CODES}
-        is_stale = first.is_reminder_due(now_s, wall_us) and later.is_reminder_due(now_s, wall_us)
-        remind = is_stale and not self.told.isdisjoint(faults)
-        due = [
-            (first, first.evaluate(known_to_all, others[0], now_s, wall_us)),
-            (later, later.evaluate(set(faults) - known_to_all, others[1], now_s, wall_us, remind=remind)),
+        """Return the messages that this peer must send now, each with the notifier that awaits the outcome."""
+        original, extended = self.notifiers
+        original_faults = {fault for fault in faults if fault.partition(" ")[0] in ORIGINAL_CODES}
+        is_due = original.is_reminder_due(now_s, wall_us) and extended.is_reminder_due(now_s, wall_us)
+        remind = is_due and not self.reported_faults.isdisjoint(faults)
+        # The extended notifier reminds, because the original's turn may be with an old peer, which sends no reminders.
+        results = [
+            (original, original.evaluate(original_faults, others[0], now_s, wall_us)),
+            (
+                extended,
+                extended.evaluate(set(faults) - original_faults, others[1], now_s, wall_us, remind=remind),
+            ),
         ]
-        return [(notifier, news) for notifier, news in due if news]
+        return [(notifier, notification) for notifier, notification in results if notification]

@@ -1,6 +1,8 @@
-"""The faults of which an operator is told, and the message about them, in the words of `atoll status`. Pure.
+"""Derives from the cluster's status the faults that the operator is alerted to. Pure.
 
-A fault is a code, or a code and its subject: "degraded", "down nas-1-disk2". Peers store and exchange these names.
+A fault is a string: a code, or a code and its subject, as in "degraded" or "down nas-1-disk2". Peers store and exchange
+these strings. `reported` has the faults that the operator has already been alerted to. Such a fault is kept while it is
+unknown whether it has ended; otherwise a worsening outage would be announced as a recovery.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from peer.status.members import Snapshot
 from peer.status.node_status import FILLING, NEARLY_FULL, used_part
 from peer.status.verdict.answers import OF_DISKS
 
-OF_REASONS: Final = frozenset(
+ALERTING_REASONS: Final = frozenset(
     {
         "disk_read_only",
         "requests_failing",
@@ -25,8 +27,8 @@ OF_REASONS: Final = frozenset(
         "encryption_key",
     }
 )
-"""These are news also in a cluster that is degraded already."""
-OF_REPAIRS: Final = frozenset(
+"""Health reasons that are faults of their own, so that they cause an alert even if the cluster is degraded already."""
+REPAIR_REASONS: Final = frozenset(
     {
         "catching_up",
         "changes_missed",
@@ -37,56 +39,64 @@ OF_REPAIRS: Final = frozenset(
         "leaving",
     }
 )
-"""Reasons that end by themselves, unless the work stalls."""
-SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
+"""Health reasons that end by themselves, unless the repair stalls."""
+SPACE_THRESHOLDS: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
+"""The used fraction of a disk at which each fault begins."""
 
 
 def current_faults(
-    cluster: Cluster, snapshot: Snapshot, told: Collection[str], *, advances: bool = False
+    cluster: Cluster, snapshot: Snapshot, reported: Collection[str], *, advances: bool = False
 ) -> set[str]:
-    """The present faults. One of `told` stays while the peers that would know are out of reach. A repair that `advances`
-    is no new fault, but does not end one either."""
+    """`cluster` is the status document that was made from `snapshot`. `advances`: whether repairs are making progress."""
     down = {node["name"] for node in cluster["nodes"] if node["standing"]["down"]}
-    found = {f"down {name}" for name in down} | _of_verdict(cluster, told, advances)
+    faults = {f"down {name}" for name in down} | _verdict_faults(cluster, reported, advances)
     conditions = (*cluster["reasons"], *cluster["warnings"])
-    found |= {f"disk {one['machine']}" for one in conditions if one["code"] in OF_DISKS}
-    silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
-    found |= {f"disk {machine}" for machine in silent}.intersection(told)
-    found |= early_faults(cluster, snapshot, told)
+    faults |= {f"disk {reason['machine']}" for reason in conditions if reason["code"] in OF_DISKS}
+    silent = snapshot.machines.keys() - {member.zone for member in snapshot.answering}
+    faults |= {f"disk {machine}" for machine in silent}.intersection(reported)
+    faults |= early_faults(cluster, snapshot, reported)
     if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
-        return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
-    found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
-    found |= {
-        f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.alert_warnings()
+        return faults | {fault for fault in reported if fault.partition(" ")[0] not in ("down", "disk")}
+    faults |= ALERTING_REASONS.intersection(reason["code"] for reason in cluster["reasons"])
+    faults |= {
+        f"{warning['code']} {backup.name}"
+        for backup in snapshot.backups
+        for warning in backup.alert_warnings()
     }
-    # Status does not call a backup late while it stands still, but it has not caught up.
+    # Status does not call a stopped backup late, but it has not caught up either.
     stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
-    found |= {f"backup_late {backup.name}" for backup in stopped}.intersection(told)
-    if lost := cluster["losses"]["objects"]:  # ten times as many are news again
-        found |= {f"objects_damaged {10**digits}" for digits in range(len(str(lost)))}
-    parts = used_parts(cluster, snapshot)
-    for code, limit in SPACE.items():
-        if "disk_full" in found or any(part >= limit - SLACK * (code in told) for part in parts.values()):
-            found.add(code)
+    faults |= {f"backup_late {backup.name}" for backup in stopped}.intersection(reported)
+    if lost := cluster["losses"]["objects"]:  # each power of ten is a new fault
+        faults |= {f"objects_damaged {10**digits}" for digits in range(len(str(lost)))}
+    fractions = used_fractions(cluster, snapshot)
+    for code, limit in SPACE_THRESHOLDS.items():
+        if "disk_full" in faults or any(
+            used >= limit - SLACK * (code in reported) for used in fractions.values()
+        ):
+            faults.add(code)
     if down:
-        found |= {*OF_REASONS, *SPACE}.intersection(told)
-    return found
+        faults |= {*ALERTING_REASONS, *SPACE_THRESHOLDS}.intersection(reported)
+    return faults
 
 
-def _of_verdict(cluster: Cluster, told: Collection[str], advances: bool) -> set[str]:
-    only_repairs = OF_REPAIRS.issuperset(one["code"] for one in cluster["reasons"])
-    if cluster["verdict"] == "healthy" or (only_repairs and advances and "degraded" not in told):
+def _verdict_faults(cluster: Cluster, reported: Collection[str], advances: bool) -> set[str]:
+    """A repair that advances raises no alert, but it does not resolve one either."""
+    only_repairs = REPAIR_REASONS.issuperset(reason["code"] for reason in cluster["reasons"])
+    if cluster["verdict"] == "healthy" or (only_repairs and advances and "degraded" not in reported):
         return set()
     return {"degraded", cluster["verdict"]}
 
 
-def used_parts(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
-    """By peer, how full status shows it. That counts only chunks, so a file system that databases or other programs
-    have nearly filled counts by its own figure."""
-    parts = {}
+def used_fractions(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
+    """How full each peer is, from 0 to 1, by name.
+
+    This is the figure that status shows, which leaves out other files on the disk. If these have nearly filled the file
+    system, its own figure is used when that is higher.
+    """
+    fractions = {}
     for node in cluster["nodes"]:
-        if (part := used_part(node)) is not None:
+        if (by_atoll := used_part(node)) is not None:
             info = snapshot.info(node["id"])
-            taken = 1 - info["storage"]["free_bytes"] / size if (size := info.get("disk_bytes")) else 0
-            parts[node["name"]] = max(part, taken) if taken >= NEARLY_FULL - SLACK else part
-    return parts
+            of_disk = 1 - info["storage"]["free_bytes"] / size if (size := info.get("disk_bytes")) else 0
+            fractions[node["name"]] = max(by_atoll, of_disk) if of_disk >= NEARLY_FULL - SLACK else by_atoll
+    return fractions

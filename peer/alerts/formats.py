@@ -1,7 +1,7 @@
-"""The request that a webhook gets for an alert. A service is recognised by its URL. Pure.
+"""Builds the HTTP request for an alert in the format of the service behind a webhook, which is recognised by its URL. Pure.
 
 ALERT-5  No text in a message becomes markup or a mention.
-ALERT-6  No alert counts as a sign of life at Healthchecks.
+ALERT-6  No alert counts as a successful ping at Healthchecks, where it would hide a missing heartbeat.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from peer.errors import Invalid
 
 Body = dict[str, object]
 MAX_TEXT_BYTES: Final = 3800
-"""ntfy takes 4,096 bytes, Telegram as many characters."""
+"""ntfy accepts 4,096 bytes, and Telegram as many characters."""
 MAX_DISCORD_BYTES: Final = 1900
-"""Discord takes 2,000 characters."""
-_CHECK: Final = re.compile(
+"""Discord accepts 2,000 characters."""
+_HEALTHCHECKS_URL: Final = re.compile(
     r"(?:hc-ping\.com|.+/ping)/(?:[0-9a-f-]{36}|[\w-]{22}/[\w-]+)(?P<signal>/(?:fail|log|start|\d+))?"
 )
 _REFUSALS: Final = {
@@ -28,47 +28,49 @@ _REFUSALS: Final = {
     rb"Webhook message delivery failed|Microsoft Teams endpoint returned": "Teams did not deliver the message",
     rb'\s*\{\s*"ok"\s*:\s*false': 'it answered "ok": false',  # the APIs of Slack and Telegram
 }
+"""Patterns for the start of a response body that reports a failure despite status 2xx, each with the problem to show."""
 
 
 def refusal_in(answer: bytes) -> str:
-    """The problem that a service tells in spite of status 2xx, or "". It quotes nothing, as answers may repeat the URL."""
-    return next((problem for start, problem in _REFUSALS.items() if re.match(start, answer)), "")
+    """The problem that a 2xx response reports, or "". The response is never quoted, as it may repeat the secret URL."""
+    return next((problem for pattern, problem in _REFUSALS.items() if re.match(pattern, answer)), "")
 
 
-def cut(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
-    """The start of a long text, followed by a note of 32 bytes."""
+def truncate(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
+    """A truncated text ends with a note, which takes another 32 bytes."""
     if len(text.encode()) <= max_bytes:
         return text
     return text.encode()[:max_bytes].decode(errors="ignore") + "…\n`atoll status` has the rest."
 
 
 def request_for(url: str, title: str, text: str, message: Message) -> tuple[str, Body]:
-    """The URL to post to, and the JSON. Raises Invalid if `url` lacks what its service needs."""
-    parts, both = urlsplit(url), f"{title}\n{text}"
+    """Return the URL to post to, and the JSON body. Raises Invalid if `url` lacks what its service needs."""
+    parts, full_text = urlsplit(url), f"{title}\n{text}"
     host, path, query = parts.hostname or "", parts.path.rstrip("/"), dict(parse_qsl(parts.query))
-    slack: Body = {"text": html.escape(both, quote=False), "mrkdwn": False}
-    general = slack | {"title": title, "message": text, "begun": message.begun, "over": message.over}
+    slack: Body = {"text": html.escape(full_text, quote=False), "mrkdwn": False}
+    generic = slack | {"title": title, "message": text, "begun": message.begun, "over": message.over}
     if host == "hooks.slack.com":
         return url, slack
     if host == "chat.googleapis.com":
-        return url, {"text": _code_block(both)}
+        return url, {"text": _code_block(full_text)}
     if re.fullmatch(r"(\w+\.)?discord(app)?\.com/api(/v\d+)?/webhooks/\d+/[\w-]+", host + path):
         # Without `wait`, Discord also confirms a message that it drops.
-        body: Body = {"content": _code_block(both, MAX_DISCORD_BYTES), "allowed_mentions": {"parse": []}}
+        body: Body = {"content": _code_block(full_text, MAX_DISCORD_BYTES), "allowed_mentions": {"parse": []}}
         return _with_query(parts, query | {"wait": "true"}), body
     if re.fullmatch(r"/bot\d+:[\w-]+/sendmessage", path.lower()):
-        return _with_query(parts, {}), _telegram(query, cut(both))
-    # These paths could be those of the operator's own program, so the general fields stay.
-    if path.endswith("/triggers/manual/paths/invoke"):
-        return url, general | _teams(both)
+        return _with_query(parts, {}), _telegram_body(query, truncate(full_text))
+    # The following URLs might also belong to the operator's own program, so they get the generic fields, too.
+    if path.endswith("/triggers/manual/paths/invoke"):  # Teams Workflows
+        return url, generic | _teams_body(full_text)
     if re.search(r"/hooks/[a-z0-9]{26}$", path):  # Mattermost
-        return url, general | {"text": _code_block(both)}
-    if check := _CHECK.fullmatch(host + path):
+        return url, generic | {"text": _code_block(full_text)}
+    if check := _HEALTHCHECKS_URL.fullmatch(host + path):
         path = path.removesuffix(check["signal"] or "") + ("/fail" if message.begun else "/log")  # ALERT-6
-        return parts._replace(path=path).geturl(), general
+        return parts._replace(path=path).geturl(), generic
     if host == "ntfy.sh" and query.keys().isdisjoint({"tpl", "template", "x-template"}):
-        return _with_query(parts, {"tpl": "yes", "t": "{{.title}}", "m": "{{.message}}"} | query), general
-    return url, general
+        # A template makes ntfy show the title and message instead of the raw JSON.
+        return _with_query(parts, {"tpl": "yes", "t": "{{.title}}", "m": "{{.message}}"} | query), generic
+    return url, generic
 
 
 def _with_query(parts: SplitResult, query: dict[str, str]) -> str:
@@ -76,12 +78,12 @@ def _with_query(parts: SplitResult, query: dict[str, str]) -> str:
 
 
 def _code_block(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
-    """Backticks would end the block, and some services replace `<...>` before they look for blocks (ALERT-5)."""
-    inside = cut(text.replace("<", "\N{FULLWIDTH LESS-THAN SIGN}"), max_bytes).replace("`", "'")
+    """Backticks would end the block, and some services expand `<...>` even inside of one (ALERT-5)."""
+    inside = truncate(text.replace("<", "\N{FULLWIDTH LESS-THAN SIGN}"), max_bytes).replace("`", "'")
     return f"```\n{inside}\n```"
 
 
-def _telegram(query: dict[str, str], text: str) -> Body:
+def _telegram_body(query: dict[str, str], text: str) -> Body:
     """Telegram finds mentions even in plain text, but not inside `pre` (ALERT-5)."""
     if "chat_id" not in query:
         raise Invalid("its URL names no chat; append ?chat_id= and the chat's number")
@@ -90,7 +92,7 @@ def _telegram(query: dict[str, str], text: str) -> Body:
     return {**options, "text": text, "entities": [block]}
 
 
-def _teams(text: str) -> Body:
+def _teams_body(text: str) -> Body:
     """An Adaptive Card. Unlike a TextBlock, a TextRun has no Markdown (ALERT-5)."""
     runs = [{"type": "TextRun", "text": line} for line in text.splitlines() if line]
     blocks = [{"type": "RichTextBlock", "inlines": [run]} for run in runs]

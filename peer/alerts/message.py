@@ -1,4 +1,8 @@
-"""The text of an alert. Pure."""
+"""Composes the text of an alert: which faults have begun or ended, and then what `atoll status` shows. Pure.
+
+A fault is a string: a code, or a code and its subject, as in "degraded" or "down nas-1-disk2". Like the status that a
+user with the role viewer sees, a message names no bucket or key.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from peer.alerts.early_warnings import DISK_WARNINGS, SHORT_DAYS
-from peer.alerts.faults import used_parts
+from peer.alerts.faults import used_fractions
 from peer.base.remedies import remedy
 from peer.base.words import counted, names, with_verb
 from peer.reports.records import Cluster
@@ -15,7 +19,7 @@ from peer.status.node_status import FILLING, NEARLY_FULL
 from peer.status.verdict.answers import leading
 from peer.status.verdict.causes import disks, places
 
-WORDS: Final = {
+PHRASES: Final = {
     "objects_damaged": "at least {} of the objects cannot be read",
     "unavailable": "the cluster is unavailable",
     "down": "{} is down",
@@ -42,44 +46,51 @@ WORDS: Final = {
     "backup_filling": "the backup {} is running out of room",
     "backup_certificate": "a certificate of the backup {} expires soon",
 }
-"""By code, the worst first."""
-MORE_ROOM: Final = "Add a disk, or delete data; `atoll du` shows where the space went."
+"""The phrase for each fault code, worst first. `{}` stands for the subjects."""
+SPACE_REMEDY: Final = "Add a disk, or delete data; `atoll du` shows where the space went."
 
 
 class Message(NamedTuple):
     title: str
     lines: Sequence[str]
-    """The most important first, because a long message is cut."""
+    """The most important come first, because a long message is truncated."""
     begun: Sequence[str] = ()
     over: Sequence[str] = ()
+    """The resolved faults. Webhooks get `begun` and `over` under these names."""
 
 
-def _about_room(cluster: Cluster, full: Mapping[str, float], is_short: bool) -> tuple[str, str]:
-    """What is wrong with the room, and what to do; "" if nothing. Status has no warning for this."""
-    for_room = cluster["room"].get("remedy") if "room" in cluster else None
-    if full:
-        fullest = [name for name, part in full.items() if part >= NEARLY_FULL]
-        which = with_verb(disks(cluster, fullest or full))
-        todo = for_room or remedy("disk_full", disks(cluster, full))
-        return f"{which} {'nearly full' if fullest else 'filling up'}", todo
+def _describe_shortage(cluster: Cluster, filling: Mapping[str, float], is_short: bool) -> tuple[str, str]:
+    """Return a phrase about the lack of space, and its remedy; both are "" if there is enough. Status has no such warning.
+
+    `filling` has the used fraction of each peer that is filling up. With `is_short`, any forecast is mentioned.
+    """
+    status_remedy = cluster["room"].get("remedy") if "room" in cluster else None
+    if filling:
+        nearly_full = [name for name, used in filling.items() if used >= NEARLY_FULL]
+        disks_are = with_verb(disks(cluster, nearly_full or filling))
+        advice = status_remedy or remedy("disk_full", disks(cluster, filling))
+        return f"{disks_are} {'nearly full' if nearly_full else 'filling up'}", advice
     days = cluster["room"].get("full_in_days") if "room" in cluster else None
     if days and (is_short or days < SHORT_DAYS):
-        return f"the disks will be full in about {counted(days, 'day')}", for_room or MORE_ROOM
+        return f"the disks will be full in about {counted(days, 'day')}", status_remedy or SPACE_REMEDY
     return "", ""
 
 
 def compose_message(
     cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over: Sequence[str], still: Sequence[str] = ()
 ) -> Message:
-    """What has changed, or in a reminder what is `still` wrong; then what status says. Like a viewer's status, it names
-    no bucket or key."""
+    """`begun` and `over` are the new and the resolved faults. A reminder has only `still`, the faults that persist."""
     summary = cluster["summary"]
-    full = {name: part for name, part in used_parts(cluster, snapshot).items() if part >= FILLING}
-    shortage, for_room = _about_room(cluster, full, "room_short" in still)
+    filling = {name: used for name, used in used_fractions(cluster, snapshot).items() if used >= FILLING}
+    shortage, shortage_remedy = _describe_shortage(cluster, filling, "room_short" in still)
     title, advice = summary["title"], list(summary["advice"])
     if shortage and cluster["verdict"] != "unavailable":  # deleting needs a majority
-        advice.append(for_room)
-    if shortage and cluster["verdict"] == "healthy" and not any(one.is_serious for one in leading(cluster)):
+        advice.append(shortage_remedy)
+    if (
+        shortage
+        and cluster["verdict"] == "healthy"
+        and not any(cause.is_serious for cause in leading(cluster))
+    ):
         title = f"Working, but {shortage}"
     members = {f"down {node['name']}" for node in cluster["nodes"]}
     removed = [
@@ -87,34 +98,41 @@ def compose_message(
     ]
     lines = [
         *(
-            f"{word}: {'; '.join(_phrases(cluster, some))}."
-            for word, some in (("New", begun), ("Resolved", over), ("Still", still))
-            if some
+            f"{label}: {'; '.join(_describe_faults(cluster, faults))}."
+            for label, faults in (("New", begun), ("Resolved", over), ("Still", still))
+            if faults
         ),
         *([f"{with_verb(removed)} no longer in the ring."] if removed else []),
         summary["told"],
         *(f"To do: {line}" for line in dict.fromkeys(advice)),
         "",
-        *("{question} {answer}: {because}.".format_map(one) for one in summary["answers"]),
+        *("{question} {answer}: {because}.".format_map(answer) for answer in summary["answers"]),
         "",
         f"{cluster['verdict']}: {summary['tolerance']}, seen by {cluster['peer']['name']} at {cluster['time'][:19]}Z",
-        *(f"- {one['message']} ({one['code']})" for one in (*cluster["reasons"], *cluster["warnings"])),
-        *(f"- {name} is {100 * part:.0f} % full" for name, part in full.items()),
+        *(
+            f"- {reason['message']} ({reason['code']})"
+            for reason in (*cluster["reasons"], *cluster["warnings"])
+        ),
+        *(f"- {name} is {100 * used:.0f} % full" for name, used in filling.items()),
     ]
     return Message(f"Reminder: {title}" if still else title, lines, begun, over)
 
 
-def _phrases(cluster: Cluster, faults: Collection[str]) -> Iterator[str]:
-    """One for each code. A code of a later version is shown as it is."""
-    subjects: dict[str, list[str]] = {}
+def _describe_faults(cluster: Cluster, faults: Collection[str]) -> Iterator[str]:
+    """Yield one phrase for each code, worst first. An unknown code, which a newer peer has reported, is shown as it is."""
+    subjects_by_code: dict[str, list[str]] = {}
     for code, _, subject in (fault.partition(" ") for fault in faults):
-        subjects.setdefault(code, []).append(subject)
-    for code in (code for code in WORDS | subjects if code in subjects):
-        words, some = WORDS.get(code, f"{code} {{}}"), subjects[code]
+        subjects_by_code.setdefault(code, []).append(subject)
+    for code in (code for code in PHRASES | subjects_by_code if code in subjects_by_code):
+        phrase, subjects = PHRASES.get(code, f"{code} {{}}"), subjects_by_code[code]
         if code == "objects_damaged":
-            some = some[-1:]
+            subjects = subjects[-1:]  # the highest of 1, 10, 100...
         elif code == "down":
-            some = places(cluster, some)
+            subjects = places(cluster, subjects)  # a machine, or "PATH on MACHINE", in place of a peer's name
         elif code in DISK_WARNINGS:
-            some = disks(cluster, some)
-        yield (words.replace("{} is", "{} are") if len(some) > 1 else words).format(names(some)).strip()
+            subjects = disks(cluster, subjects)
+        yield (
+            (phrase.replace("{} is", "{} are") if len(subjects) > 1 else phrase)
+            .format(names(subjects))
+            .strip()
+        )

@@ -1,20 +1,22 @@
-"""Decides when one receiver gets a message, and from which peer. Pure.
+"""Decides when a receiver of alerts (a mail address or webhook) gets a message, and which peer sends it. Pure.
 
-Each peer that names the receiver has a `Notifier`, and reports its `NotifierState` to the others.
-They use no consensus, because
-a lost majority must be told, too. Nothing is queued: a message is due while the present faults differ from those of the
-last one, so a receiver that was down gets one message, with the state of that time.
+Every peer that is configured with the receiver runs a `Notifier`. It polls the cluster's faults and the `NotifierState` of
+the other peers, and all apply the same rule to choose the sender. They do not use consensus, because the loss of a
+majority must be reported, too.
 
-ALERT-1  A fault is told once it has lasted `alert_after_s`.
-ALERT-2  Its end is told once it has been absent for a time from `resolve_after_s`, which grows with each end that is told.
-    Other messages end no fault. So faults that come and go cause few messages.
-ALERT-3  Of peers that reach each other, one sends, and the others learn what it has sent. A message is repeated only if
-    its sender dies before another peer has looked, or does not get the receiver's answer.
-ALERT-4  After a failure the turn passes to the next peer, and the pause grows with the failures of all.
-ALERT-7  A peer that has nothing to tell says so in its polls. Peers whose turn comes after it then do not look, as long as
-    they had nothing to tell either, and know of no change of the ring or its members.
-ALERT-8  Each look asks all peers, so a peer does not look while `max_pollers` living ones come before it. Unless one of
-    them says that it has nothing to tell, it checks every `spare_poll_interval_s` whether they can still send.
+Nothing is queued. A message is due while the current faults differ from those in the last message, so a receiver that was
+down gets a single message with the current state.
+
+ALERT-1  A fault is reported once it has lasted `alert_after_s`.
+ALERT-2  A fault is reported as resolved once it has been absent for a delay from `resolve_after_s`, which grows with each
+    such report. Other messages resolve nothing. So a flapping fault causes few messages.
+ALERT-3  Among peers that reach each other, one sends, and the others adopt its record of the message. A message is repeated
+    only if its sender dies before another peer has polled it, or does not get the receiver's answer.
+ALERT-4  After a failed send the turn passes to the next peer, and the pause grows with the failures of all peers.
+ALERT-7  A peer with nothing to send flags that in its polls. The peers whose turn comes after it then skip their own polls,
+    as long as they had nothing to send either and know of no change to the ring or its members.
+ALERT-8  Each poll asks all peers, so a peer does not poll while `max_pollers` living peers precede it. Unless one of them
+    flags that it has nothing to send, the peer checks every `spare_poll_interval_s` that they can still send.
 """
 
 from __future__ import annotations
@@ -28,13 +30,14 @@ from peer.base.backoff import Backoff
 
 class AlertTimes(NamedTuple):
     poll_interval_s: float = 5.0
-    """Between two looks; up to four times as long in a large cluster."""
+    """A large cluster is polled up to four times less often."""
     alert_after_s: float = 60.0
     resolve_after_s: Sequence[float] = (60.0, 300.0, 1500.0, 7200.0)
+    """The delays for the first, second, third and any further resolution (ALERT-2)."""
     flap_reset_s: float = 6 * 3600.0
-    """After so long without a message, `resolve_after_s` begins anew."""
+    """After this long without a message, `resolve_after_s` starts again at its first delay."""
     max_poll_gap_s: float = 45.0
-    """A peer that has not looked for so long was frozen, and knows no more than one that has just started."""
+    """A peer that has not polled for this long was frozen, and is treated as if it had just started."""
     retry: Backoff = Backoff(15.0, 900.0)
     max_pollers: int = 6
     spare_poll_interval_s: float = 300.0
@@ -43,31 +46,33 @@ class AlertTimes(NamedTuple):
 
 TIMES: Final = AlertTimes()
 _REMINDER: Final = ""
-"""A reminder waits like a fault of this name, so that peers which stand by look, and learn of it (ALERT-7)."""
+"""A due reminder is delayed like a fault of this name, so that peers on standby poll and learn of it (ALERT-7)."""
 
 
 class SentRecord(NamedTuple):
-    """What the last message said. Of two records the greater is the later."""
+    """The last message that the receiver accepted. A later record compares greater."""
 
     stamp_us: int = 0
-    """When it was sent, but above the stamp before it, whatever the clock says."""
+    """When it was sent; always above the previous stamp, even if the clock went back."""
     faults: tuple[str, ...] = ()
-    ends: int = 0
-    """How many messages have ended a fault since the last quiet time."""
+    """The faults that the receiver knows to be open."""
+    resolutions: int = 0
+    """How many messages have resolved a fault since the last reset by `flap_reset_s`."""
 
 
 class NotifierState(NamedTuple):
-    """What the others need to know of a peer."""
+    """What a notifier shows to those of the other peers."""
 
     last_sent: SentRecord = SentRecord()
     is_sending: bool = False
     is_warmed_up: bool = False
-    """Whether it has looked for `alert_after_s`. A peer that keeps restarting never has, and so holds up no other."""
+    """Whether it has polled for `alert_after_s`. A peer that keeps restarting never warms up, and so blocks no other."""
     failures: int = 0
+    """Its failed attempts to send what is due now."""
 
 
 class Notification(NamedTuple):
-    """A message to send, and the record that follows if it arrives. In a reminder nothing has begun or is over."""
+    """A message to send, and the record to keep if it arrives. In a reminder both lists are empty."""
 
     begun: list[str]
     resolved: list[str]
@@ -75,21 +80,22 @@ class Notification(NamedTuple):
 
 
 class Notifier:
-    """After `look` has returned news, call `sent` or `failed` once."""
+    """Call `evaluate` after each poll. If it returns a notification, send it, and then call `on_sent` or `on_failed`."""
 
-    def __init__(self, me: str, told: SentRecord, now_s: float, times: AlertTimes = TIMES) -> None:
-        self.state = NotifierState(told)
+    def __init__(self, me: str, last_sent: SentRecord, now_s: float, times: AlertTimes = TIMES) -> None:
+        self.state = NotifierState(last_sent)
         self._me, self._times = me, times
-        self._awake_s = self._looked_s = self._told_s = now_s
-        self._differs_s: dict[str, float] = {}  # fault -> since when it differs from the record
-        self._failures, self._failed_s = 0, -math.inf
-        self._was_first = False
+        self._polling_since_s = self._last_poll_s = self._last_sent_s = now_s
+        # For each fault that has begun or ended since the last message: when this peer first saw that.
+        self._changed_since_s: dict[str, float] = {}
+        self._total_failures, self._last_failure_s = 0, -math.inf  # of all peers
+        self._is_first = False  # in the order of senders, as of the last poll
 
-    def adopt(self, told: SentRecord, now_s: float) -> None:
-        """Take over another peer's record if it is later."""
-        if told > self.state.last_sent:
-            self.state = self.state._replace(last_sent=told, failures=0)
-            self._told_s, self._differs_s = now_s, {}
+    def adopt(self, record: SentRecord, now_s: float) -> None:
+        """Take over a record if it is later than this notifier's own."""
+        if record > self.state.last_sent:
+            self.state = self.state._replace(last_sent=record, failures=0)
+            self._last_sent_s, self._changed_since_s = now_s, {}
 
     def evaluate(
         self,
@@ -100,79 +106,97 @@ class Notifier:
         *,
         remind: bool = False,
     ) -> Notification | None:
-        """`others`: the living peers that name this receiver, just asked. `learn` their records first. With `remind`,
-        a message is due even if nothing has changed."""
-        if now_s - self._looked_s > self._times.max_poll_gap_s:
-            self._awake_s, self._differs_s = now_s, {}
-        self._looked_s = now_s
-        self.state = self.state._replace(is_warmed_up=now_s - self._awake_s >= self._times.alert_after_s)
-        differing = set(faults).symmetric_difference(self.state.last_sent.faults)
+        """Return the message that this peer must send now, if any.
+
+        `others` has the states of the other living peers with this receiver, by member id, from a poll just now; `adopt`
+        their records first. With `remind`, a message becomes due even if no fault has changed.
+        """
+        if now_s - self._last_poll_s > self._times.max_poll_gap_s:
+            self._polling_since_s, self._changed_since_s = now_s, {}
+        self._last_poll_s = now_s
+        self.state = self.state._replace(
+            is_warmed_up=now_s - self._polling_since_s >= self._times.alert_after_s
+        )
+        changed = set(faults).symmetric_difference(self.state.last_sent.faults)
         if remind:
-            differing.add(_REMINDER)
-        self._differs_s = {fault: self._differs_s.get(fault, now_s) for fault in differing}
-        if not differing:  # nothing is left to send
+            changed.add(_REMINDER)
+        self._changed_since_s = {fault: self._changed_since_s.get(fault, now_s) for fault in changed}
+        if not changed:  # nothing is left to retry
             self.state = self.state._replace(failures=0)
-        if not self._has_turn(others, now_s) or (news := self._due(set(faults), now_s, wall_us)) is None:
+        if (
+            not self._update_turn(others, now_s)
+            or (due := self._due_notification(set(faults), now_s, wall_us)) is None
+        ):
             return None
         self.state = self.state._replace(is_sending=True)
-        return news
+        return due
 
     def is_reminder_due(self, now_s: float, wall_us: int) -> bool:
-        """Whether the last message is `remind_after_s` old. The wall clock spans restarts; the other one a wrong stamp."""
+        """Either clock suffices: the wall clock spans restarts, and the monotonic one is immune to a wrong stamp."""
         return (
-            max(now_s - self._told_s, (wall_us - self.state.last_sent.stamp_us) / 1e6)
+            max(now_s - self._last_sent_s, (wall_us - self.state.last_sent.stamp_us) / 1e6)
             >= self._times.remind_after_s
         )
 
     @property
     def is_idle(self) -> bool:
-        """Whether it could send, but the last message still holds."""
-        stance = self.state
-        return stance.is_warmed_up and not (self._differs_s or stance.is_sending or stance.failures)
+        """Whether it is able to send, but has nothing to send."""
+        state = self.state
+        return state.is_warmed_up and not (self._changed_since_s or state.is_sending or state.failures)
 
     def stand_by(self, now_s: float) -> None:
-        """In place of a look, while another peer has nothing to tell (ALERT-7)."""
-        self._looked_s = now_s
+        """Skip a poll, but stay warmed up, because an idle peer watches the cluster (ALERT-7)."""
+        self._last_poll_s = now_s
 
     def step_aside(self) -> None:
-        """In place of a look, while enough others look (ALERT-8). This peer then holds up no other."""
-        self.state, self._looked_s = self.state._replace(is_warmed_up=False), -math.inf
+        """Skip a poll because enough other peers poll (ALERT-8), and give up this peer's turn so that it blocks none."""
+        self.state, self._last_poll_s = self.state._replace(is_warmed_up=False), -math.inf
 
-    def on_sent(self, news: Notification, now_s: float) -> None:
+    def on_sent(self, notification: Notification, now_s: float) -> None:
         self.state = self.state._replace(is_sending=False)
-        self.adopt(news.record, now_s)
+        self.adopt(notification.record, now_s)
 
     def on_failed(self) -> None:
         self.state = self.state._replace(is_sending=False, failures=self.state.failures + 1)
 
-    def _has_turn(self, others: Mapping[str, NotifierState], now_s: float) -> bool:
-        """A peer must be first at two looks in a row. In between, one that was first before it has either seen that, or
-        shows that it is sending (ALERT-3)."""
-        stances = {**others, self._me: self.state}
-        failures = sum(one.failures for one in stances.values())
-        if failures > self._failures:
-            self._failed_s = now_s
-        self._failures = failures
-        first = (
-            min((not one.is_warmed_up, one.failures, name) for name, one in stances.items())[2] == self._me
+    def _update_turn(self, others: Mapping[str, NotifierState], now_s: float) -> bool:
+        """Return whether this peer may send now.
+
+        Warmed-up peers come first, then those with the fewest failures, then the lowest id. A peer must be first in two
+        polls in a row: by then its predecessor has either seen that, or shows that it is sending (ALERT-3).
+        """
+        states = {**others, self._me: self.state}
+        failures = sum(state.failures for state in states.values())
+        if failures > self._total_failures:
+            self._last_failure_s = now_s
+        self._total_failures = failures
+        ranks_first = (
+            min((not state.is_warmed_up, state.failures, member) for member, state in states.items())[2]
+            == self._me
         )
-        was_first, self._was_first = self._was_first, first and self.state.is_warmed_up
-        rested = not failures or now_s - self._failed_s >= self._times.retry.pause_s(failures - 1)
+        was_first, self._is_first = self._is_first, ranks_first and self.state.is_warmed_up
+        may_retry = not failures or now_s - self._last_failure_s >= self._times.retry.pause_s(failures - 1)
         return (
-            was_first and self._was_first and rested and not any(one.is_sending for one in stances.values())
+            was_first
+            and self._is_first
+            and may_retry
+            and not any(state.is_sending for state in states.values())
         )
 
-    def _due(self, faults: set[str], now_s: float, wall_us: int) -> Notification | None:
-        """A message has all faults that have begun, however young, so one event is one message."""
+    def _due_notification(self, faults: set[str], now_s: float, wall_us: int) -> Notification | None:
+        """A message lists every fault that has begun, however recently, so that one incident makes one message."""
         last, times = self.state.last_sent, self._times
-        begun, over = sorted(faults.difference(last.faults)), sorted(set(last.faults) - faults)
-        ends = last.ends if now_s - self._told_s < times.flap_reset_s else 0
-        resolve_after_s = times.resolve_after_s[min(ends, len(times.resolve_after_s) - 1)]
+        begun, resolved = sorted(faults.difference(last.faults)), sorted(set(last.faults) - faults)
+        resolutions = last.resolutions if now_s - self._last_sent_s < times.flap_reset_s else 0
+        resolve_after_s = times.resolve_after_s[min(resolutions, len(times.resolve_after_s) - 1)]
         stamp_us = max(wall_us, last.stamp_us + 1)
-        if any(now_s - self._differs_s[fault] >= resolve_after_s for fault in over):
-            return Notification(begun, over, SentRecord(stamp_us, tuple(sorted(faults)), ends + 1))
-        if any(now_s - self._differs_s[fault] >= times.alert_after_s for fault in begun):
-            return Notification(begun, [], SentRecord(stamp_us, tuple(sorted({*faults, *last.faults})), ends))
-        if now_s - self._differs_s.get(_REMINDER, math.inf) >= times.alert_after_s:
-            return Notification([], [], SentRecord(stamp_us, last.faults, ends))
+        if any(now_s - self._changed_since_s[fault] >= resolve_after_s for fault in resolved):
+            return Notification(begun, resolved, SentRecord(stamp_us, tuple(sorted(faults)), resolutions + 1))
+        if any(now_s - self._changed_since_s[fault] >= times.alert_after_s for fault in begun):
+            # Faults that ended only recently stay in the record (ALERT-2).
+            return Notification(
+                begun, [], SentRecord(stamp_us, tuple(sorted({*faults, *last.faults})), resolutions)
+            )
+        if now_s - self._changed_since_s.get(_REMINDER, math.inf) >= times.alert_after_s:
+            return Notification([], [], SentRecord(stamp_us, last.faults, resolutions))
         return None

@@ -1,4 +1,12 @@
-"""Looks at the cluster, and sends what the notifiers decide."""
+"""Polls cluster health and sends alerts. Every peer that has `--alert` runs this loop.
+
+For each receiver (a mail address or webhook) the peer has a `Channel` of two notifiers, state machines that decide when to
+send and which peer does it. Peers read the states of each other's notifiers from their status reports.
+
+A poll asks every peer, so most peers skip theirs. Peers take turns in the order of their ids, and a peer's *predecessors*
+are those with a lower id that have all its receivers. It skips a poll while enough predecessors poll (ALERT-8), or while
+one of them is a *watcher*: a peer that polls and has nothing to send (ALERT-7).
+"""
 
 from __future__ import annotations
 
@@ -30,79 +38,86 @@ from peer.status.timeline.journal import ADMIN, INFO, WARNING, Journal
 log = logging.getLogger("atoll.alerts")
 
 TEST_TARGET: Final = "@alert"
-"""Stands for the receivers where a target of notifications is tested. No target can have this name."""
-ROW: Final = b"alerts"
-LATER: Final = "/later"
-"""Follows a receiver's id in the key of its second record (ALERT-9)."""
-MISSED_LOOKS: Final = 2.5
-"""A peer looks again if its watcher has said nothing for so many periods."""
+"""`atoll target test @alert` tests the receivers of alerts. No real notification target can have this name."""
+RECORDS_KEY: Final = b"alerts"
+"""The row of this peer's database that stores what was last sent."""
+EXTENDED_SUFFIX: Final = "/later"
+"""In that row, the record of a receiver's second notifier has the receiver's id with this suffix (ALERT-9)."""
+WATCHER_TIMEOUT_POLLS: Final = 2.5
+"""A peer polls again when it has not heard from a watcher for this many poll intervals."""
 
 
 class Alerts:
-    """The alerts of one peer. `board`: that of its machine, under `atoll serve`."""
+    """The alerts of one peer. `board` is the memory that it shares with its machine's supervisor under `atoll serve`."""
 
     def __init__(
-        self, env: Env, notes: Notes, cluster: ClusterView, journal: Journal, receivers: Sequence[Receiver],
-        board: Board | None, times: AlertTimes = TIMES,
-    ) -> None:  # fmt: skip
+        self,
+        env: Env,
+        notes: Notes,
+        cluster: ClusterView,
+        journal: Journal,
+        receivers: Sequence[Receiver],
+        board: Board | None,
+        times: AlertTimes = TIMES,
+    ) -> None:
         self._env, self._notes, self._cluster, self._journal = env, notes, cluster, journal
         self.receivers, self._board, self._times = receivers, board, times
         self._channels: dict[str, Channel] = {}
-        self._kept: dict[str, SentRecord] = {}
-        self._keeping: asyncio.Task[None] | None = None
-        self._members = 1
+        self._stored_records: dict[str, SentRecord] = {}
+        self._store_task: asyncio.Task[None] | None = None
+        self._member_count = 1
         self._progress = Progress(times.alert_after_s)
         self._polls = cluster.polls
         self._polls.on_watcher = self._on_watcher
-        # The members that name the same receivers and come before this one, each with its boot, since a restart may
-        # change its receivers; and those of them whose messages have not failed.
+        # Member id -> its boot number, because a restart may change a member's receivers.
         self._predecessors: dict[str, int | None] = {}
-        self._working: set[str] = set()
-        self._watched_s = -math.inf  # when one of them last had nothing to tell
-        self._looked_s = -math.inf
-        self._must_poll = True  # since the last look that found nothing to tell
+        self._working_predecessors: set[str] = set()  # those without a failed send
+        self._watcher_seen_s = -math.inf
+        self._last_poll_s = -math.inf
+        self._must_poll = True  # until a poll finds nothing to send
 
     def report(self) -> dict[str, AlertReport]:
-        """By the id of each receiver, this peer's stances."""
+        """The states of this peer's notifiers, by receiver id, for the other peers."""
         return {
-            id: {**_report(channel.notifiers[0]), "later": _report(channel.notifiers[1])}
+            id: {**_encode_state(channel.notifiers[0]), "later": _encode_state(channel.notifiers[1])}
             for id, channel in self._channels.items()
         }
 
     async def watch(self) -> NoReturn:
-        """Run until cancelled."""
         me = self._cluster.peer()["id"]
-        self._kept = {id: _told(*told) for id, told in self._notes.load(ROW, {}).items()}
+        self._stored_records = {
+            key: _decode_record(*fields) for key, fields in self._notes.load(RECORDS_KEY, {}).items()
+        }
         for receiver in self.receivers:
-            records = [self._kept.get(key, SentRecord()) for key in _keys(receiver.id)]
+            records = [self._stored_records.get(key, SentRecord()) for key in _record_keys(receiver.id)]
             self._channels[receiver.id] = Channel(me, records, self._env.now(), self._times)
-        await every(self._env, self._pause_s, self._look_or_stand_by, "a look for alerts")
+        await every(self._env, self._pause_s, self._poll_or_skip, "a look for alerts")
 
     @property
     def _notifiers(self) -> dict[str, Notifier]:
-        """By the key of their stored record."""
+        """All notifiers, by the key of their stored record."""
         return {
             key: notifier
             for id, channel in self._channels.items()
-            for key, notifier in zip(_keys(id), channel.notifiers, strict=True)
+            for key, notifier in zip(_record_keys(id), channel.notifiers, strict=True)
         }
 
     @property
-    def _look_s(self) -> float:
-        """Each look asks all peers, so a large cluster is looked at less often."""
-        return self._times.poll_interval_s * min(max(1, self._members / 20), 4)
+    def _poll_interval_s(self) -> float:
+        """Each poll asks all peers, so a large cluster is polled less often."""
+        return self._times.poll_interval_s * min(max(1, self._member_count / 20), 4)
 
     @property
-    def _is_quiet(self) -> bool:
+    def _is_idle(self) -> bool:
         return all(notifier.is_idle for notifier in self._notifiers.values())
 
     def _pause_s(self) -> float:
-        """With something to tell, a pause must not be shortened (ALERT-3)."""
-        pause_s = max(self._look_s, self._cluster.min_pause_s)
-        return self._env.until_tick_s(pause_s) if self._is_quiet else pause_s
+        """An idle peer shortens its pause to wake together with other periodic work. A busy one must not (ALERT-3)."""
+        pause_s = max(self._poll_interval_s, self._cluster.min_pause_s)
+        return self._env.until_tick_s(pause_s) if self._is_idle else pause_s
 
     def request_poll(self) -> None:
-        """The ring, a member or this peer's condition has changed: look at the next turn."""
+        """Call this when the ring, a member or this peer's condition has changed."""
         self._must_poll = True
 
     def _is_predecessor(self, member: str) -> bool:
@@ -111,140 +126,171 @@ class Alerts:
 
     def _on_watcher(self, member: str) -> None:
         if self._is_predecessor(member):
-            self._watched_s = self._env.now()
+            self._watcher_seen_s = self._env.now()
 
-    async def _look_or_stand_by(self) -> None:
-        """Look, unless other peers do so in place of this one (ALERT-7, ALERT-8)."""
+    async def _poll_or_skip(self) -> None:
         now_s, times, is_watcher = self._env.now(), self._times, False
-        are_enough = sum(map(self._is_predecessor, self._working)) >= times.max_pollers
+        enough_others_poll = sum(map(self._is_predecessor, self._working_predecessors)) >= times.max_pollers
         try:
-            if are_enough and now_s - max(self._looked_s, self._watched_s) < times.spare_poll_interval_s:
+            if (
+                enough_others_poll
+                and now_s - max(self._last_poll_s, self._watcher_seen_s) < times.spare_poll_interval_s
+            ):
                 for notifier in self._notifiers.values():
                     notifier.step_aside()
                 self._must_poll = True
-            elif not self._must_poll and now_s - self._watched_s < MISSED_LOOKS * self._look_s:
+            elif (
+                not self._must_poll
+                and now_s - self._watcher_seen_s < WATCHER_TIMEOUT_POLLS * self._poll_interval_s
+            ):
                 for notifier in self._notifiers.values():
                     notifier.stand_by(now_s)
             else:
                 await self._poll()
-                is_watcher = self._is_quiet
+                is_watcher = self._is_idle
         finally:
             self._polls.is_watcher = is_watcher
 
     async def _poll(self) -> None:
-        self._must_poll = True  # also if it fails
-        # With nothing to tell, the poll of the health journal on the same tick is recent enough.
+        self._must_poll = True  # stays set if the poll fails
+        # A watcher has nothing to send, so it may reuse the poll that the health journal has just made.
         await self._cluster.refresh(force=not self._polls.is_watcher)
         snapshot, now_s = self._cluster.snapshot(), self._env.now()
-        cluster, self._members = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
+        cluster, self._member_count = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
         advances = self._progress.advances(snapshot, now_s)
         for receiver in self.receivers:
-            channel, stances = self._channels[receiver.id], _stances(snapshot, receiver)
-            channel.adopt(stances, now_s)
-            living = [{id: one for id, one in some.items() if snapshot.is_living(id)} for some in stances]
-            faults = current_faults(cluster, snapshot, channel.told, advances=advances)
-            for notifier, news in channel.evaluate(faults, living, now_s, self._env.wall_us()):
-                still = [] if news.begun or news.resolved else sorted(faults & channel.told)
-                compose = partial(compose_message, cluster, snapshot, news.begun, news.resolved, still)
-                self._env.spawn(self._send(receiver, notifier, news, compose), "alert")
+            channel, others = self._channels[receiver.id], _states_of_others(snapshot, receiver)
+            channel.adopt(others, now_s)
+            living = [
+                {id: state for id, state in states.items() if snapshot.is_living(id)} for states in others
+            ]
+            faults = current_faults(cluster, snapshot, channel.reported_faults, advances=advances)
+            for notifier, due in channel.evaluate(faults, living, now_s, self._env.wall_us()):
+                still = [] if due.begun or due.resolved else sorted(faults & channel.reported_faults)
+                compose = partial(compose_message, cluster, snapshot, due.begun, due.resolved, still)
+                self._env.spawn(self._send(receiver, notifier, due, compose), "alert")
         if self._board is not None:
-            zone = next(one.zone for one in snapshot.epoch.members if one.id == snapshot.me)
-            others = {one.id for one in snapshot.living if one.zone != zone}
+            zone = next(member.zone for member in snapshot.epoch.members if member.id == snapshot.me)
+            elsewhere = {member.id for member in snapshot.living if member.zone != zone}
             self._board.others_alert[0] = all(
-                others & _stances(snapshot, one)[0].keys() for one in self.receivers
+                elsewhere & _states_of_others(snapshot, receiver)[0].keys() for receiver in self.receivers
             )
-        self._note_others(snapshot)
-        self._looked_s, self._must_poll = now_s, not self._is_quiet
-        self._keep()
+        self._update_predecessors(snapshot)
+        self._last_poll_s, self._must_poll = now_s, not self._is_idle
+        self._store_records()
 
-    def _note_others(self, snapshot: Snapshot) -> None:
-        """An older peer lacks the second stance, so it looks in place of no newer one."""
-        stances = [some for receiver in self.receivers for some in _stances(snapshot, receiver)]
-        before = {one.id for one in snapshot.answering if one.id < snapshot.me}.intersection(*stances)
-        self._predecessors = {member: self._cluster.boot_of(member) for member in before}
-        self._working = {member for member in before if not any(one[member].failures for one in stances)}
+    def _update_predecessors(self, snapshot: Snapshot) -> None:
+        """A predecessor must have every notifier that this peer has. So an old peer, which has no second one, is none."""
+        by_notifier = [
+            states for receiver in self.receivers for states in _states_of_others(snapshot, receiver)
+        ]
+        predecessors = {member.id for member in snapshot.answering if member.id < snapshot.me}.intersection(
+            *by_notifier
+        )
+        self._predecessors = {member: self._cluster.boot_of(member) for member in predecessors}
+        self._working_predecessors = {
+            member for member in predecessors if not any(states[member].failures for states in by_notifier)
+        }
 
     async def _send(
-        self, receiver: Receiver, notifier: Notifier, news: Notification, compose: Callable[[], Message]
+        self,
+        receiver: Receiver,
+        notifier: Notifier,
+        notification: Notification,
+        compose: Callable[[], Message],
     ) -> None:
-        """Whatever fails, the notifier must learn the outcome: until then no peer sends."""
+        """The notifier must learn the outcome even if `compose` raises, because no peer sends until it has."""
         problem = "the software has failed"
         try:
             message = compose()
-            problem = await receiver.send(message, news.record.stamp_us)
+            problem = await receiver.send(message, notification.record.stamp_us)
         finally:
-            notifier.on_failed() if problem else notifier.on_sent(news, self._env.now())
-        # Viewers read the journal, so only the log has the address, and the problem, which may quote it.
-        numbered = f"receiver {self.receivers.index(receiver) + 1} of --alert"
+            notifier.on_failed() if problem else notifier.on_sent(notification, self._env.now())
+        # Unprivileged users read the journal, so only the log gets the address, and the problem, which may quote it.
+        label = f"receiver {self.receivers.index(receiver) + 1} of --alert"
         if problem:
             log.warning("an alert has not reached %s, and is tried again: %s", receiver.name, problem)
-            text = f"an alert has not reached {numbered}, and is tried again; the machine's log says why"
+            text = f"an alert has not reached {label}, and is tried again; the machine's log says why"
             self._journal.note(WARNING, ADMIN, "alert_failed", text)
         else:
             log.info("%s was told: %s", receiver.name, message.title)
-            self._journal.note(INFO, ADMIN, "alert_sent", f"{numbered} was told: {message.title}")
-            self._keep()
+            self._journal.note(INFO, ADMIN, "alert_sent", f"{label} was told: {message.title}")
+            self._store_records()
 
-    def _keep(self) -> None:
-        """Store the records for a restart. No alert waits for that: the disk may be full or hang."""
+    def _store_records(self) -> None:
+        """Store what was sent, for a restart. This runs in the background, because the disk may be full or hang."""
 
-        async def keep() -> None:
+        async def store() -> None:
             with suppress(AtollError):
-                await self._notes.keep(ROW, records)
-                self._kept = records
+                await self._notes.keep(RECORDS_KEY, records)
+                self._stored_records = records
 
         records = {
-            id: one.state.last_sent for id, one in self._notifiers.items() if one.state.last_sent.stamp_us
+            key: notifier.state.last_sent
+            for key, notifier in self._notifiers.items()
+            if notifier.state.last_sent.stamp_us
         }
-        if records != self._kept and (self._keeping is None or self._keeping.done()):
-            self._keeping = self._env.spawn(keep(), "record of alerts")
+        if records != self._stored_records and (self._store_task is None or self._store_task.done()):
+            self._store_task = self._env.spawn(store(), "record of alerts")
 
     async def send_test(self) -> str:
-        """Send a message to this peer's receivers. Return "" if all accepted it, otherwise the problems. Raises
-        NotFound if it has none. The message says nothing about health, which may be seconds out of date."""
+        """Send a test message to this peer's receivers. Return "" if all accepted it, otherwise the problems.
+
+        The message does not mention health, which may be seconds out of date. Raises NotFound if there is no receiver.
+        """
         cluster, snapshot = await self._cluster.overview(), self._cluster.snapshot()
         if not self.receivers:
             urls = {node["api_url"] for node in cluster["nodes"] if snapshot.info(node["id"]).get("alerts")}
-            todo = (
+            hint = (
                 f"ask one that has, with --endpoint: {names(sorted(urls))}" if urls else "start it with one"
             )
-            raise NotFound(f"{cluster['peer']['name']} has no --alert; {todo}", code="NoSuchTarget")
+            raise NotFound(f"{cluster['peer']['name']} has no --alert; {hint}", code="NoSuchTarget")
         message = Message(
             f"Trial: alerts from {cluster['peer']['name']} reach you",
             ["This is a trial message. To see how the cluster is doing, run `atoll status`."],
         )
-        problems = await asyncio.gather(*(one.send(message, self._env.wall_us()) for one in self.receivers))
+        problems = await asyncio.gather(
+            *(receiver.send(message, self._env.wall_us()) for receiver in self.receivers)
+        )
         return "; ".join(
-            f"{one.name}: {why}" for one, why in zip(self.receivers, problems, strict=True) if why
+            f"{receiver.name}: {problem}"
+            for receiver, problem in zip(self.receivers, problems, strict=True)
+            if problem
         )
 
 
-def _told(stamp_us: int, faults: Sequence[str], ends: int, *_: object) -> SentRecord:
-    return SentRecord(stamp_us, tuple(faults), ends)
+def _decode_record(stamp_us: int, faults: Sequence[str], resolutions: int, *_: object) -> SentRecord:
+    """Fields that a later version appends are ignored."""
+    return SentRecord(stamp_us, tuple(faults), resolutions)
 
 
-def _keys(receiver_id: str) -> tuple[str, str]:
-    return receiver_id, receiver_id + LATER
+def _record_keys(receiver_id: str) -> tuple[str, str]:
+    return receiver_id, receiver_id + EXTENDED_SUFFIX
 
 
-def _report(notifier: Notifier) -> StanceReport:
-    told, sending, seasoned, failures = notifier.state
-    return StanceReport(told=told, sending=sending, seasoned=seasoned, failures=failures)
+def _encode_state(notifier: Notifier) -> StanceReport:
+    """The keys are part of the protocol between peers."""
+    last_sent, is_sending, is_warmed_up, failures = notifier.state
+    return StanceReport(told=last_sent, sending=is_sending, seasoned=is_warmed_up, failures=failures)
 
 
-def _stance(report: StanceReport) -> NotifierState:
-    return NotifierState(_told(*report["told"]), report["sending"], report["seasoned"], report["failures"])
+def _decode_state(report: StanceReport) -> NotifierState:
+    return NotifierState(
+        _decode_record(*report["told"]), report["sending"], report["seasoned"], report["failures"]
+    )
 
 
-def _stances(
+def _states_of_others(
     snapshot: Snapshot, receiver: Receiver
 ) -> tuple[dict[str, NotifierState], dict[str, NotifierState]]:
-    """For each of the two notifiers, those of the other members that name the receiver, by their last reports."""
+    """For each of the receiver's two notifiers, the states that the other members last reported, by member id."""
     reports = {
         member: report
         for member, info in snapshot.infos.items()
         if member != snapshot.me and (report := info.get("alerts", {}).get(receiver.id))
     }
-    first = {member: _stance(report) for member, report in reports.items()}
-    later = {member: _stance(report["later"]) for member, report in reports.items() if "later" in report}
-    return first, later
+    original = {member: _decode_state(report) for member, report in reports.items()}
+    extended = {
+        member: _decode_state(report["later"]) for member, report in reports.items() if "later" in report
+    }
+    return original, extended
