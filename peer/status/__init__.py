@@ -1,20 +1,20 @@
 """What a peer knows about the cluster, and what it reports to other peers and to clients. Nothing here deals with HTTP.
 
-The records are in `peer.reports`. Start at `cluster`, then `members`.
+The types of these reports are in `peer.reports`. Start at `cluster`, then `members`.
 
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
-members          a snapshot of all members
-poller           asks the members what they report about themselves
-deltas           sends a report as its difference from the last one
+members          a snapshot of what is known about all members at one moment
+poller           asks the members for their reports about themselves
+deltas           compresses a report against the previous one
 disks            the disks of machines under `atoll serve`, and their faults
-node_status      how one peer is doing, in a word
-backups          how each backup stands, and the warnings about it
-precautions      notes about a missing backup or alert
-restores         what status says of an unfinished restore
+node_status      sums up one peer's state in a word and a severity
+backups          the state of each backup, with warnings and remedies
+precautions      notes that no backup or alert is set up
+restores         the status of an unfinished restore
 reasons          a sentence for each fault of a peer
-distances        the round trips between machines
-endpoints        where clients reach the members
-workers          background workers of all peers, and commands to them
+distances        the round-trip times between machines
+endpoints        the addresses at which clients reach the members
+workers          lists and controls the background workers of all peers
 
 verdict/         whether the cluster is healthy, why, and what to do
 tolerance/       which disks, machines and links may fail

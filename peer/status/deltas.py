@@ -1,7 +1,7 @@
-"""Sends a report as its difference from one that the asker already has. Pure.
+"""Shrinks the status reports that peers poll from each other, by compressing each against the previous one. Pure.
 
-A report is packed with msgpack and compressed with the earlier one as zlib's dictionary. So nothing is left out, and of
-six kilobytes some two hundred bytes remain if only clocks and counters have changed.
+A report is packed with msgpack, and compressed with its *base*, the report that the requester already has, as zlib's
+dictionary. This is lossless, and 6 KB shrink to about 200 bytes if only clocks and counters have changed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from peer.reports.report import Report
 
 MAX_REPORT_BYTES: Final = 4 << 20
 MAX_BASES: Final = 64
-"""An asker whose report has been dropped gets a whole one."""
+"""A requester whose base has been evicted gets a report that is compressed without a dictionary."""
 
 
 def digest_of(packed: bytes) -> bytes:
@@ -25,15 +25,15 @@ def digest_of(packed: bytes) -> bytes:
 
 
 class Encoder:
-    """Keeps the reports that were sent last."""
+    """Remembers the reports that it sent last, by digest, as bases for the next ones."""
 
     def __init__(self) -> None:
         self._sent: dict[bytes, bytes] = {}
 
-    def encode(self, report: Report, known: bytes) -> bytes:
-        """`known` is the name of the asker's packed report."""
+    def encode(self, report: Report, base_digest: bytes) -> bytes:
+        """`base_digest` is the `digest_of` the packed report that the requester has."""
         packed = msgpack.packb(report)
-        compressor = zlib.compressobj(zdict=self._sent.pop(known, b""))
+        compressor = zlib.compressobj(zdict=self._sent.pop(base_digest, b""))
         self._sent[digest_of(packed)] = packed
         if len(self._sent) > MAX_BASES:
             del self._sent[next(iter(self._sent))]
@@ -41,7 +41,7 @@ class Encoder:
 
 
 def decode(delta: bytes, base: bytes) -> tuple[Report, bytes]:
-    """The report, and its packed form, which is the next `base`. Raises ProtocolError."""
+    """Return the report and its packed form, which is the next `base`. Raises ProtocolError."""
     decompressor = zlib.decompressobj(zdict=base)
     try:
         packed = decompressor.decompress(delta, MAX_REPORT_BYTES)

@@ -1,4 +1,4 @@
-"""Where clients reach the members. A page in a browser needs these addresses to go on at another peer."""
+"""The addresses at which clients reach the members. The web UI needs them to fail over to another peer."""
 
 from __future__ import annotations
 
@@ -11,59 +11,57 @@ from peer.status.cluster import ClusterView
 from peer.status.members import Snapshot
 from ring.members import Member
 
-KEPT_S: Final = 2.0
+CACHE_S: Final = 2.0
 
 
 class Endpoint(NamedTuple):
-    """Where clients reach a member, or the members of one machine. `url`: its HTTP API, in the form of an Origin
-    header, because the page compares it with its own origin. `alive`: whether this peer believes one of them alive, or
-    only suspects it."""
+    """The address of one member, or of several members of a machine that share it."""
 
     id: str
     name: str
     url: str
+    """The HTTP API, written like an Origin header, because the web UI compares it with its own origin."""
     s3_url: str
     alive: bool
+    """Whether gossip has not declared all of these members dead."""
 
 
 class Endpoints:
-    """The addresses of all members, this peer's own first."""
-
     def __init__(self, env: Env, cluster: ClusterView) -> None:
         self._env = env
         self._cluster = cluster
-        self._known: list[Endpoint] = []
-        self._until_s = 0.0
+        self._cached: list[Endpoint] = []
+        self._cached_until_s = 0.0
 
     @property
     def all(self) -> list[Endpoint]:
-        """The addresses of all members, dead ones included, this peer's own first. An address that several share is
-        listed once, with the name of their zone and the lowest id of a living one. The list is cached for KEPT_S.
-        Raises Unavailable before this peer has a ring."""
-        if self._env.now() >= self._until_s:
+        """The endpoints of all members, dead ones included, this peer's own first.
+
+        A shared address is listed once, with the name of the members' zone and the lowest id of a living one. Raises
+        Unavailable before this peer has a ring.
+        """
+        if self._env.now() >= self._cached_until_s:
             snapshot = self._cluster.snapshot()
-            sharing: dict[str, list[Member]] = {}
-            for one in sorted(snapshot.epoch.members, key=lambda member: member.id != snapshot.me):
-                sharing.setdefault(_origin(snapshot.addresses(one)["api_url"]), []).append(one)
-            self._known = [_endpoint(snapshot, url, members) for url, members in sharing.items()]
-            self._until_s = self._env.now() + KEPT_S
-        return self._known
+            members_by_url: dict[str, list[Member]] = {}
+            for member in sorted(snapshot.epoch.members, key=lambda other: other.id != snapshot.me):
+                members_by_url.setdefault(_origin(snapshot.addresses(member)["api_url"]), []).append(member)
+            self._cached = [_endpoint(snapshot, url, members) for url, members in members_by_url.items()]
+            self._cached_until_s = self._env.now() + CACHE_S
+        return self._cached
 
     @property
     def origins(self) -> list[str]:
-        """The API addresses of all members, in the form of an Origin header. Cached, and raises, as `all`."""
         return [endpoint.url for endpoint in self.all]
 
 
 def _endpoint(snapshot: Snapshot, url: str, members: list[Member]) -> Endpoint:
-    one = min(members, key=lambda member: (not snapshot.is_living(member.id), member.id))
-    name = one.name if len(members) == 1 else one.zone
-    return Endpoint(one.id, name, url, snapshot.addresses(one)["s3_url"], snapshot.is_living(one.id))
+    first = min(members, key=lambda member: (not snapshot.is_living(member.id), member.id))
+    name = first.name if len(members) == 1 else first.zone
+    return Endpoint(first.id, name, url, snapshot.addresses(first)["s3_url"], snapshot.is_living(first.id))
 
 
 def _origin(url: str) -> str:
-    """`url`, which is scheme://host:port, as browsers write it: in lower case, with an IPv6 address in its shortest form,
-    and without the scheme's default port."""
+    """Write scheme://host:port as browsers do: in lower case, with the shortest IPv6 form, and without a default port."""
     scheme, _, address = url.lower().partition("://")
     host, _, port = address.rpartition(":")
     with suppress(ValueError):  # a name, or an IPv4 address

@@ -1,9 +1,11 @@
-"""What one peer knows about every member at one moment: its state in gossip, and what it last reported about itself.
+"""A snapshot of what one peer knows about every member: its state in gossip, and its last report about itself.
 
-A snapshot is made for one answer. It never claims more than is known: the copies on a member do not count if the member is
-dead, silent, or may lack some.
+A snapshot is made for one status answer, and offers the sets of members that health checks need: dead, behind, full and so
+on. It is conservative: a member's copies do not count if it is dead or silent, or may lack some.
 
-Clocks are compared, too. The order of changes does not depend on them, but the times that users see do.
+An *epoch* is one decided state of the ring. `epoch.members` are its members; `epoch.everybody` also has those that a change
+under way is removing. With an erasure code, a *seat* is a member's duty to hold one fragment of each chunk of a partition,
+and data is *misplaced* until it has been moved or recoded to match the seats.
 """
 
 from __future__ import annotations
@@ -31,22 +33,27 @@ from ring.levels import READS
 from ring.members import Member
 
 TLS = "tls"
-"""The gossip flag of a peer whose S3 and API ports speak TLS. Each peer sets it for itself. Peers of older versions,
-which do not know the flag, pass it on."""
+"""The gossip flag that a peer sets if its S3 and API ports use TLS. Older versions pass it on without knowing it."""
 
 
 class Snapshot:
     """The members of `epoch` as the peer `me` sees them.
 
-    `views` has what gossip knows, `infos` the last answer of each member (`about`). `answered` has the members that
-    answered the last poll, `silent` those that it asked in vain. `offsets` has the seconds by which the members' clocks
-    are ahead of this peer's.
+    The mappings are by member id. `views` has what gossip knows, `infos` each member's last report, and `offsets` the
+    seconds by which its clock is ahead of this peer's. `answered` and `silent` are the members that did and did not answer
+    the last poll.
     """
 
     def __init__(
-        self, epoch: Epoch, me: str, views: Mapping[str, MemberView], infos: Mapping[str, Report], answered: Collection[str],
-        silent: Collection[str], offsets: Mapping[str, float],
-    ) -> None:  # fmt: skip
+        self,
+        epoch: Epoch,
+        me: str,
+        views: Mapping[str, MemberView],
+        infos: Mapping[str, Report],
+        answered: Collection[str],
+        silent: Collection[str],
+        offsets: Mapping[str, float],
+    ) -> None:
         self.epoch = epoch
         self.me = me
         self.views = views
@@ -58,15 +65,13 @@ class Snapshot:
     # --- one member
 
     def state(self, member: str) -> State:
-        """The member's state in gossip; "unknown" if gossip has not heard of it since this peer started, or has
-        forgotten it. This peer itself is always "alive"."""
+        """The state in gossip: "unknown" if gossip has not seen the member since this peer started, or has forgotten it."""
         if member == self.me:
             return "alive"
         view = self.views.get(member)
         return cast(State, view.state) if view is not None else "unknown"
 
     def is_living(self, member: str) -> bool:
-        """Whether the member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
     def readable_level(self, member: str) -> int:
@@ -87,56 +92,53 @@ class Snapshot:
         return self.healing(member).get("coding")
 
     def has_counted_misplaced(self, member: str) -> bool:
-        """Whether the member has counted its misplaced bytes under this epoch, by its last report."""
+        """Whether the member has finished scanning for misplaced data under this epoch."""
         if self.info(member).get("replication", {}).get("epoch_tag") != tag_of(self.epoch):
             return False
-        told = self.coding(member)
-        return self.epoch.seats is None if told is None else told["looked"]
+        coding = self.coding(member)  # absent if it has no code and no fragments
+        return self.epoch.seats is None if coding is None else coding["looked"]
 
     def may_have_misplaced(self, member: str) -> bool:
-        """Whether the member may hold fragments outside of its seats. In a settled epoch none does (SEAT-5), unless it
-        says so."""
-        told = self.coding(member)
-        if told is not None and told["misplaced"] and self.is_living(member):
+        """Once an epoch is settled, no member has misplaced fragments (SEAT-5), unless it reports some."""
+        coding = self.coding(member)
+        if coding is not None and coding["misplaced"] and self.is_living(member):
             return True
         return self.epoch.unsettled and (
-            not self.has_counted_misplaced(member) or bool(told and told["misplaced"])
+            not self.has_counted_misplaced(member) or bool(coding and coding["misplaced"])
         )
 
     def dial_address(self, member: str) -> tuple[str, int] | None:
-        """Host and peer port where this peer tries to reach a member that it does not believe alive; None if not known."""
+        """The host and peer port at which this peer keeps calling a member that is not alive; None if unknown."""
         host, port = self.info(self.me).get("called_at", {}).get(member) or ("", 0)
         return (host, port) if host else None
 
     def addresses(self, member: Member) -> Addresses:
-        """The addresses of a member.
+        """A member's addresses, from gossip.
 
-        They come from gossip. If gossip does not know the member, the host and peer port are those where this peer
-        tries to reach it, the other ports are those in the ring, and TLS is assumed if this peer has it.
+        If gossip does not know the member, host and peer port are its `dial_address`, the other ports are those in the
+        ring, and it is assumed to use TLS if this peer does.
         """
-        view, own = self.views.get(member.id), self.views.get(self.me)
-        if view is None and (place := self.dial_address(member.id)) is not None:
-            member = replace(member, host=place[0], peer_port=place[1])
-        at, says = view or member, view or own
-        scheme = "https" if says is not None and TLS in says.flags else "http"
+        view, own_view = self.views.get(member.id), self.views.get(self.me)
+        if view is None and (dialed := self.dial_address(member.id)) is not None:
+            member = replace(member, host=dialed[0], peer_port=dialed[1])
+        location, tls_view = view or member, view or own_view
+        scheme = "https" if tls_view is not None and TLS in tls_view.flags else "http"
         return {
-            "host": at.host,
-            "s3_url": f"{scheme}://{address_text(at.host, at.s3_port)}",
-            "api_url": f"{scheme}://{address_text(at.host, at.api_port)}",
-            "peer_address": address_text(at.host, at.peer_port),
+            "host": location.host,
+            "s3_url": f"{scheme}://{address_text(location.host, location.s3_port)}",
+            "api_url": f"{scheme}://{address_text(location.host, location.api_port)}",
+            "peer_address": address_text(location.host, location.peer_port),
         }
 
     # --- which members
 
     @cached_property
     def living(self) -> tuple[Member, ...]:
-        """The members of the ring whose state in gossip is "alive" or "suspect"."""
         return tuple(member for member in self.epoch.members if self.is_living(member.id))
 
     @cached_property
     def answering(self) -> tuple[Member, ...]:
-        """The living members that answered the last poll, and this peer if it is in the ring. After a refresh, their
-        `info` is current. A member that has become living since that poll began is neither here nor in `silent`."""
+        """The living members whose reports are current: those that answered the last poll, and this peer."""
         return tuple(member for member in self.living if member.id == self.me or member.id in self._answered)
 
     @cached_property
@@ -151,17 +153,16 @@ class Snapshot:
 
     @cached_property
     def without_database(self) -> tuple[Member, ...]:
-        """Dead members that, as a living member reports, have lost their databases and wait until a majority admits
-        them again."""
-        told = {member for living in self.living for member in self.info(living.id).get("forgetful", ())}
-        return tuple(member for member in self.epoch.members if member.id in told & self.dead)
+        """Dead members that have lost their database, and wait for a majority to admit them again."""
+        reported = {id for member in self.living for id in self.info(member.id).get("forgetful", ())}
+        return tuple(member for member in self.epoch.members if member.id in reported & self.dead)
 
     @cached_property
     def rolled_back(self) -> frozenset[str]:
-        """Members that were started from an old copy of their data, and their successors until these have joined."""
-        told = {member for one in self.answering for member in self.info(one.id).get("rolled_back", ())}
-        called = {one.name for one in self.epoch.everybody if one.id in told & self.dead}
-        return frozenset(one.id for one in self.epoch.members if one.name in called)
+        """Members that were started from an old copy of their data, and their replacements (same name) until these join."""
+        reported = {id for member in self.answering for id in self.info(member.id).get("rolled_back", ())}
+        shared_names = {member.name for member in self.epoch.everybody if member.id in reported & self.dead}
+        return frozenset(member.id for member in self.epoch.members if member.name in shared_names)
 
     @cached_property
     def behind(self) -> frozenset[str]:
@@ -170,16 +171,18 @@ class Snapshot:
 
     @cached_property
     def non_voting(self) -> frozenset[str]:
-        """Members that the verdict counts as not voting: dead ones, those whose disk cannot run, suspects that did not
-        answer when asked last, and those that still merge the data of the survivors after `atoll recover epoch`. Such
-        suspects are included because with few peers left it takes half a minute until a suspect is declared dead."""
+        """Members that do not count towards a majority.
+
+        These are the dead, those with an unusable disk, those still merging data after `atoll recover epoch`, and silent
+        suspects. Suspects are included because, with few peers left, gossip needs half a minute to declare one dead.
+        """
         recovering = {m.id for m in self.epoch.members if self.healing(m.id).get("recovering")}
-        dying = {member for member in self.silent if self.state(member) == "suspect"}
-        return self.dead | recovering | dying | set(filter(self.disks.ails, self.disks.of_member))
+        silent_suspects = {member for member in self.silent if self.state(member) == "suspect"}
+        return self.dead | recovering | silent_suspects | set(filter(self.disks.ails, self.disks.of_member))
 
     @cached_property
     def lacking_changes(self) -> frozenset[str]:
-        """Members that have missed changes, for which a living member keeps hints."""
+        """Members that have missed writes, according to the hints that living members keep for them."""
         return frozenset(owner for m in self.living for owner in self.healing(m.id).get("hints", {}))
 
     @cached_property
@@ -198,25 +201,24 @@ class Snapshot:
 
     @cached_property
     def hanging(self) -> frozenset[str]:
-        names = reasons.hanging(self.reports)
-        return frozenset(member.id for member in self.living if member.name in names)
+        """Members whose disk does not respond at all."""
+        peer_names = reasons.hanging(self.reports)
+        return frozenset(member.id for member in self.living if member.name in peer_names)
 
     @cached_property
     def unwritable(self) -> frozenset[str]:
         """Members that can store no metadata now."""
-        rowless = {member for member in self.full if self.info(member).get("takes_rows") is False}
-        return self.non_voting | self.read_only | self.hanging | rowless
+        full_for_metadata = {member for member in self.full if self.info(member).get("takes_rows") is False}
+        return self.non_voting | self.read_only | self.hanging | full_for_metadata
 
     @cached_property
     def full(self) -> frozenset[str]:
         """Members whose disk is full, by gossip or by their reports. Either may be the newer."""
         gossiped = frozenset(member for member, view in self.views.items() if "full" in view.flags)
-        return gossiped | {one.id for one in self.answering if self.info(one.id).get("full")}
+        return gossiped | {member.id for member in self.answering if self.info(member.id).get("full")}
 
     @cached_property
     def lacking_copies(self) -> frozenset[str]:
-        """Members that may lack copies: those that do not vote, are behind, damaged, read-only or hanging, or have
-        missed changes."""
         return (
             self.non_voting
             | self.behind
@@ -228,32 +230,34 @@ class Snapshot:
 
     @cached_property
     def lacking_or_spreading(self) -> frozenset[str]:
-        """Members that do not count against the loss of a machine: `lacking_copies` ones, and those that still fetch chunks
-        which may be on one machine only."""
+        """Members that cannot be relied on if a machine fails: those that may lack copies, or that are still fetching
+        chunks which may exist on only one machine."""
         return self.lacking_copies.union(
-            one.id for one in self.living if self.healing(one.id).get("spreading")
+            member.id for member in self.living if self.healing(member.id).get("spreading")
         )
 
     @cached_property
     def outdated(self) -> tuple[Member, ...]:
-        """Living members whose software cannot read the ring's format level. The other members do not communicate with
-        them."""
+        """Living members whose version cannot read the ring's format level. The others do not communicate with them."""
         return tuple(
             member for member in self.living if self.readable_level(member.id) < self.epoch.format_level
         )
 
     @cached_property
     def hints_dropped(self) -> bool:
-        """Whether hints were dropped since some living member's last comparison. With a code, those that a dead member
-        without a seat may keep count as dropped when it was last heard."""
+        """Whether some missed writes may be recorded nowhere, because hints (notes of such writes) were dropped after a
+        living member last compared its data with the others."""
         healing = [self.healing(member.id) for member in self.living]
-        dropped = [at_s for info in healing if (at_s := info.get("dropped_s")) is not None]
+        dropped_ago_s = [ago_s for info in healing if (ago_s := info.get("dropped_s")) is not None]
         if (seats := self.epoch.seats) is not None:
-            started_s = self.info(self.me).get("process", {}).get("uptime_s", 0.0)
+            # A dead member without a seat may keep hints. They count as dropped when it was last contacted.
+            uptime_s = self.info(self.me).get("process", {}).get("uptime_s", 0.0)
             seatless = (self.views.get(member) for member in self.dead if not seats.seats_of(member))
-            dropped += [started_s if view is None else view.last_heard_s for view in seatless]
-        compared = [info.get("compared_s") for info in healing]
-        return bool(dropped) and any(at_s is None or at_s >= min(dropped) for at_s in compared)
+            dropped_ago_s += [uptime_s if view is None else view.last_heard_s for view in seatless]
+        compared_ago_s = [info.get("compared_s") for info in healing]
+        return bool(dropped_ago_s) and any(
+            ago_s is None or ago_s >= min(dropped_ago_s) for ago_s in compared_ago_s
+        )
 
     # --- who reaches whom
 
@@ -261,51 +265,56 @@ class Snapshot:
     def reach(self) -> Reach:
         return self.reach_after(CUT_S)
 
-    def reach_after(self, least_s: float) -> Reach:
-        """With the links counted as cut whose probes have failed for so long."""
-        out = self.non_voting.union(one.id for one in self.outdated)
+    def reach_after(self, cut_after_s: float) -> Reach:
+        """Who reaches whom, if a link counts as cut once its probes have failed for `cut_after_s`."""
+        excluded = self.non_voting.union(member.id for member in self.outdated)
         places = {
-            one.id: Place(one.zone, self.views.get(one.id, one).host)
-            for one in self.epoch.everybody
-            if one.id not in out
+            member.id: Place(member.zone, self.views.get(member.id, member).host)
+            for member in self.epoch.everybody
+            if member.id not in excluded
         }
-        reports = {one.id: self.info(one.id) for one in self.answering if one.id in places}
-        return Reach(places, reports, least_s)
+        reports = {member.id: self.info(member.id) for member in self.answering if member.id in places}
+        return Reach(places, reports, cut_after_s)
 
-    # --- with a code
+    # --- with an erasure code
 
     @cached_property
     def has_fragments(self) -> bool:
-        """Whether there is a code, or fragments of a former one may be needed."""
+        """Whether an erasure code is in use, or fragments of a former one may still be needed."""
         return self.epoch.has_fragments or bool(self.with_misplaced)
 
     @cached_property
     def with_misplaced(self) -> frozenset[str]:
-        """Members that may hold misplaced fragments. A single one that is down does not count: a chunk has at least two
-        fragments, so a living member has a misplaced one, too, or the holders know of the chunk."""
-        found = frozenset(filter(self.may_have_misplaced, (member.id for member in self.epoch.everybody)))
-        return found if len(found & self.non_voting) > 1 else found - self.non_voting
+        """Members that may hold misplaced fragments.
+
+        If only one of them is down, it is left out: a chunk has at least two fragments, so either a living member has a
+        misplaced one too, or the members with the seats already know of the chunk.
+        """
+        holders = frozenset(filter(self.may_have_misplaced, (member.id for member in self.epoch.everybody)))
+        return holders if len(holders & self.non_voting) > 1 else holders - self.non_voting
 
     @cached_property
     def lacking_fragments(self) -> frozenset[str]:
-        """Members that may lack fragments: as `lacking_copies`, or fetching, missing a chunk, or being removed."""
+        """Members that may lack copies, are fetching data, cannot obtain a chunk, or are being removed."""
         members = {member.id for member in self.epoch.members}
         fetching = {
-            one for one in members if self.healing(one).get("fetching") or self.healing(one).get("missing")
+            id for id in members if self.healing(id).get("fetching") or self.healing(id).get("missing")
         }
         return (
-            self.lacking_copies | fetching | {one.id for one in self.epoch.everybody if one.id not in members}
+            self.lacking_copies
+            | fetching
+            | {member.id for member in self.epoch.everybody if member.id not in members}
         )
 
     # --- by machine
 
     @cached_property
     def machines(self) -> dict[str, list[Member]]:
-        """The members of each zone, both in order."""
-        found: dict[str, list[Member]] = {}
-        for member in sorted(in_order(self.epoch.members), key=lambda one: (len(one.zone), one.zone)):
-            found.setdefault(member.zone, []).append(member)
-        return found
+        """Zone -> its members, both sorted for display. A zone is usually one machine."""
+        by_zone: dict[str, list[Member]] = {}
+        for member in sorted(in_order(self.epoch.members), key=lambda other: (len(other.zone), other.zone)):
+            by_zone.setdefault(member.zone, []).append(member)
+        return by_zone
 
     @cached_property
     def disks(self) -> Disks:
@@ -313,61 +322,69 @@ class Snapshot:
 
     @cached_property
     def setup_machines(self) -> frozenset[str]:
-        """The machines that `atoll setup` has made, by their members' last reports."""
-        machines = ((one.zone, self.info(one.id).get("machine")) for one in self.epoch.members)
+        """The machines that run the system service which `atoll setup` installs."""
+        machines = ((member.zone, self.info(member.id).get("machine")) for member in self.epoch.members)
         return frozenset(zone for zone, machine in machines if machine and machine.get("service"))
 
     @cached_property
     def by_machine(self) -> bool:
-        """Whether the cluster is shown by machine. It is not where that says nothing new: if all peers were started one
-        by one, and share one zone (`atoll dev`) or have one each."""
+        """Whether status groups the peers by machine.
+
+        It does not if that would add nothing: the peers were started separately, without `atoll serve`, and either share
+        one zone (`atoll dev`) or have one each.
+        """
         return bool(self.disks.of_member) or 1 < len(self.machines) < len(self.epoch.members)
 
     @cached_property
     def is_mirror(self) -> bool:
-        """Whether the ring is two disks of one machine, of which each would go on if the other failed."""
-        able = [
-            one
-            for one in self.answering
-            if self.info(one.id).get("mirrors") and one.id not in self.non_voting
+        """Whether the ring is two disks of one machine, each of which could continue without the other."""
+        independent = [
+            member
+            for member in self.answering
+            if self.info(member.id).get("mirrors") and member.id not in self.non_voting
         ]
-        return len(able) == len(self.epoch.members) == 2 and self.epoch.kind == "final"
+        return len(independent) == len(self.epoch.members) == 2 and self.epoch.kind == "final"
 
     def describe(self, ids: Collection[str]) -> str:
-        """`display_names` as a phrase."""
+        """The `display_names` of these members as one phrase."""
         return names(self.display_names(ids))
 
     def display_name(self, name: str) -> str:
-        """`describe` for the member of this name. Any other name stays."""
+        """The display name of the member with this name. An unknown name is returned unchanged."""
         return self.describe([member.id for member in self.epoch.members if member.name == name]) or name
 
     def display_names(self, ids: Collection[str]) -> list[str]:
-        """The names of these members, with a machine in place of all its members, and a path for a member on a disk."""
-        words = []
+        """Names for users: the machine if all its members are meant, "PATH on MACHINE" for a disk, else the peer's name."""
+        labels = []
         for machine, members in self.machines.items():
-            some = [member for member in members if member.id in ids]
-            if self.by_machine and some == members and len(self.machines) > 1:
-                words.append(machine)
+            selected = [member for member in members if member.id in ids]
+            if self.by_machine and selected == members and len(self.machines) > 1:
+                labels.append(machine)
                 continue
-            for member in some:
+            for member in selected:
                 disk = self.disks.of_member.get(member.id)
-                words.append(f"{disk['path']} on {machine}" if disk else member.name)
-        former = [one for one in self.epoch.everybody if one.id in ids and one not in self.epoch.members]
-        return words + [one.name for one in former]
+                labels.append(f"{disk['path']} on {machine}" if disk else member.name)
+        former = [
+            member for member in self.epoch.everybody if member.id in ids and member not in self.epoch.members
+        ]
+        return labels + [member.name for member in former]
 
     # --- all of them
 
     @cached_property
     def is_drill(self) -> bool:
+        """Whether this cluster was set up only to rehearse a restore from a backup."""
         machines = (self.info(member.id).get("machine") for member in self.answering)
         return any(machine and machine.get("drill") for machine in machines)
 
     @cached_property
     def paused_workers(self) -> set[str]:
         """The workers that an operator has paused on a member that answers. A drill pauses its webhooks by itself."""
-        workers = (one for member in self.answering for one in self.healing(member.id).get("workers", ()))
-        names = {one["name"] for one in workers if one["state"] == "paused"}
-        return names - {"notifications"} if self.is_drill else names
+        workers = (
+            worker for member in self.answering for worker in self.healing(member.id).get("workers", ())
+        )
+        paused = {worker["name"] for worker in workers if worker["state"] == "paused"}
+        return paused - {"notifications"} if self.is_drill else paused
 
     @cached_property
     def upgrade_to(self) -> int | None:
@@ -378,30 +395,31 @@ class Snapshot:
 
     @cached_property
     def skews(self) -> dict[str, float]:
-        """Member -> seconds by which its clock is ahead of the median, for this peer and the `answering` members whose
-        last answer had a usable time.
+        """Member id -> seconds by which its clock is ahead of the median. Clocks affect only the times that users see.
 
-        The median shows which clock is wrong, even if it is this peer's own. With two clocks that cannot be known, and
-        the faster one is reported as ahead. Of several machines each has one vote.
+        The median, in which each machine has one vote, shows which clock is wrong even if it is this peer's own. With two
+        clocks that cannot be known, and the faster one is reported as ahead. Members without a usable time are absent.
         """
         offsets = {m.id: self._offsets[m.id] for m in self.answering if m.id in self._offsets} | {
             self.me: 0.0
         }
-        machines = ([offsets[one.id] for one in own if one.id in offsets] for own in self.machines.values())
-        middle = median_low([median_low(one) for one in machines if one] or [0.0])
-        return {member: round(offset - middle, 3) for member, offset in offsets.items()}
+        per_machine = (
+            [offsets[m.id] for m in members if m.id in offsets] for members in self.machines.values()
+        )
+        median = median_low([median_low(values) for values in per_machine if values] or [0.0])
+        return {member: round(offset - median, 3) for member, offset in offsets.items()}
 
     @cached_property
     def reports(self) -> list[reasons.Reported]:
-        """What the living members report about themselves, for `reasons`. For a silent one, only its flags in gossip."""
-        found: list[reasons.Reported] = []
+        """(name, report, gossip flags) for each living member. The report of a silent one is stale, so it is {}."""
+        reports: list[reasons.Reported] = []
         for member in self.living:
-            if self.disks.ails(member.id):  # its peer has ended, which gossip learns later
+            if self.disks.ails(member.id):  # its process has exited, which gossip learns later
                 continue
             view = self.views.get(member.id)
             info: Report = {} if member.id in self.silent else self.info(member.id)
-            found.append((member.name, info, view.flags if view is not None else ()))
-        return found
+            reports.append((member.name, info, view.flags if view is not None else ()))
+        return reports
 
 
 def flags_of(view: MemberView) -> list[str]:

@@ -1,6 +1,7 @@
-"""Judges how one peer is doing, from its entry in /v1/cluster/nodes. Pure: clients use it for answers of older peers.
+"""Sums up one peer's entry in /v1/cluster/nodes as its "standing": a word such as "catching up", and a severity. Pure.
 
-Also what else `atoll` and `atoll top` must show alike.
+Peers add the standing to their answers, and clients compute it themselves for the answers of older peers. The module also
+has the other display rules that `atoll` and `atoll top` share: free space, and which fragments of a chunk to list.
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ if TYPE_CHECKING:
 FINE: Final = "fine"
 MIND: Final = "mind"
 ACT: Final = "act"
+"""The severities, which the API calls `look`: nothing to do; keep an eye on it; someone must act."""
 
 LIVING: Final = ("alive", "suspect")
+"""The gossip states of a peer that has not been given up."""
 DOWN_WORDS: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
 CATCHING_UP: Final = "catching up"
 FLAG_WORDS: Final = {
@@ -24,7 +27,7 @@ FLAG_WORDS: Final = {
     "slow": "slow disk",
     "blocked": "hangs at times",
 }
-"""The worst first."""
+"""The word for each gossip flag, worst first."""
 DISK_WORDS: Final = {
     "member": "starting",
     "new": "joining",
@@ -33,47 +36,47 @@ DISK_WORDS: Final = {
     "waiting": "needs a command",
     "left": "removed",
 }
-"""Words for the states of a disk on which no member answers."""
+"""The word for each state of a disk while no peer on it answers."""
 DISK_CODES: Final = {"failed": "disk_failed", "not_mounted": "disk_not_mounted", "waiting": "disk_waiting"}
 """The health code of each state of a disk that needs an operator."""
 MAX_SKEW_S: Final = 5.0
 """A clock that differs from the others by more than this is reported."""
 FILLING, NEARLY_FULL = 0.85, 0.95
-"""From these parts of its room on, a peer's space is to be kept in mind, and somebody should act."""
+"""The used fractions from which a peer's space has the severity MIND and ACT."""
 
 
 def with_standing(node: NodeFacts) -> Node:
-    """The node with its `standing`. One that it has already is kept."""
+    """A standing that the node already has is kept."""
     return {"standing": standing_of(node), **node}
 
 
 def standing_of(node: NodeFacts) -> Standing:
-    word, look = _worst(node)
-    part, skew_s = used_part(node), node.get("clock_skew_s")
+    word, severity = _worst_condition(node)
+    used, skew_s = used_part(node), node.get("clock_skew_s")
     return {
         "word": word,
-        "look": look,
+        "look": severity,
         "down": node.get("state") not in LIVING or has_unusable_disk(node),
-        "space": None if part is None else space_severity(part),
+        "space": None if used is None else space_severity(used),
         "clock": None if skew_s is None else MIND if is_skewed(skew_s) else FINE,
     }
 
 
 def free_bytes(node: NodeFacts) -> int | None:
-    """How much more it can take. An older peer tells only its capacity."""
+    """None if unknown. An older peer reports no free space, so it is derived from the capacity."""
     if (used := node.get("used_bytes")) is None or not node.get("capacity_bytes"):
         return None
     return max(0, node["capacity_bytes"] - used) if (free := node.get("free_bytes")) is None else free
 
 
 def used_part(node: NodeFacts) -> float | None:
-    """How full it is, from 0 to 1. Other files on its disk count as if the disk were smaller."""
+    """How full the peer is, from 0 to 1. Other files on its disk count as if the disk were smaller."""
     used, free = node.get("used_bytes") or 0, free_bytes(node)
     return None if free is None else used / (used + free) if free else 1.0
 
 
 def has_unusable_disk(node: NodeFacts) -> bool:
-    """Whether its supervisor says that it cannot run on its disk. Gossip takes some seconds longer to notice."""
+    """Whether `atoll serve` reports that the peer cannot run on its disk. Gossip notices that some seconds later."""
     return "disk" in node and node["disk"]["state"] in DISK_CODES
 
 
@@ -85,7 +88,7 @@ def space_severity(used_part: float) -> Look:
     return ACT if used_part >= NEARLY_FULL else MIND if used_part >= FILLING else FINE
 
 
-def _worst(node: NodeFacts) -> tuple[str, Look]:
+def _worst_condition(node: NodeFacts) -> tuple[str, Look]:
     state, ring = node.get("state", "unknown"), node.get("ring", "active")
     if has_unusable_disk(node):
         return node["disk"]["word"], ACT
@@ -98,12 +101,21 @@ def _worst(node: NodeFacts) -> tuple[str, Look]:
             return word, MIND
     if ring != "active":
         return ring, FINE if ring == "drained" else MIND
+    # "whole" is false while the peer may lack copies.
     return ("alive", FINE) if node.get("whole", True) else (CATCHING_UP, MIND)
 
 
 def fragments_to_show(chunk: Chunk) -> list[Fragment]:
-    """A chunk's fragments, without its empty seats while it is in another form."""
+    """The erasure-coded fragments to list for a chunk.
+
+    While the chunk is still stored as full copies, or only in misplaced fragments, the fragments that it does not have yet
+    are left out, because they are not lost.
+    """
     fragments = chunk.get("fragments", [])
-    there = [one for one in fragments if one["node"] and one["node"].get("holds")]
-    has_copy = any(one.get("holds") for one in chunk["copies"])
-    return there if has_copy or (there and all(one.get("misplaced") for one in there)) else fragments
+    stored = [fragment for fragment in fragments if fragment["node"] and fragment["node"].get("holds")]
+    has_copy = any(owner.get("holds") for owner in chunk["copies"])
+    return (
+        stored
+        if has_copy or (stored and all(fragment.get("misplaced") for fragment in stored))
+        else fragments
+    )

@@ -1,4 +1,7 @@
-"""Notes about a missing backup or alert, which are no faults, and the state of the alerts."""
+"""The status of two precautions: notes that no backup or no alert is set up, and a summary of how alerts are delivered.
+
+A note is advice. It does not affect the cluster's health.
+"""
 
 from peer.base.times import iso_time
 from peer.base.words import with_verb
@@ -6,41 +9,43 @@ from peer.reports.records import AlertSummary, Reason
 from peer.status.members import Snapshot
 
 
-def missing(snapshot: Snapshot) -> list[Reason]:
-    """None for a drill, nor for single peers on one machine, as under `atoll dev`."""
+def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
+    """Throwaway clusters get no notes: a drill (a test restore), or separate peers on one machine, as under `atoll dev`."""
     if snapshot.is_drill or (not snapshot.by_machine and len(snapshot.machines) == 1):
         return []
     notes: list[Reason] = []
     if not snapshot.backups:
         message = "There is no backup. Add one on another disk or store: see `atoll backup add --help`."
         notes.append({"code": "no_backup", "message": message})
-    alerting = {peer.zone for peer in snapshot.answering if snapshot.info(peer.id).get("alerts")}
-    if silent := sorted({peer.zone for peer in snapshot.answering} - alerting):
+    with_alerts = {peer.zone for peer in snapshot.answering if snapshot.info(peer.id).get("alerts")}
+    if without_alerts := sorted({peer.zone for peer in snapshot.answering} - with_alerts):
         option = (
-            f"the same `--alert` as {min(alerting)}"
-            if alerting
+            f"the same `--alert` as {min(with_alerts)}"
+            if with_alerts
             else "`--alert` and a mail address or webhook"
         )
         message = (
-            f"{with_verb(silent, 'sends', 'send')} no alerts, so a fault may go unnoticed."
-            f" Restart {'them, one at a time,' if silent[1:] else 'it'} with {option}."
+            f"{with_verb(without_alerts, 'sends', 'send')} no alerts, so a fault may go unnoticed."
+            f" Restart {'them, one at a time,' if without_alerts[1:] else 'it'} with {option}."
         )
         notes.append({"code": "no_alert", "message": message})
     return notes
 
 
-def alerts(snapshot: Snapshot) -> AlertSummary | None:
-    stances = [
-        (receiver, stance)
+def alert_summary(snapshot: Snapshot) -> AlertSummary | None:
+    """None if no answering peer has a receiver of alerts."""
+    # A peer reports two notifier states for each receiver. Older versions lack the second, "later".
+    states = [
+        (receiver, state)
         for peer in snapshot.answering
         for receiver, report in snapshot.info(peer.id).get("alerts", {}).items()
-        for stance in (report, report.get("later", report))
+        for state in (report, report.get("later", report))
     ]
-    if not stances:
+    if not states:
         return None
-    sent_us = max(stance["told"][0] for _, stance in stances)
+    sent_us = max(state["told"][0] for _, state in states)  # "told" is the last message, [0] its time
     return {
-        "receivers": len({receiver for receiver, _ in stances}),
-        "failing": len({receiver for receiver, stance in stances if stance["failures"]}),
+        "receivers": len({receiver for receiver, _ in states}),
+        "failing": len({receiver for receiver, state in states if state["failures"]}),
         "last_sent": iso_time(sent_us) if sent_us else None,
     }

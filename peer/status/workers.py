@@ -1,7 +1,7 @@
-"""The background workers of all peers: their state, and commands that pause, resume, start or throttle them.
+"""Lists the background workers (repair, scrub and so on) of all peers, and pauses, resumes, starts or throttles them.
 
-A command goes to every peer, or to one. Pauses and limits are stored durably. The answer names the peers that did not reply:
-perhaps nothing has changed there. It also names the peers that could not execute the command, each with its error.
+A command goes to every peer, or to one. Pauses and limits are stored durably. The answer names the peers that failed, each
+with its error, and those that did not reply, where the command may or may not have taken effect.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from peer.status.members import in_order
 from peer.status.verdict.work import judged
 from ring.members import Member
 
-COMMAND_S = 5.0
+COMMAND_DEADLINE_S = 5.0
 VERBS = ("pause", "resume", "start", "throttle")
 ALL = "all"
 
@@ -33,48 +33,54 @@ ALL = "all"
 class WorkersView:
     """Answers /v1/cluster/workers, and executes commands that other peers forward."""
 
-    def __init__(self, replica: Replica, workers: Workers, peers: ClusterView, rate_limit: RateLimit) -> None:
+    def __init__(
+        self, replica: Replica, workers: Workers, cluster: ClusterView, rate_limit: RateLimit
+    ) -> None:
         """Register with `replica` as the handler of WORKERS messages. `workers` are this peer's own."""
         self._replica = replica
         self._workers = workers
-        self._peers = peers
+        self._cluster = cluster
         self._rate_limit = rate_limit
         replica.serve(messages.Workers, self._on_command, votes=False)
 
     async def list_workers(self) -> records.Workers:
-        """The workers of the members that answer. Only living members are asked, and their answers may be a second old."""
-        return self.list_from_reports(await self._peers.poll_reports())
+        """Only living members are asked, and their answers may be a second old."""
+        return self.list_from_reports(await self._cluster.poll_reports())
 
     def list_from_reports(self, infos: Mapping[str, Report]) -> records.Workers:
-        """The workers of the members in `infos`, which has their reports by id. No peer is asked."""
+        """`infos` has the reports of the members that answered, by id."""
         workers: list[records.Worker] = []
         for member in self._members():
             if member.id in infos:
-                workers += self._shown(member, infos[member.id].get("healing", {}).get("workers", []))
+                workers += self._to_records(member, infos[member.id].get("healing", {}).get("workers", []))
         failed: list[records.Failure] = [
-            {"node": one.name, "message": "it did not answer"}
-            for one in self._members()
-            if one.id not in infos
+            {"node": member.name, "message": "it did not answer"}
+            for member in self._members()
+            if member.id not in infos
         ]
         answer = judged({"workers": workers, "failed": failed})
         if limit := self._replica.throttle.bandwidth.bytes_per_s:
-            obeyed = {member: info.get("healing", {}).get("bytes_per_s") for member, info in infos.items()}
-            unlimited = [one.name for one in self._members() if obeyed.get(one.id, limit) != limit]
+            limits = {member: info.get("healing", {}).get("bytes_per_s") for member, info in infos.items()}
+            unlimited = [member.name for member in self._members() if limits.get(member.id, limit) != limit]
             answer.update({"bytes_per_s": limit, "unlimited": unlimited})
         return answer
 
     async def limit_bandwidth(self, bytes_per_s: int) -> records.Workers:
-        """Set the cluster's limit between machines; 0 lifts it. `failed` names the members that do not obey yet."""
+        """Limit background traffic between machines; 0 lifts the limit. `failed` lists the members that lack it so far."""
         members = self._members()
         poll = await self._rate_limit.set(bytes_per_s, [member.id for member in members])
-        why = {member: "it did not answer, and learns the limit when it is back" for member, _ in poll.silent}
+        problems = {
+            member: "it did not answer, and learns the limit when it is back" for member, _ in poll.silent
+        }
         for refuser, reply in poll.refusals:
             if not is_too_old(reply):
-                why[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
+                problems[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
             elif bytes_per_s:
-                why[refuser] = "it is too old to obey the limit; upgrade it"
+                problems[refuser] = "it is too old to obey the limit; upgrade it"
         failed: list[records.Failure] = [
-            {"node": one.name, "message": why[one.id]} for one in members if one.id in why
+            {"node": member.name, "message": problems[member.id]}
+            for member in members
+            if member.id in problems
         ]
         if not poll.oks:
             raise Unavailable(f"no peer has stored the limit ({poll.summary()}); try again")
@@ -84,12 +90,10 @@ class WorkersView:
         return answer
 
     async def command(self, verb: str, worker: str, node: str | None, value: float) -> records.Workers:
-        """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`
-        is for `throttle`: items a second, 0 for no limit.
+        """Send one of VERBS for a worker, or for ALL, to one node, or to all members if `node` is None.
 
-        Returns `workers`, those concerned in their new state, and `failed`, the members that did not answer within
-        COMMAND_S or could not execute it. Raises NotFound for an unknown verb, worker or node, and Unavailable if
-        `node` is this peer and it has left the ring.
+        `value` is for "throttle": items per second, 0 for no limit. The answer has the affected workers in their new
+        state. Raises NotFound for an unknown verb, worker or node.
         """
         if verb not in VERBS:
             raise NotFound(
@@ -99,30 +103,33 @@ class WorkersView:
         if not set(names) <= set(self._workers.known):
             known = ", ".join(self._workers.known)
             raise NotFound(f"there is no worker {worker[:80]!r}; there are {known}", code="NoSuchWorker")
-        members = [self._peers.find(node)] if node is not None else self._members()
+        members = [self._cluster.find(node)] if node is not None else self._members()
         message = messages.Workers(0, verb, names, value)
         ids = [member.id for member in members]
-        poll = Poll(self._replica.env, self._replica.send, message, ids, COMMAND_S)
+        poll = Poll(self._replica.env, self._replica.send, message, ids, COMMAND_DEADLINE_S)
         await poll.run()
-        told = {member: reply.items for member, reply in poll.oks}
+        replies = {member: reply.items for member, reply in poll.oks}
         workers = [
-            one for member in members if member.id in told for one in self._shown(member, told[member.id])
+            entry
+            for member in members
+            if member.id in replies
+            for entry in self._to_records(member, replies[member.id])
         ]
-        why = dict.fromkeys(ids, "it did not answer; perhaps nothing has changed there")
+        problems = dict.fromkeys(ids, "it did not answer; perhaps nothing has changed there")
         for refuser, reply in poll.refusals:
-            why[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
+            problems[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
         failed: list[records.Failure] = [
-            {"node": one.name, "message": why[one.id]} for one in members if one.id not in told
+            {"node": member.name, "message": problems[member.id]}
+            for member in members
+            if member.id not in replies
         ]
         return judged({"workers": workers, "failed": failed})
 
     def _members(self) -> list[Member]:
-        """The members of the present epoch, dead ones included, in the order in which they are shown."""
         return in_order(self._replica.epoch.members)
 
     @staticmethod
-    def _shown(member: Member, statuses: Sequence[WorkerReport]) -> list[records.Worker]:
-        """The workers of one member in the JSON of the API."""
+    def _to_records(member: Member, statuses: Sequence[WorkerReport]) -> list[records.Worker]:
         node = {"id": member.id, "name": member.name}
         return [
             cast(

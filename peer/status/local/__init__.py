@@ -1,13 +1,13 @@
-"""What this peer reports about itself.
+"""What this peer measures and reports about itself. Start at `about`.
 
-about         what this peer reports about itself
+about         builds the report that other peers poll
 sources       the parts of the peer that `about` reads
-space         what takes the space on its disks
+space         what uses the space on its disks
 arrivals      the peers that wait to be admitted
-installation  whether this program could start again
-interface     its IP and MAC address
+installation  checks that this program could start again
+interface     its IP and MAC addresses
 vpn           which of its addresses are on a VPN
-vitals        the condition of disk and event loop, as flags in gossip
-damage_log    when it has found damage on its disk
+vitals        watches disks and event loop, and sets flags in gossip
+damage_log    the times at which it found damaged data
 looplag       detects that the event loop stands still
 """

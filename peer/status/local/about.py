@@ -1,4 +1,8 @@
-"""What a peer reports about itself, to other peers and through the API: its present figures."""
+"""Builds the report that a peer gives about itself: its current figures and faults.
+
+Other peers poll this report, and all of cluster status is computed from it. `peer.reports.report.Report` explains each
+key; the keys are part of the protocol between peers. `Sources` holds the parts of the peer that the figures come from.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +33,13 @@ from peer.status.verdict.service import UPLOAD_POOL
 
 
 def about(sources: Sources) -> Report:
-    """What this peer reports about itself. Raises Unavailable before this peer is in a ring."""
-    full = sources.files.full  # first, as it measures the free space for the stats
+    """Build the full report. Raises Unavailable before this peer is in a ring."""
+    full = sources.files.full  # read first, because it measures the free space that `stats` shows
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
-    pending, doubts = sources.healing.pending, not_alive(sources)
+    pending, suspected_or_dead = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     disks = sources.board.notice().disks if sources.board is not None else ()
-    in_rows, apart = rows.used_bytes, sources.directory.rows_apart
+    database_bytes, database_path = rows.used_bytes, sources.directory.rows_apart
     return {
         **watched(sources),
         **_machine(sources),
@@ -44,7 +48,7 @@ def about(sources: Sources) -> Report:
             **files,
             **rows.stats,
             "sequence": rows.sequence,
-            "room_bytes": files["room_bytes"] + in_rows,
+            "room_bytes": files["room_bytes"] + database_bytes,
             "capacity_bytes": sources.capacity_bytes,
         },
         "traffic": requests.traffic(),
@@ -54,15 +58,20 @@ def about(sources: Sources) -> Report:
         },
         "pending": bytes(bitmap(pending, replica.epoch.partition_power)) if pending else b"",
         "believes": {
-            member: "unknown" if view is None else cast(Doubt, view.state) for member, view in doubts.items()
+            member: "unknown" if view is None else cast(Doubt, view.state)
+            for member, view in suspected_or_dead.items()
         },
         "heard_s": {
-            member: round(view.last_heard_s, 1) for member, view in doubts.items() if view is not None
+            member: round(view.last_heard_s, 1)
+            for member, view in suspected_or_dead.items()
+            if view is not None
         },
-        "called_at": {member: sources.address_of(member) for member in doubts},
+        "called_at": {member: sources.address_of(member) for member in suspected_or_dead},
         "unreached": running.membership.links.unreached() if running.membership is not None else {},
         "lossy": running.membership.links.lossy() if running.membership is not None else {},
-        "round_trips_s": distances.to_report(replica.epoch.members, replica.preference.round_trip_s, doubts),
+        "round_trips_s": distances.to_report(
+            replica.epoch.members, replica.preference.round_trip_s, suspected_or_dead
+        ),
         "forgetful": sorted(running.forgetful),
         "rolled_back": sorted(replica.identity.old_copies),
         "given_up": running.given_up,
@@ -87,11 +96,11 @@ def about(sources: Sources) -> Report:
         "damage_found_s": running.damage_found_s(),
         "failing": FAILURES.latest(),
         "growth": running.growth(),
-        "space": space_report(sources, doubts),
-        "used_bytes": files.get("live_bytes", 0) + in_rows,
+        "space": space_report(sources, suspected_or_dead),
+        "used_bytes": files.get("live_bytes", 0) + database_bytes,
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),
-        "rows_apart": None if apart is None else (file_system(apart), str(apart)),
+        "rows_apart": None if database_path is None else (file_system(database_path), str(database_path)),
         "full": full_disk(full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
@@ -101,7 +110,7 @@ def about(sources: Sources) -> Report:
 
 
 def counters(sources: Sources) -> Report:
-    """The part of `about` from which the history of requests is made."""
+    """The part of the report from which the history of requests is made."""
     return {
         "process": _process(sources.running.started_s),
         "requests": sources.requests.summary(),
@@ -110,13 +119,13 @@ def counters(sources: Sources) -> Report:
 
 
 def activity(sources: Sources) -> object:
-    """A value that changes with nearly all that `watched` shows, and is far cheaper."""
-    workers = [(one.done, one.last_error) for one in sources.healing.workers.known.values()]
+    """A cheap value that changes whenever nearly anything in `watched` does, so that an idle peer can skip that call."""
+    workers = [(worker.done, worker.last_error) for worker in sources.healing.workers.known.values()]
     return sources.rows.sequence, sources.requests.begun, sources.vitals.lag.count, workers
 
 
 def watched(sources: Sources) -> Report:
-    """The part of `about` that is looked at regularly, for the journal and for series of errors."""
+    """The part of the report that the peer itself checks regularly, to write its journal and to notice runs of errors."""
     replica, running, chunks, healing = sources.replica, sources.running, sources.chunks, sources.healing
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     if running.upload_turns is not None:
@@ -149,15 +158,18 @@ def _certificate(sources: Sources) -> Certificate | None:
     certificate = running.certificates.info()
     certificate["links_url"] = redacted(running.links_url)
     if certificate["mode"] == "files" and me and running.membership is not None:
-        present = next((view.host for view in running.membership.members() if view.id == me.id), me.host)
-        if is_left_behind(certificate["names"], me.host, present):
-            certificate["lacks"] = present
+        current_host = next((view.host for view in running.membership.members() if view.id == me.id), me.host)
+        if is_left_behind(certificate["names"], me.host, current_host):
+            certificate["lacks"] = current_host  # the certificate is for a former address
     return certificate
 
 
 def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0) -> str:
-    """What this peer's full disk refuses, in words; "" while it has room. `why`: the reason why chunks are refused, if they
-    are. `roomy`: whether the metadata database has room. `stranded_bytes`: as in `SqliteRows`."""
+    """Describe what this peer's full disk refuses; "" if it is not full.
+
+    `why` is the reason why chunks are refused, if they are. `roomy` is true if the metadata database has space left.
+    `stranded_bytes` is free space inside the database file, which chunks cannot use.
+    """
     if why and stranded_bytes >> 20:
         why += f"; {stranded_bytes >> 20} MiB in its database are free only for small objects"
     if not roomy:
@@ -169,26 +181,27 @@ def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0) -> str:
 
 
 def not_alive(sources: Sources) -> dict[str, MemberView | None]:
-    """Member id -> what gossip knows about it (None if nothing), for the members whose state is not "alive", suspects
-    included. Former members count while the ring is being changed. Empty before gossip has started. This peer is never
-    included."""
+    """The other members that gossip does not believe alive, suspects included, each with what gossip knows or None."""
     membership, replica = sources.running.membership, sources.replica
     if membership is None:
         return {}
     views = {view.id: view for view in membership.members()}
-    found = {member.id: views.get(member.id) for member in replica.epoch.everybody}
+    by_member = {member.id: views.get(member.id) for member in replica.epoch.everybody}
     return {
         member: view
-        for member, view in found.items()
+        for member, view in by_member.items()
         if member != replica.me and (view is None or view.state != "alive")
     }
 
 
 def _machine(sources: Sources) -> Report:
+    """Empty unless this peer runs under `atoll serve`."""
     if (board := sources.board) is None:
         return {}
-    name, own, given = board.notice().machine
-    machine = MachineReport(supervisor=board.id, name=name, host_name=own, given=given, zone=sources.zone)
+    name, host_name, is_given = board.notice().machine
+    machine = MachineReport(
+        supervisor=board.id, name=name, host_name=host_name, given=is_given, zone=sources.zone
+    )
     if is_service():
         machine["service"] = True
     if _is_drill():
@@ -197,7 +210,7 @@ def _machine(sources: Sources) -> Report:
 
 
 def _is_drill() -> bool:
-    """`atoll setup` keeps its state beside the settings file (`tools.cli.setup.state`)."""
+    """Whether `atoll setup` made this machine to rehearse a restore. It stores its state beside the settings file."""
     try:
         state = json.loads(Path(os.environ["ATOLL_CONFIG"]).with_name("setup.json").read_bytes())
     except (KeyError, OSError, ValueError):

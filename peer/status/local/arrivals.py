@@ -1,4 +1,4 @@
-"""The peers that are known to be on their way into the ring, so that status does not ask for more."""
+"""Tracks the peers that are about to join the ring, so that status does not advise adding machines that are on their way."""
 
 from __future__ import annotations
 
@@ -7,20 +7,19 @@ from collections.abc import Iterable
 from typing import Final
 
 ASKS_AGAIN_S: Final = 20.0
-"""A peer that waits for its turn repeats its request within this time."""
+"""A peer that waits to be admitted repeats its request within this time, so it is expected for this long."""
 STARTS_S: Final = 60.0
 """How long a peer that `atoll dev` starts is expected."""
 KEPT_MOST: Final = 64
+"""At most this many peers are remembered; the oldest entries are dropped."""
 
 
 class Arrivals:
-    """Peers by name, each with its zone ("" if unknown) and the time until which it is expected."""
-
     def __init__(self) -> None:
-        self._expected: dict[str, tuple[str, float]] = {}
+        self._expected: dict[str, tuple[str, float]] = {}  # name -> (zone or "", expected until)
 
     def expect(self, peers: Iterable[tuple[str, str]], for_s: float) -> None:
-        """`peers`: pairs of name and zone."""
+        """Expect these (name, zone) pairs for the next `for_s` seconds."""
         until_s = time.monotonic() + for_s
         kept = [(name, self._expected[name]) for name in self.expected()]
         self._expected = dict([*kept, *((name, (zone, until_s)) for name, zone in peers)][-KEPT_MOST:])
@@ -30,10 +29,10 @@ class Arrivals:
             self._expected.pop(name, None)
 
     def expected(self) -> dict[str, str]:
-        """Name -> zone."""
+        """The zone of each peer that is still expected, by name."""
         now = time.monotonic()
         return {name: zone for name, (zone, until_s) in self._expected.items() if now < until_s}
 
 
 ARRIVALS: Final = Arrivals()
-"""Those of this process."""
+"""Shared by the whole process: admission and `atoll dev` write it, and the status report reads it."""

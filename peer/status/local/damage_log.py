@@ -1,4 +1,7 @@
-"""Remembers when this peer has found damage on its disk. Repair hides each case within seconds, but not their number."""
+"""Remembers when this peer found damaged data on its disk, so that status can warn of an unreliable disk.
+
+Repair fixes each case within seconds, so without this log nobody would notice that damage keeps recurring.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ from peer.jobs.workers import Notes
 
 KEY: Final = b"damage/found"
 RECURRING_COUNT: Final = 3
+"""This many findings within WINDOW_DAYS make a disk unreliable."""
 WINDOW_DAYS: Final = 90
 """Long enough for three scrubs."""
 MIN_GAP_S: Final = 60
@@ -19,7 +23,7 @@ MIN_GAP_S: Final = 60
 
 
 def with_finding(found_s: Sequence[int], now_s: int) -> list[int]:
-    """The last RECURRING_COUNT findings. Those in the future, left by a wrong clock, are dropped."""
+    """Add a finding, and keep the last RECURRING_COUNT. Times in the future, left by a wrong clock, are dropped."""
     past = [at_s for at_s in found_s if at_s <= now_s]
     return past if past and now_s - past[-1] < MIN_GAP_S else [*past, now_s][-RECURRING_COUNT:]
 
@@ -34,7 +38,7 @@ class DamageLog:
         self.found_s: list[int] = list(notes.load(KEY, ()))
 
     def note(self) -> None:
-        """Damage was found just now, so the disk is awake."""
+        """Record a finding now. The disk has just been read, so writing to it does not wake it from standby."""
         before, self.found_s = self.found_s, with_finding(self.found_s, self._env.wall_us() // 1_000_000)
         if self.found_s != before:
             self._env.spawn(self._store(), "record of damage")

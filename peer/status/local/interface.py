@@ -1,4 +1,4 @@
-"""The network interface through which others reach this peer: its IP address, and its MAC address."""
+"""Lists this machine's network interfaces and addresses (Linux only), and finds the one at which others reach this peer."""
 
 from __future__ import annotations
 
@@ -17,14 +17,16 @@ from peer.reports.records import Network
 from ring.members import Member
 
 SIOCGIFADDR: Final = 0x8915
+"""The ioctl that returns an interface's IPv4 address."""
 KEPT_S: Final = 30.0
+"""How long `interface_of` caches its result."""
 NO_MAC: Final = "00:00:00:00:00:00"
 """The address that Linux shows for the loopback interface, which has none."""
 SYSTEM: Final = Path("/sys/class/net")
 GLOBAL_V6: Final = "00"
 """The scope in /proc/net/if_inet6 of addresses that other machines can reach."""
-FLEETING_V6: Final = 0x01 | 0x08 | 0x20 | 0x40
-"""The flags there of temporary, duplicate, deprecated and tentative addresses."""
+UNSTABLE_V6: Final = 0x01 | 0x08 | 0x20 | 0x40
+"""The flags in that file for temporary, duplicate, deprecated and tentative addresses."""
 _VIRTUAL: Final = re.compile(
     r"docker|br-[0-9a-f]{12}|podman|cni|flannel|(vir|lxc|lxd|incus)br|tun|tap|wg|tailscale|zt"
 )
@@ -38,33 +40,30 @@ class Interface(NamedTuple):
 
 
 def interface_of(member: Member | None) -> Network | None:
-    """The interface that has the address in `member`, this peer's entry in the ring. None if `member`
-    is None or no interface is found. Cached for KEPT_S at most.
-
-    If `interfaces` does not list that address, as with a host name, a secondary IPv4 address or behind a NAT, the first
-    one with a MAC address is taken.
-    """
+    """The interface at which `member`, this peer's entry in the ring, is reached; None if there is none."""
     if member is None:
         return None
-    found = _chosen(member.host, int(time.monotonic() / KEPT_S))
-    return {"ip": found.ip, "mac": found.mac} if found is not None else None
+    interface = _cached_choice(member.host, int(time.monotonic() / KEPT_S))
+    return {"ip": interface.ip, "mac": interface.mac} if interface is not None else None
 
 
 @lru_cache(maxsize=1)
-def _chosen(host: str, _: int) -> Interface | None:
-    """The interface for an advertised host. The second argument changes every KEPT_S, which ends the cached result."""
+def _cached_choice(host: str, _: int) -> Interface | None:
+    """The second argument changes every KEPT_S, which expires the cached result."""
     return chosen(host, list(interfaces()))
 
 
 def chosen(host: str, found: list[Interface]) -> Interface | None:
-    """The interface in `found` that has the advertised address `host`, else the first one with a MAC address, else
-    None."""
+    """Choose among `found` the interface with the advertised address `host`.
+
+    If none has it (a host name, a secondary IPv4 address, NAT), choose the first with a MAC address.
+    """
     try:
         wanted = str(ipaddress.ip_address(host))
     except ValueError:
         wanted = ""
-    own = next((one for one in found if one.ip == wanted), None)
-    return own or next((one for one in found if one.mac is not None), None)
+    exact = next((interface for interface in found if interface.ip == wanted), None)
+    return exact or next((interface for interface in found if interface.mac is not None), None)
 
 
 def interfaces() -> Iterator[Interface]:
@@ -73,11 +72,11 @@ def interfaces() -> Iterator[Interface]:
 
 
 def stable_addresses(*, ipv6: bool) -> dict[str, str]:
-    """The addresses of IPv6 or IPv4 that are worth telling others, with the names of their interfaces."""
+    """Address -> interface name, for the IPv6 or IPv4 addresses that other machines can reach and rely on."""
     return {
         ip: name
         for ip, name, flags in _addresses()
-        if (":" in ip) == ipv6 and not (flags & FLEETING_V6 or ip.startswith(("127.", "169.254.")))
+        if (":" in ip) == ipv6 and not (flags & UNSTABLE_V6 or ip.startswith(("127.", "169.254.")))
     }
 
 
@@ -87,10 +86,11 @@ def is_virtual(name: str) -> bool:
 
 
 def _addresses() -> Iterator[tuple[str, str, int]]:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asked:
-        for name in _names():
+    """Yield (address, interface name, IPv6 flags)."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        for name in _interface_names():
             try:
-                answer = fcntl.ioctl(asked, SIOCGIFADDR, struct.pack("256s", name.encode()[:15]))
+                answer = fcntl.ioctl(sock, SIOCGIFADDR, struct.pack("256s", name.encode()[:15]))
             except OSError:
                 continue  # it has no IPv4 address
             yield socket.inet_ntoa(answer[20:24]), name, 0
@@ -104,7 +104,7 @@ def _addresses() -> Iterator[tuple[str, str, int]]:
             yield str(ipaddress.IPv6Address(bytes.fromhex(raw))), name, int(flags, 16)
 
 
-def _names() -> list[str]:
+def _interface_names() -> list[str]:
     """The names of all interfaces, oldest first, so that bridges of containers follow the real ones."""
     try:
         return [name for _, name in socket.if_nameindex()]
@@ -112,15 +112,14 @@ def _names() -> list[str]:
         pass
     try:
         files = SYSTEM.glob("*/ifindex")
-        return [name for _, name in sorted((int(one.read_bytes()), one.parent.name) for one in files)]
+        return [name for _, name in sorted((int(file.read_bytes()), file.parent.name) for file in files)]
     except OSError:
         return []
 
 
 def _mac(name: str) -> str | None:
-    """The MAC address of an interface; None if it has none, or if it cannot be read."""
     try:
-        told = (SYSTEM / name / "address").read_text(encoding="ascii").strip()
+        mac = (SYSTEM / name / "address").read_text(encoding="ascii").strip()
     except OSError:
         return None
-    return told if told and told != NO_MAC else None
+    return mac if mac and mac != NO_MAC else None

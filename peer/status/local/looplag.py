@@ -27,7 +27,7 @@ log = logging.getLogger("peer.status.looplag")
 BEAT_S = 0.5
 LATE_S = 1.0
 TOLD_FOR_S = 10.0
-"""A standstill is reported for this long after its end, because a loop that was blocked once is often blocked again."""
+"""Status shows a standstill for this long after its end, because a loop that was blocked once is often blocked again."""
 STACK_DEPTH = 12
 
 
@@ -45,31 +45,33 @@ class LoopLag:
     histogram of the delays of all beats, `now()` a monotonic clock."""
 
     def __init__(
-        self, on_standstill: Callable[[Standstill], None] = lambda one: None, now: Callable[[], float] = time.monotonic
-    ) -> None:  # fmt: skip
+        self,
+        on_standstill: Callable[[Standstill], None] = lambda _: None,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
         self.on_standstill = on_standstill
-        self.count = self.stops = 0  # standstills; those in which the whole process stood still
+        self.count = self.stops = 0  # all standstills, and those of the whole process
         self.late = Durations(LAG_S)
         self.longest_s = 0.0
         self._now = now
         self._last: Standstill | None = None
-        self._beat_s = self._looked_s = now()
-        self._slept_s = 0.0  # how late the thread itself was, at most, since the last beat
-        self._told = False
+        self._beat_s = self._checked_s = now()
+        self._thread_delay_s = 0.0  # the watching thread's own longest delay since the last beat
+        self._has_logged_stack = False
         self._timer: asyncio.TimerHandle | None = None
-        self._ending = threading.Event()
+        self._stop_event = threading.Event()
         self._loop_thread = 0
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         """Start the beat and the watching thread. Call this on the loop's thread."""
-        self._loop_thread, self._ending = threading.get_ident(), threading.Event()
-        self._beat_s = self._looked_s = self._now()
-        threading.Thread(target=self._watch, args=(self._ending,), name="loop-lag", daemon=True).start()
+        self._loop_thread, self._stop_event = threading.get_ident(), threading.Event()
+        self._beat_s = self._checked_s = self._now()
+        threading.Thread(target=self._watch, args=(self._stop_event,), name="loop-lag", daemon=True).start()
         self._beat(loop)
 
     def stop(self) -> None:
-        """Cancel the beat, and tell the watching thread to end. Does not wait for the thread."""
-        self._ending.set()
+        """Cancel the beat, and signal the watching thread to exit. Does not wait for the thread."""
+        self._stop_event.set()
         if self._timer is not None:
             self._timer.cancel()
 
@@ -92,7 +94,6 @@ class LoopLag:
     # --- on the loop
 
     def _beat(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Run `beat`, and schedule the next one."""
         self._timer = loop.call_later(until_tick_s(loop.time(), BEAT_S), self._beat, loop)
         self.beat()
 
@@ -101,24 +102,23 @@ class LoopLag:
         `on_standstill`. Called on the loop every BEAT_S."""
         now = self._now()
         late_s = now - self._beat_s - BEAT_S
-        slept_s = max(self._slept_s, now - self._looked_s - BEAT_S)
-        self._beat_s, self._slept_s, self._told = now, 0.0, False
+        thread_delay_s = max(self._thread_delay_s, now - self._checked_s - BEAT_S)
+        self._beat_s, self._thread_delay_s, self._has_logged_stack = now, 0.0, False
         self.late.observe(max(0.0, late_s))
         if late_s < LATE_S:
             return
-        one = self._last = Standstill(late_s, now, slept_s > late_s / 2)
+        standstill = self._last = Standstill(late_s, now, thread_delay_s > late_s / 2)
         self.count += 1
-        self.stops += one.stopped
+        self.stops += standstill.stopped
         self.longest_s = max(self.longest_s, late_s)
-        what = "this process was stopped" if one.stopped else "the event loop was blocked"
-        log.warning("%s for %.1f s", what, late_s)
-        self.on_standstill(one)
+        cause = "this process was stopped" if standstill.stopped else "the event loop was blocked"
+        log.warning("%s for %.1f s", cause, late_s)
+        self.on_standstill(standstill)
 
     # --- in the thread
 
-    def _watch(self, ending: threading.Event) -> None:
-        """Runs in the thread: calls `check` every BEAT_S, until `stop`."""
-        while not ending.wait(BEAT_S):
+    def _watch(self, stop_event: threading.Event) -> None:
+        while not stop_event.wait(BEAT_S):
             try:
                 self.check()
             except Exception as error:  # noqa: BLE001 - the loop must go on
@@ -129,13 +129,13 @@ class LoopLag:
         stopped. Returns whether it has logged. The watching thread calls this every BEAT_S. It also records that
         thread's delay, for `beat`."""
         now = self._now()
-        self._slept_s = max(self._slept_s, now - self._looked_s - BEAT_S)
-        self._looked_s = now
+        self._thread_delay_s = max(self._thread_delay_s, now - self._checked_s - BEAT_S)
+        self._checked_s = now
         overdue_s = now - self._beat_s - BEAT_S
-        if self._told or overdue_s < LATE_S or self._slept_s > overdue_s / 2:
+        if self._has_logged_stack or overdue_s < LATE_S or self._thread_delay_s > overdue_s / 2:
             return False
-        self._told = True
+        self._has_logged_stack = True
         frame = sys._current_frames().get(self._loop_thread)
-        where = "".join(traceback.format_stack(frame, STACK_DEPTH)) if frame is not None else "  ?\n"
-        log.warning("the event loop has been blocked for %.1f s, here:\n%s", overdue_s, where.rstrip())
+        stack = "".join(traceback.format_stack(frame, STACK_DEPTH)) if frame is not None else "  ?\n"
+        log.warning("the event loop has been blocked for %.1f s, here:\n%s", overdue_s, stack.rstrip())
         return True

@@ -1,4 +1,8 @@
-"""The parts of one peer whose figures `about` and `peer.metrics` read."""
+"""References to the parts of one peer, from which its status report (`about`) and its metrics read their figures.
+
+The runtime fills these in when it assembles the peer. Where a field has no docstring, the key of the same name in
+`peer.reports.report.Report` explains it.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ from peer.tls.certificates import Certificates
 
 
 class ClientCounts(Protocol):
-    """The counted requests of clients. `peer.http.accounting.Requests` implements it."""
+    """Counters of client requests. `peer.http.accounting.Requests` implements it."""
 
     @property
     def begun(self) -> int: ...
@@ -44,7 +48,7 @@ class ClientCounts(Protocol):
         """Body bytes received (`bytes_in`) and sent (`bytes_out`), not counting event streams."""
 
     def durations(self) -> dict[str, list[int]]:
-        """A histogram for each timed kind of request: a count for each bound in REQUEST_S, and one for longer ones."""
+        """A histogram for each timed kind of request: a count for each limit in REQUEST_S, and one for the rest."""
 
 
 @dataclass(slots=True)
@@ -54,7 +58,7 @@ class Running:
     membership: Membership | None = None
     """Gossip; None until this peer is in a ring."""
     links_url: str = ""
-    """With TLS: how the links in mails begin."""
+    """With TLS, the base URL of the links in mails."""
     certificates: Certificates | None = None
     """The TLS certificates for clients; None without TLS, and until this peer is in a ring."""
     damage: str = ""
@@ -62,7 +66,7 @@ class Running:
     keys: BucketKeys | None = None
     """The keys of encrypted buckets."""
     notifications: Callable[[], dict[str, Backlog]] = dict
-    """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
+    """Returns, for each webhook of bucket events, how many events are queued here and since when it refuses them."""
     alerts: Callable[[], dict[str, AlertReport]] = dict
     backups: Callable[[], list[BackupReport]] = list
     restore: Callable[[], RestoreReport | None] = lambda: None
@@ -70,20 +74,24 @@ class Running:
     damage_found_s: Callable[[], list[int]] = list
     growth: Callable[[], list[Sample]] = list
     sums: Callable[[], Sums | None] = lambda: None
-    """Returns the running totals of this peer's rows (`Counting.sums`)."""
+    """Returns the running totals of object sizes in this peer's database."""
     old_seals: Callable[[], bool] = bool
+    """Returns whether some stored secret is still encrypted with a former cluster key."""
     forgetful: set[str] = field(default_factory=set)
-    """Members that lost their databases and asked to be admitted anew."""
+    """Members that lost their databases and asked to be admitted again."""
     given_up: list[str] = field(default_factory=list)
-    """As in `Report`."""
+    """Former members that an operator has declared lost on this peer's disk."""
     mirrors: bool | None = None
-    """As in `Report`."""
+    """In a ring of two disks on one machine, whether this one could continue alone; otherwise None."""
     dispensable: bool = False
+    """While this peer's disk is read-only or hangs, whether the others have a majority and all its data."""
     resigning: bool | None = None
-    """As in `Report`."""
+    """While this peer's disk is read-only or hangs, whether it will exit by itself; otherwise None."""
     service: Service = field(default_factory=Service)
+    """Detects that client requests keep failing."""
     started_s: float = field(default_factory=time.monotonic)
     upload_turns: Turns | None = None
+    """Limits the number of concurrent uploads."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,4 +117,4 @@ class Sources:
     requests: ClientCounts
     running: Running
     board: Board | None = None
-    """The board of this peer's machine; None unless it runs under `atoll serve`."""
+    """Memory shared with this machine's supervisor and other peers; None unless this peer runs under `atoll serve`."""

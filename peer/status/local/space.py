@@ -1,4 +1,7 @@
-"""What takes the space on this peer's disks. All figures come from counters and `statvfs`, so no disk is read."""
+"""Reports what uses the space on this peer's disks. All figures come from counters and `statvfs`, so no disk is read.
+
+`SpaceReport` and `ContentReport` explain the keys.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,13 @@ from peer.status.capacity.room import file_system
 from peer.status.local.sources import Sources
 
 STALE_DAYS = 7
+"""An unfinished multipart upload counts as stale after this many days."""
 
 
 def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | None:
     directory, replica = sources.directory, sources.replica
     store, garbage = sources.chunks.store, sources.healing.garbage
+    # The database and the chunks may be on one file system or on two.
     paths = {
         file_system(path) or replica.me: path
         for path in (directory.rows_path.parent, directory.segments_path)
@@ -43,20 +48,26 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
 
 
 def content(sums: Sums, me: str, not_alive: Collection[str], now_us: int) -> ContentReport | None:
+    """This peer's share of the sizes of all objects; None while it is still counting its rows.
+
+    `sums` has running totals of (bytes, count) by label. Each partition is reported only by its first living owner, so
+    that the reports of all peers add up to the whole cluster.
+    """
     if sums.todo:
         return None
 
-    def counts(owners: tuple[str, ...]) -> bool:
+    def is_first_living_owner(owners: tuple[str, ...]) -> bool:
         return next((owner for owner in owners if owner not in not_alive), None) == me
 
-    # The days of stale uploads are not known, so the recent ones are subtracted. Another clock may be in tomorrow.
+    # Uploads are summed by the day on which they began. The days of stale ones are unknown, so the recent days are
+    # subtracted from the total. These include tomorrow, because another peer's clock may be ahead.
     days = [weights.day_label(max(0, now_us - ago * DAY_US)) for ago in range(-1, STALE_DAYS + 1)]
     labels = [weights.ALL_HEADS, weights.ALL_KEPT, weights.ALL_HISTORY, weights.ALL_SAVED, weights.ALL_INLINE]
     heads, kept, history, saved, inline, uploads, *recent = sums.of(
-        [*labels, weights.ALL_UPLOADS, *days], counts
+        [*labels, weights.ALL_UPLOADS, *days], is_first_living_owner
     )
     return {
-        "current": heads[0] + kept[0],
+        "current": heads[0] + kept[0],  # `kept`: current versions that the history also holds
         "old": max(0, history[0] - kept[0]),
         "unfinished": uploads[0],
         "saved": saved[0],

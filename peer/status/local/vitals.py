@@ -1,9 +1,9 @@
-"""A peer's own condition. It reports faults to the other peers, so that they send requests to healthy ones first.
+"""Watches this peer's disks and event loop, and announces faults, so that other peers prefer healthy ones.
 
 Each fault is a flag in gossip: `full`, `slow` and `read-only` for the disk, `blocked` for the event loop. The others
 ask a peer with a flag last, or not at all. If it answers, its answer counts like any other.
 
-`idle` and `waking` are no faults. They let requests wait for a disk that spins up (`peer.replication.spinup`).
+The flags `idle` and `waking` are not faults. They let requests wait for a disk that spins up (`peer.replication.spinup`).
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from peer.storage.monitor import DiskMonitor
 log = logging.getLogger("peer.status.vitals")
 
 LOOK_S = 0.5
+"""The interval of `Vitals.check`."""
 TRY_OUT_S = 2.0
-"""How often a slow or read-only disk is tested. The test shows that it has recovered, because there may be no requests that
-would."""
+"""How often a slow or read-only disk gets a test write. No request may come that would show that it has recovered."""
 AWAKE_S = 0.25
 """An idle disk that still spins completes a test within this time."""
 
@@ -42,13 +42,12 @@ class _Disk:
     that is the database, in it if it is the directory of segments."""
 
     def __init__(self, monitor: DiskMonitor, path: Path) -> None:
-        """`monitor` times the disk's writes. The disk counts as fast until `check` finds otherwise."""
         self.monitor = monitor
-        self.slow: tuple[str, float] | None = None
+        self.slow: tuple[str, float] | None = None  # the slow operation, and its seconds
         self._path = path
-        self._thread = ThreadPoolExecutor(1, "disk-test")  # shared ones may all hang in this disk
-        self._trial: asyncio.Future[None] | None = None
-        self._tried_s = float("-inf")
+        self._thread = ThreadPoolExecutor(1, "disk-test")  # the shared threads may all hang on this disk
+        self._test_write: asyncio.Future[None] | None = None
+        self._tested_s = float("-inf")
 
     def check(self) -> None:
         """Update `slow` from the monitor, and log when it begins or ends. While the disk is slow, stalled or read-only,
@@ -58,21 +57,21 @@ class _Disk:
             log.warning("%s is slow: one %s took %.1f s", self.monitor, *self.slow)
         elif self.slow is None and before is not None:
             log.warning("%s is as fast as before", self.monitor)
-        ill = self.slow is not None or self.monitor.read_only or self.monitor.stalled()
-        if ill and time.monotonic() - self._tried_s >= TRY_OUT_S:
-            self.try_out()
+        is_faulty = self.slow is not None or self.monitor.read_only or self.monitor.stalled()
+        if is_faulty and time.monotonic() - self._tested_s >= TRY_OUT_S:
+            self.start_test_write()
 
-    def try_out(self) -> asyncio.Future[None]:
+    def start_test_write(self) -> asyncio.Future[None]:
         """Start a test write in a thread, unless one is under way."""
-        if self._trial is None or self._trial.done():
-            self._tried_s = time.monotonic()
+        if self._test_write is None or self._test_write.done():
+            self._tested_s = time.monotonic()
             loop = asyncio.get_running_loop()
-            self._trial = loop.run_in_executor(self._thread, self.monitor.try_out, self._path)
-        return self._trial
+            self._test_write = loop.run_in_executor(self._thread, self.monitor.try_out, self._path)
+        return self._test_write
 
 
 class Listener(Protocol):
-    """Is called on the loop's thread when a peer's condition changes."""
+    """Its methods are called on the loop's thread when a peer's condition changes."""
 
     def flags(self, flags: frozenset[str]) -> None:
         """The flags have changed to these."""
@@ -86,16 +85,16 @@ class Listener(Protocol):
 
 class Vitals:
     """One peer's own condition. `rows` is its metadata database, `segments` its directory of chunks. If they are on two
-    disks, each disk is watched for itself. Call all methods on the event loop's thread."""
+    disks, each disk is watched separately. Call all methods on the event loop's thread."""
 
     def __init__(self, rows: Path, segments: Path, listener: Listener) -> None:
         """Make one DiskMonitor, or two if the paths are on different file systems. Raises OSError if a directory is
         missing."""
-        apart = rows.parent.stat().st_dev != segments.stat().st_dev
-        self.rows = DiskMonitor(place="rows/" if apart else "")
-        self.segments = DiskMonitor(place="segments/") if apart else self.rows
+        on_two_disks = rows.parent.stat().st_dev != segments.stat().st_dev
+        self.rows = DiskMonitor(place="rows/" if on_two_disks else "")
+        self.segments = DiskMonitor(place="segments/") if on_two_disks else self.rows
         self._disks = [_Disk(self.rows, rows)]
-        if apart:
+        if on_two_disks:
             self._disks.append(_Disk(self.segments, segments))
         self.lag = LoopLag(lambda _: listener.standstill())
         self._listener = listener
@@ -112,7 +111,7 @@ class Vitals:
         return max(self.rows.silent(), self.segments.silent())
 
     def flag(self, states: Iterable[tuple[str, bool]]) -> None:
-        """Set or clear flags, given as pairs (flag, whether it is set), and tell the listener if any has changed. If
+        """Set or clear flags, given as pairs (flag, whether it is set), and notify the listener if any has changed. If
         READ_ONLY or FULL is cleared, the listener's `writable` is called first."""
         flags = set(self._flags)
         for name, raised in states:
@@ -124,17 +123,17 @@ class Vitals:
             self._listener.flags(self._flags)
 
     def wake(self) -> dict[DiskMonitor, asyncio.Future[None]]:
-        """Start a test write on each idle disk, and return these."""
-        return {disk.monitor: disk.try_out() for disk in self._disks if disk.monitor.may_sleep()}
+        """Start a test write on each idle disk, and return the futures of these writes."""
+        return {disk.monitor: disk.start_test_write() for disk in self._disks if disk.monitor.may_sleep()}
 
     async def is_waking(self, spin: bool) -> bool:
         """Whether a disk is spinning up. With `spin`, idle disks are woken first."""
-        trials = self.wake() if spin else {}
-        if trials:
-            await asyncio.wait(trials.values(), timeout=AWAKE_S)
+        writes = self.wake() if spin else {}
+        if writes:
+            await asyncio.wait(writes.values(), timeout=AWAKE_S)
         self.check()
-        waits = any(not trial.done() and disk.may_sleep() for disk, trial in trials.items())
-        return waits or WAKING in self._flags
+        is_pending = any(not write.done() and monitor.may_sleep() for monitor, write in writes.items())
+        return is_pending or WAKING in self._flags
 
     async def watch(self) -> NoReturn:
         """Run the loop's watchdog (`lag`), and `check` every LOOK_S, until cancelled. It does not wait for the disk, so
@@ -148,8 +147,7 @@ class Vitals:
             self.lag.stop()
 
     def check(self) -> None:
-        """Check the disks (`_Disk.check`) and the loop, and set or clear their flags by `flag`. FULL is not checked
-        here."""
+        """Update all flags of the disks and the loop, except FULL, which its own check sets through `flag`."""
         for disk in self._disks:
             disk.check()
         states = {
@@ -164,7 +162,10 @@ class Vitals:
     def _read_only(self) -> str:
         """Why disks are read-only, joined by "; "; "" if none is. A full disk does not count."""
         monitors = [disk.monitor for disk in self._disks if disk.monitor.read_only]
-        return "; ".join(f"{one.place}: {one.read_only}" if one.place else one.read_only for one in monitors)
+        return "; ".join(
+            f"{monitor.place}: {monitor.read_only}" if monitor.place else monitor.read_only
+            for monitor in monitors
+        )
 
     def _slow(self) -> SlowDisk | None:
         """The slowest recent operation of the slowest disk, and for how long that disk has hung (`DiskMonitor.silent`),
@@ -172,11 +173,11 @@ class Vitals:
         slow = [(*disk.slow, disk.monitor) for disk in self._disks if disk.slow is not None]
         if not slow:
             return None
-        operation, took_s, monitor = max(slow, key=lambda one: one[1])
-        told: SlowDisk = {"operation": operation, "took_s": round(took_s, 1), "disk": monitor.place}
+        operation, took_s, monitor = max(slow, key=lambda entry: entry[1])
+        report: SlowDisk = {"operation": operation, "took_s": round(took_s, 1), "disk": monitor.place}
         if silent_s := monitor.silent():
-            told["silent_s"] = round(silent_s, 1)
-        return told
+            report["silent_s"] = round(silent_s, 1)
+        return report
 
     def info(self) -> Condition:
         synced = [took_s for disk in self._disks if (took_s := disk.monitor.sync_s()) is not None]

@@ -1,4 +1,4 @@
-"""Tells this machine's addresses on a VPN from those on its LAN, by the names of their interfaces."""
+"""Distinguishes this machine's addresses on a VPN from those on its LAN, by the names of their interfaces."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from peer.status.local.interface import is_virtual, stable_addresses
 
 
 def vpn_of(address: str) -> str:
-    """The interface that has `address` now, if that is a VPN or a bridge for containers; else ""."""
+    """The name of the interface that has `address`, if it is a VPN or a bridge for containers; else ""."""
     name = stable_addresses(ipv6=":" in address).get(address, "")
     return name if is_virtual(name) else ""
 

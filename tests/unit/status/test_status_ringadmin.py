@@ -46,7 +46,7 @@ class Gossip:
 
     find_all = ClusterView.find_all
 
-    def _own_info(self) -> dict[str, object]:
+    def _own_report(self) -> dict[str, object]:
         return {}
 
     def describe_tolerance_after(self, wanted: object) -> str:
