@@ -48,33 +48,18 @@ def current_faults(
     cluster: Cluster, snapshot: Snapshot, reported: Collection[str], *, advances: bool = False
 ) -> set[str]:
     """`cluster` is the status document that was made from `snapshot`. `advances`: whether repairs are making progress."""
-    down = {node["name"] for node in cluster["nodes"] if node["standing"]["down"]}
-    faults = {f"down {name}" for name in down} | _verdict_faults(cluster, reported, advances)
-    conditions = (*cluster["reasons"], *cluster["warnings"])
-    faults |= {f"disk {reason['machine']}" for reason in conditions if reason["code"] in OF_DISKS}
-    silent = snapshot.machines.keys() - {member.zone for member in snapshot.answering}
-    faults |= {f"disk {machine}" for machine in silent}.intersection(reported)
+    down = {f"down {node['name']}" for node in cluster["nodes"] if node["standing"]["down"]}
+    faults = down | _verdict_faults(cluster, reported, advances) | _disk_faults(cluster, snapshot, reported)
     faults |= early_faults(cluster, snapshot, reported)
-    if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
+    if cluster["verdict"] == "unavailable":
+        # Failing backups and requests are mere consequences now, so they raise no alert. Only "down" and "disk" can end.
         return faults | {fault for fault in reported if fault.partition(" ")[0] not in ("down", "disk")}
     faults |= ALERTING_REASONS.intersection(reason["code"] for reason in cluster["reasons"])
-    faults |= {
-        f"{warning['code']} {backup.name}"
-        for backup in snapshot.backups
-        for warning in backup.alert_warnings()
-    }
-    # Status does not call a stopped backup late, but it has not caught up either.
-    stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
-    faults |= {f"backup_late {backup.name}" for backup in stopped}.intersection(reported)
-    if lost := cluster["losses"]["objects"]:  # each power of ten is a new fault
-        faults |= {f"objects_damaged {10**digits}" for digits in range(len(str(lost)))}
-    fractions = used_fractions(cluster, snapshot)
-    for code, limit in SPACE_THRESHOLDS.items():
-        if "disk_full" in faults or any(
-            used >= limit - SLACK * (code in reported) for used in fractions.values()
-        ):
-            faults.add(code)
-    if down:
+    faults |= _backup_faults(snapshot, reported) | _damage_faults(cluster["losses"]["objects"])
+    faults |= _space_faults(
+        used_fractions(cluster, snapshot).values(), reported, is_full="disk_full" in faults
+    )
+    if down:  # the peer that had one of these faults may be the one that is down
         faults |= {*ALERTING_REASONS, *SPACE_THRESHOLDS}.intersection(reported)
     return faults
 
@@ -85,6 +70,40 @@ def _verdict_faults(cluster: Cluster, reported: Collection[str], advances: bool)
     if cluster["verdict"] == "healthy" or (only_repairs and advances and "degraded" not in reported):
         return set()
     return {"degraded", cluster["verdict"]}
+
+
+def _disk_faults(cluster: Cluster, snapshot: Snapshot, reported: Collection[str]) -> set[str]:
+    """Return "disk MACHINE" for each machine with a disk that has failed, is not mounted, or waits for a command."""
+    conditions = (*cluster["reasons"], *cluster["warnings"])
+    faults = {f"disk {reason['machine']}" for reason in conditions if reason["code"] in OF_DISKS}
+    silent_machines = snapshot.machines.keys() - {member.zone for member in snapshot.answering}
+    return faults | {f"disk {machine}" for machine in silent_machines}.intersection(reported)
+
+
+def _backup_faults(snapshot: Snapshot, reported: Collection[str]) -> set[str]:
+    faults = set()
+    for backup in snapshot.backups:
+        faults |= {f"{warning['code']} {backup.name}" for warning in backup.alert_warnings()}
+        # Status does not call a stopped backup late, but it has not caught up either.
+        if backup.state in ("failing", "held") and f"backup_late {backup.name}" in reported:
+            faults.add(f"backup_late {backup.name}")
+    return faults
+
+
+def _damage_faults(damaged_objects: int) -> set[str]:
+    """Each power of ten is a fault of its own, so that growing damage causes another alert."""
+    if not damaged_objects:
+        return set()
+    return {f"objects_damaged {10**exponent}" for exponent in range(len(str(damaged_objects)))}
+
+
+def _space_faults(fractions: Collection[float], reported: Collection[str], *, is_full: bool) -> set[str]:
+    faults = set()
+    for code, threshold in SPACE_THRESHOLDS.items():
+        limit = threshold - SLACK if code in reported else threshold
+        if is_full or any(used >= limit for used in fractions):
+            faults.add(code)
+    return faults
 
 
 def used_fractions(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:

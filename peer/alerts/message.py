@@ -59,23 +59,6 @@ class Message(NamedTuple):
     """The resolved faults. Webhooks get `begun` and `over` under these names."""
 
 
-def _describe_shortage(cluster: Cluster, filling: Mapping[str, float], is_short: bool) -> tuple[str, str]:
-    """Return a phrase about the lack of space, and its remedy; both are "" if there is enough. Status has no such warning.
-
-    `filling` has the used fraction of each peer that is filling up. With `is_short`, any forecast is mentioned.
-    """
-    status_remedy = cluster["room"].get("remedy") if "room" in cluster else None
-    if filling:
-        nearly_full = [name for name, used in filling.items() if used >= NEARLY_FULL]
-        disks_are = with_verb(disks(cluster, nearly_full or filling))
-        advice = status_remedy or remedy("disk_full", disks(cluster, filling))
-        return f"{disks_are} {'nearly full' if nearly_full else 'filling up'}", advice
-    days = cluster["room"].get("full_in_days") if "room" in cluster else None
-    if days and (is_short or days < SHORT_DAYS):
-        return f"the disks will be full in about {counted(days, 'day')}", status_remedy or SPACE_REMEDY
-    return "", ""
-
-
 def compose_message(
     cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over: Sequence[str], still: Sequence[str] = ()
 ) -> Message:
@@ -92,30 +75,56 @@ def compose_message(
         and not any(cause.is_serious for cause in leading(cluster))
     ):
         title = f"Working, but {shortage}"
-    members = {f"down {node['name']}" for node in cluster["nodes"]}
-    removed = [
-        fault.removeprefix("down ") for fault in over if fault.startswith("down ") and fault not in members
-    ]
     lines = [
-        *(
-            f"{label}: {'; '.join(_describe_faults(cluster, faults))}."
-            for label, faults in (("New", begun), ("Resolved", over), ("Still", still))
-            if faults
-        ),
-        *([f"{with_verb(removed)} no longer in the ring."] if removed else []),
-        summary["told"],
+        *_change_lines(cluster, begun, over, still),
+        summary["told"],  # the cluster's state in a sentence or two
         *(f"To do: {line}" for line in dict.fromkeys(advice)),
-        "",
-        *("{question} {answer}: {because}.".format_map(answer) for answer in summary["answers"]),
-        "",
-        f"{cluster['verdict']}: {summary['tolerance']}, seen by {cluster['peer']['name']} at {cluster['time'][:19]}Z",
-        *(
-            f"- {reason['message']} ({reason['code']})"
-            for reason in (*cluster["reasons"], *cluster["warnings"])
-        ),
-        *(f"- {name} is {100 * used:.0f} % full" for name, used in filling.items()),
+        *_detail_lines(cluster, filling),
     ]
     return Message(f"Reminder: {title}" if still else title, lines, begun, over)
+
+
+def _change_lines(
+    cluster: Cluster, begun: Sequence[str], over: Sequence[str], still: Sequence[str]
+) -> Iterator[str]:
+    for label, faults in (("New", begun), ("Resolved", over), ("Still", still)):
+        if faults:
+            yield f"{label}: {'; '.join(_describe_faults(cluster, faults))}."
+    # A peer also stops being down if it is removed, which must not read as if it were back.
+    members = {node["name"] for node in cluster["nodes"]}
+    no_longer_down = [fault.removeprefix("down ") for fault in over if fault.startswith("down ")]
+    if removed := [name for name in no_longer_down if name not in members]:
+        yield f"{with_verb(removed)} no longer in the ring."
+
+
+def _detail_lines(cluster: Cluster, filling: Mapping[str, float]) -> Iterator[str]:
+    summary, peer, time = cluster["summary"], cluster["peer"]["name"], cluster["time"][:19]
+    yield ""
+    for answer in summary["answers"]:
+        yield "{question} {answer}: {because}.".format_map(answer)
+    yield ""
+    yield f"{cluster['verdict']}: {summary['tolerance']}, seen by {peer} at {time}Z"
+    for reason in (*cluster["reasons"], *cluster["warnings"]):
+        yield f"- {reason['message']} ({reason['code']})"
+    for name, used in filling.items():
+        yield f"- {name} is {100 * used:.0f} % full"
+
+
+def _describe_shortage(cluster: Cluster, filling: Mapping[str, float], is_short: bool) -> tuple[str, str]:
+    """Return a phrase about the lack of space, and its remedy; both are "" if there is enough. Status has no such warning.
+
+    `filling` has the used fraction of each peer that is filling up. With `is_short`, any forecast is mentioned.
+    """
+    status_remedy = cluster["room"].get("remedy") if "room" in cluster else None
+    if filling:
+        nearly_full = [name for name, used in filling.items() if used >= NEARLY_FULL]
+        disks_are = with_verb(disks(cluster, nearly_full or filling))
+        advice = status_remedy or remedy("disk_full", disks(cluster, filling))
+        return f"{disks_are} {'nearly full' if nearly_full else 'filling up'}", advice
+    days = cluster["room"].get("full_in_days") if "room" in cluster else None
+    if days and (is_short or days < SHORT_DAYS):
+        return f"the disks will be full in about {counted(days, 'day')}", status_remedy or SPACE_REMEDY
+    return "", ""
 
 
 def _describe_faults(cluster: Cluster, faults: Collection[str]) -> Iterator[str]:

@@ -114,29 +114,24 @@ class Notifier:
         if now_s - self._last_poll_s > self._times.max_poll_gap_s:
             self._polling_since_s, self._changed_since_s = now_s, {}
         self._last_poll_s = now_s
-        self.state = self.state._replace(
-            is_warmed_up=now_s - self._polling_since_s >= self._times.alert_after_s
-        )
+        is_warmed_up = now_s - self._polling_since_s >= self._times.alert_after_s
+        self.state = self.state._replace(is_warmed_up=is_warmed_up)
         changed = set(faults).symmetric_difference(self.state.last_sent.faults)
         if remind:
             changed.add(_REMINDER)
         self._changed_since_s = {fault: self._changed_since_s.get(fault, now_s) for fault in changed}
         if not changed:  # nothing is left to retry
             self.state = self.state._replace(failures=0)
-        if (
-            not self._update_turn(others, now_s)
-            or (due := self._due_notification(set(faults), now_s, wall_us)) is None
-        ):
+        if not self._update_turn(others, now_s):
             return None
-        self.state = self.state._replace(is_sending=True)
+        if due := self._due_notification(set(faults), now_s, wall_us):
+            self.state = self.state._replace(is_sending=True)
         return due
 
     def is_reminder_due(self, now_s: float, wall_us: int) -> bool:
         """Either clock suffices: the wall clock spans restarts, and the monotonic one is immune to a wrong stamp."""
-        return (
-            max(now_s - self._last_sent_s, (wall_us - self.state.last_sent.stamp_us) / 1e6)
-            >= self._times.remind_after_s
-        )
+        age_by_wall_s = (wall_us - self.state.last_sent.stamp_us) / 1e6
+        return max(now_s - self._last_sent_s, age_by_wall_s) >= self._times.remind_after_s
 
     @property
     def is_idle(self) -> bool:
@@ -170,18 +165,11 @@ class Notifier:
         if failures > self._total_failures:
             self._last_failure_s = now_s
         self._total_failures = failures
-        ranks_first = (
-            min((not state.is_warmed_up, state.failures, member) for member, state in states.items())[2]
-            == self._me
-        )
-        was_first, self._is_first = self._is_first, ranks_first and self.state.is_warmed_up
+        first = min(states, key=lambda id: (not states[id].is_warmed_up, states[id].failures, id))
+        was_first, self._is_first = self._is_first, first == self._me and self.state.is_warmed_up
         may_retry = not failures or now_s - self._last_failure_s >= self._times.retry.pause_s(failures - 1)
-        return (
-            was_first
-            and self._is_first
-            and may_retry
-            and not any(state.is_sending for state in states.values())
-        )
+        anyone_sending = any(state.is_sending for state in states.values())
+        return was_first and self._is_first and may_retry and not anyone_sending
 
     def _due_notification(self, faults: set[str], now_s: float, wall_us: int) -> Notification | None:
         """A message lists every fault that has begun, however recently, so that one incident makes one message."""

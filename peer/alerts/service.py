@@ -30,6 +30,7 @@ from peer.errors import AtollError, NotFound
 from peer.jobs.env import Env
 from peer.jobs.loops import every
 from peer.replication.meta import Notes
+from peer.reports.records import Cluster
 from peer.reports.report import AlertReport, StanceReport
 from peer.status.cluster import ClusterView
 from peer.status.members import Snapshot
@@ -131,18 +132,14 @@ class Alerts:
     async def _poll_or_skip(self) -> None:
         now_s, times, is_watcher = self._env.now(), self._times, False
         enough_others_poll = sum(map(self._is_predecessor, self._working_predecessors)) >= times.max_pollers
+        check_is_due = now_s - max(self._last_poll_s, self._watcher_seen_s) >= times.spare_poll_interval_s
+        has_watcher = now_s - self._watcher_seen_s < WATCHER_TIMEOUT_POLLS * self._poll_interval_s
         try:
-            if (
-                enough_others_poll
-                and now_s - max(self._last_poll_s, self._watcher_seen_s) < times.spare_poll_interval_s
-            ):
+            if enough_others_poll and not check_is_due:  # ALERT-8
                 for notifier in self._notifiers.values():
                     notifier.step_aside()
                 self._must_poll = True
-            elif (
-                not self._must_poll
-                and now_s - self._watcher_seen_s < WATCHER_TIMEOUT_POLLS * self._poll_interval_s
-            ):
+            elif has_watcher and not self._must_poll:  # ALERT-7
                 for notifier in self._notifiers.values():
                     notifier.stand_by(now_s)
             else:
@@ -159,25 +156,32 @@ class Alerts:
         cluster, self._member_count = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
         advances = self._progress.advances(snapshot, now_s)
         for receiver in self.receivers:
-            channel, others = self._channels[receiver.id], _states_of_others(snapshot, receiver)
-            channel.adopt(others, now_s)
-            living = [
-                {id: state for id, state in states.items() if snapshot.is_living(id)} for states in others
-            ]
-            faults = current_faults(cluster, snapshot, channel.reported_faults, advances=advances)
-            for notifier, due in channel.evaluate(faults, living, now_s, self._env.wall_us()):
-                still = [] if due.begun or due.resolved else sorted(faults & channel.reported_faults)
-                compose = partial(compose_message, cluster, snapshot, due.begun, due.resolved, still)
-                self._env.spawn(self._send(receiver, notifier, due, compose), "alert")
+            self._send_due_alerts(receiver, cluster, snapshot, now_s, advances=advances)
         if self._board is not None:
-            zone = next(member.zone for member in snapshot.epoch.members if member.id == snapshot.me)
-            elsewhere = {member.id for member in snapshot.living if member.zone != zone}
-            self._board.others_alert[0] = all(
-                elsewhere & _states_of_others(snapshot, receiver)[0].keys() for receiver in self.receivers
-            )
+            # The supervisor sends its own alert when no peer of this machine runs, unless other machines do.
+            self._board.others_alert[0] = self._other_machines_alert(snapshot)
         self._update_predecessors(snapshot)
         self._last_poll_s, self._must_poll = now_s, not self._is_idle
         self._store_records()
+
+    def _send_due_alerts(
+        self, receiver: Receiver, cluster: Cluster, snapshot: Snapshot, now_s: float, *, advances: bool
+    ) -> None:
+        channel, others = self._channels[receiver.id], _states_of_others(snapshot, receiver)
+        channel.adopt(others, now_s)  # also from dead peers, which may have sent the last message
+        living = [{id: state for id, state in states.items() if snapshot.is_living(id)} for states in others]
+        faults = current_faults(cluster, snapshot, channel.reported_faults, advances=advances)
+        for notifier, due in channel.evaluate(faults, living, now_s, self._env.wall_us()):
+            is_reminder = not (due.begun or due.resolved)
+            still = sorted(faults & channel.reported_faults) if is_reminder else []
+            compose = partial(compose_message, cluster, snapshot, due.begun, due.resolved, still)
+            self._env.spawn(self._send(receiver, notifier, due, compose), "alert")
+
+    def _other_machines_alert(self, snapshot: Snapshot) -> bool:
+        """Whether each of this peer's receivers is also configured on a living peer of another machine."""
+        zone = next(member.zone for member in snapshot.epoch.members if member.id == snapshot.me)
+        elsewhere = {member.id for member in snapshot.living if member.zone != zone}
+        return all(elsewhere & _states_of_others(snapshot, receiver)[0].keys() for receiver in self.receivers)
 
     def _update_predecessors(self, snapshot: Snapshot) -> None:
         """A predecessor must have every notifier that this peer has. So an old peer, which has no second one, is none."""
@@ -205,7 +209,10 @@ class Alerts:
             message = compose()
             problem = await receiver.send(message, notification.record.stamp_us)
         finally:
-            notifier.on_failed() if problem else notifier.on_sent(notification, self._env.now())
+            if problem:
+                notifier.on_failed()
+            else:
+                notifier.on_sent(notification, self._env.now())
         # Unprivileged users read the journal, so only the log gets the address, and the problem, which may quote it.
         label = f"receiver {self.receivers.index(receiver) + 1} of --alert"
         if problem:

@@ -11,8 +11,8 @@ for operators, may.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterable
-from typing import Final
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final, NamedTuple
 
 from peer.base.remedies import PUBLIC_KEY, remedy
 from peer.base.times import SECOND_US, iso_time
@@ -99,16 +99,18 @@ _LATE_REMEDY: Final = (
 _IF_REPLACED: Final = "you have replaced it with an empty one"
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
 _SAME_DISK: Final = "is on the disk of a data directory, and would be lost with it"
-_NEWER_THAN_CLUSTER: Final = (
-    "it copies nothing, as it is newer than this cluster, which was started from a snapshot or has a clone",
-    "Stop any clone. If you have the newer disks, start from them. Otherwise bring back what you need with"
-    f" `atoll backup restore`, then run {_ADD_COMMAND} --confirm`; what the cluster lacks then counts as deleted.",
+_NEWER: Final = (
+    "it copies nothing, as it is newer than this cluster, which was started from a snapshot or has a clone"
 )
-_DESCRIPTIONS_WITHOUT_FAULT: Final = {
-    "complete": "changes are copied as they happen",
-    "partial": "it is not encrypted, so it leaves out secrets or encrypted buckets",
-    "copying": "all that the target lacks is being copied",
-}
+_NEWER_REMEDY: Final = (
+    "Stop any clone. If you have the newer disks, start from them. Otherwise bring back what you need with"
+    f" `atoll backup restore`, then run {_ADD_COMMAND} --confirm`; what the cluster lacks then counts as deleted."
+)
+
+
+class _Fault(NamedTuple):
+    description: str
+    remedy: str
 
 
 class BackupHealth:
@@ -136,9 +138,8 @@ class BackupHealth:
         self.same_disk = report.get("same_disk", False)
         self.used_part = report.get("used_part", 0.0)
         machine = report["machine"]
-        self._is_orphaned = (
-            bool(machine and machines) and machine not in machines
-        )  # its folder's machine has left
+        # The machine that has the backup's folder has left the cluster.
+        self._is_orphaned = bool(machine and machines) and machine not in machines
         if self._is_orphaned:
             self.problem, self._cause = f"the ring has no peer of the machine {machine}", "machine-gone"
         elif not report["leads"] and self.behind_s > FAILURE_GRACE_S:
@@ -168,48 +169,50 @@ class BackupHealth:
         if not (mine and theirs and mine["folder"] and theirs["folder"]):
             return False
         is_away = self._cause in ("marker", "no-bucket")
-        is_recent = (
-            self._seconds_since(self.report["complete_us"] or self._former_claim_us) < AWAY_DAYS * 86_400
-        )
-        has_all = mine["buckets"] == theirs["buckets"] and {*other.report["left_out"]} <= {
-            *self.report["left_out"]
-        }
-        return is_away and is_recent and has_all and other.state in ("complete", "partial")
+        claim_us = self.report["complete_us"] or self._former_claim_us
+        is_recent = self._seconds_since(claim_us) < AWAY_DAYS * 86_400
+        omits_no_more = set(other.report["left_out"]) <= set(self.report["left_out"])
+        copies_as_much = mine["buckets"] == theirs["buckets"] and omits_no_more
+        return is_away and is_recent and copies_as_much and other.state in ("complete", "partial")
 
-    def _find_faults(self) -> dict[BackupState, tuple[str, str]]:
-        """Return state -> (what is wrong, the remedy), worst first."""
+    def _find_faults(self) -> dict[BackupState, _Fault]:
+        """The faults, worst first, each under the state that it causes."""
         report = self.report
-        faults: dict[BackupState, tuple[str, str]] = {}
+        faults: dict[BackupState, _Fault] = {}
         if self._cause == "newer":
-            faults["held"] = _NEWER_THAN_CLUSTER[0], _NEWER_THAN_CLUSTER[1].format(name=self.name)
-        elif self._waits_for:
-            faults["failing"] = self.problem, advice(*self._failure_steps())["remedy"]
+            faults["held"] = _Fault(_NEWER, _NEWER_REMEDY.format(name=self.name))
         elif self.problem:
-            description, action = CAUSES.get(
-                self._cause, ("its target answers with an error", remedy("backup_failing"))
-            )
-            fields = {"name": self.name, "machine": report["machine"]}
-            description = (
-                _FOLDER_DESCRIPTIONS.get(self._cause, description) if report["machine"] else description
-            )
-            action = advice(*self._failure_steps())["remedy"] or action.format_map(fields)
-            faults["failing"] = description.format_map(fields), action
-        if report["held"] and report["cause"] != "newer":
-            faults["held"] = _HELD, self._held_advice()["remedy"]
+            faults["failing"] = self._failure()
+        if self._holds_deletions:
+            faults["held"] = _Fault(_HELD, self._held_advice()["remedy"])
         if (check := report["checked"]) and check["found"]:
-            description = (
-                f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
-            )
+            damage = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             action = f"Check the target, then run `atoll backup check {self.name} --all`."
-            faults["damaged"] = f"{description}; {check['mended']:,} copied again", action
+            faults["damaged"] = _Fault(f"{damage}; {check['mended']:,} copied again", action)
         if self._is_late and not self.problem and not report["held"]:
-            description = (
+            delay = (
                 "it does not keep up with the changes"
                 if report["complete_us"]
                 else "copying everything takes long"
             )
-            faults["late"] = description, _LATE_REMEDY.format(name=self.name)
+            faults["late"] = _Fault(delay, _LATE_REMEDY.format(name=self.name))
         return faults
+
+    @property
+    def _holds_deletions(self) -> bool:
+        """Whether it is held after `atoll recover epoch`, rather than for being newer than the cluster."""
+        return self.report["held"] and self.report["cause"] != "newer"
+
+    def _failure(self) -> _Fault:
+        steps_remedy = advice(*self._failure_steps())["remedy"]
+        if self._waits_for:
+            return _Fault(self.problem, steps_remedy)
+        unknown_cause = "its target answers with an error", remedy("backup_failing")
+        description, action = CAUSES.get(self._cause, unknown_cause)
+        if self.report["machine"]:
+            description = _FOLDER_DESCRIPTIONS.get(self._cause, description)
+        fields = {"name": self.name, "machine": self.report["machine"]}
+        return _Fault(description.format_map(fields), steps_remedy or action.format_map(fields))
 
     def _held_advice(self) -> Advice:
         """The remedy for a backup that is held after `atoll recover epoch`."""
@@ -229,40 +232,39 @@ class BackupHealth:
             return [step("wait", purpose=f"you have mended {self._waits_for}; the backup then resumes")]
         if self._cause == "master-key":
             return [step("wait", purpose="every machine has the master key; the backup then resumes")]
-        match machine and self._cause:  # only a folder has a machine
+        return self._folder_steps(name, machine) if machine else []
+
+    def _folder_steps(self, name: str, machine: str) -> list[Step]:
+        """First the step that repairs the folder, then what to do if that is impossible."""
+
+        def or_add_backup(repair: Step, condition: str) -> list[Step]:
+            return [repair, step("add_backup", backup=name, otherwise=condition)]
+
+        match self._cause:
             case "full":
-                repair, fallback_if = [step("free", backup=name, machine=machine)], "that is not possible"
+                return or_add_backup(step("free", backup=name, machine=machine), "that is not possible")
             case "marker" | "no-bucket":
-                repair, fallback_if = (
-                    [step("mount", backup=name, machine=machine)],
-                    "it is lost or was emptied",
-                )
+                mount = step("mount", backup=name, machine=machine)
                 if settings := self.report.get("settings"):
-                    return [*repair, *self._new_disk_steps(settings)]
+                    return [mount, *self._new_disk_steps(settings)]
+                return or_add_backup(mount, "it is lost or was emptied")
             case "forbidden" | "other":
                 remark = f"unless `atoll backup status {name}` shows another cause, such as access rights"
-                repair, fallback_if = (
-                    [step("remount", backup=name, machine=machine, purpose=remark)],
-                    "the disk is broken",
-                )
+                remount = step("remount", backup=name, machine=machine, purpose=remark)
+                return or_add_backup(remount, "the disk is broken")
             case "machine":
-                repair, fallback_if = [step("start", machine=machine)], "it will not return"
+                return or_add_backup(step("start", machine=machine), "it will not return")
             case "machine-gone" if self.report["held"]:
                 return [step("add_backup", backup=name, purpose="restore from them what you miss")]
             case "machine-gone":
                 return [step("add_backup", backup=name)]
             case _:
                 return []
-        return [*repair, step("add_backup", backup=name, otherwise=fallback_if)]
 
     def _new_disk_steps(self, settings: SettingsReport) -> list[Step]:
         """The steps that set the backup up again on an empty disk at the same path."""
-        name, machine, folder, keep_s = (
-            self.name,
-            self.report["machine"],
-            settings["folder"],
-            settings["keep_s"],
-        )
+        name, machine = self.name, self.report["machine"]
+        folder, keep_s = settings["folder"], settings["keep_s"]
         argv = ["atoll", "backup", "add", name, "--to", f"{machine}:{folder}"]
         argv += ["--encrypt-to", settings["recipient"]] if settings["recipient"] else ["--plain"]
         argv += ["--keep", f"{keep_s}s" if keep_s % 86_400 else f"{keep_s // 86_400}d"]
@@ -282,22 +284,19 @@ class BackupHealth:
 
     @property
     def state(self) -> BackupState:
-        for fault in self._faults:
-            return fault
-        return (
-            "copying"
-            if not self.report["complete_us"]
-            else "partial"
-            if self.report["left_out"]
-            else "complete"
-        )
+        if self._faults:
+            return next(iter(self._faults))
+        if not self.report["complete_us"]:
+            return "copying"
+        return "partial" if self.report["left_out"] else "complete"
 
     @property
     def remedy(self) -> str:
-        actions = [action for _, action in self._faults.values()] + [
-            remedy("backup_same_disk")
-        ] * self.same_disk
-        return " ".join(dict.fromkeys(actions + [warning["remedy"] for warning in self._early_warnings()]))
+        remedies = [fault.remedy for fault in self._faults.values()]
+        if self.same_disk:
+            remedies.append(remedy("backup_same_disk"))
+        remedies += [warning["remedy"] for warning in self._early_warnings()]
+        return " ".join(dict.fromkeys(remedies))
 
     def warnings(self) -> list[Reason]:
         warnings, code = self.alert_warnings(), "backup_same_disk"
@@ -333,60 +332,79 @@ class BackupHealth:
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
         has_lasted = self._seconds_since(since_us) >= FAILURE_GRACE_S or self._is_late or self._is_orphaned
-        warnings: list[Reason] = [
-            {
-                "code": f"backup_{state}",
-                "message": f"the backup {self.name} is {state}: {description}"
-                + (f"; {self._describe_claim()}" if state in ("failing", "late") else ""),
-                "remedy": action,
-            }
-            for state, (description, action) in self._faults.items()
-            if state != "failing" or (has_lasted and not self.covered_by)
-        ]
-        if warnings and warnings[0]["code"] == "backup_failing" and (steps := self._failure_steps()):
-            warnings[0]["steps"] = steps
-        return [
-            {**warning, **self._held_advice()} if warning["message"].endswith(_HELD) else warning
-            for warning in warnings
-        ]
+        warns_of_failure = has_lasted and not self.covered_by
+        return [self._warning(state) for state in self._faults if state != "failing" or warns_of_failure]
+
+    def _warning(self, state: BackupState) -> Reason:
+        fault = self._faults[state]
+        message = f"the backup {self.name} is {state}: {fault.description}"
+        if state in ("failing", "late"):
+            message += f"; {self._describe_claim()}"
+        warning: Reason = {"code": f"backup_{state}", "message": message, "remedy": fault.remedy}
+        if state == "failing" and (steps := self._failure_steps()):
+            warning["steps"] = steps
+        elif state == "held" and self._holds_deletions:
+            warning["steps"] = self._held_advice()["steps"]
+        return warning
 
     def summary(self) -> BackupSummary:
-        report, state = self.report, self.state
+        """In the result, "told" is a sentence to show beside the state, and "message" is a line that includes the state."""
+        report = self.report
+        description, message = self._describe_state()
+        for caveat in self._caveats():
+            description, message = f"{description}. It {caveat}", f"{message}; it {caveat}"
         checked_us = report["checked"]["ended_us"] if report["checked"] else 0
-        severity: Look = (
-            FINE if state == "complete" and not self.same_disk else ACT if self.alert_warnings() else MIND
-        )
-        description = self._faults[state][0] if self._faults else _DESCRIPTIONS_WITHOUT_FAULT[state]
-        if state == "partial" and report["left_out"][-1].startswith(BEING_RESTORED):
-            description = "a bucket is not completely restored yet"
-        ago = f"up to {_format_age(self.behind_s)} ago"
-        message = {
-            "complete": f"complete {ago}",
-            "partial": f"copied {ago}, but {description}",
-            "damaged": f"damaged: {description}",
-            "copying": "copying: the target does not have everything yet",
-        }.get(state, f"{state}: {description}; {self._describe_claim()}")
-        if self.covered_by and state == "failing":
-            description = f"its disk is not mounted, which is fine for {AWAY_DAYS} days while {self.covered_by} is up to date"
-            message = f"away: {description}; {self._describe_claim()}"
-        if (settings := report.get("settings")) and settings["buckets"]:
-            only = f"copies only {counted(len(settings['buckets']), 'bucket')}"
-            description, message = f"{description}. It {only}", f"{message}; it {only}"
-        if self.same_disk:
-            description, message = f"{description}. It {_SAME_DISK}", f"{message}; it {_SAME_DISK}"
+        if checked_us:
+            message += f"; last checked {_format_age(self._seconds_since(checked_us))} ago"
         return {
             "name": self.name,
-            "state": state,
-            "look": severity,
+            "state": self.state,
+            "look": self._severity(),
             "told": f"{description[0].upper()}{description[1:]}.",
-            "message": message
-            + (f"; last checked {_format_age(self._seconds_since(checked_us))} ago" if checked_us else ""),
+            "message": message,
             "copied_up_to": iso_time(report["complete_us"]) if report["complete_us"] else None,
             "was_copied_up_to": iso_time(self._former_claim_us) if self._former_claim_us else None,
             "behind_s": round(self.behind_s, 3),
             "checked": iso_time(checked_us) if checked_us else None,
             "away": bool(self.covered_by) and not self.alert_warnings(),
         }
+
+    def _severity(self) -> Look:
+        if self.state == "complete" and not self.same_disk:
+            return FINE
+        return ACT if self.alert_warnings() else MIND
+
+    def _describe_state(self) -> tuple[str, str]:
+        """Return the beginnings of the summary's "told" and "message"."""
+        state, ago = self.state, f"up to {_format_age(self.behind_s)} ago"
+        match state:
+            case "complete":
+                return "changes are copied as they happen", f"complete {ago}"
+            case "copying":
+                return (
+                    "all that the target lacks is being copied",
+                    "copying: the target does not have everything yet",
+                )
+            case "partial":
+                omission = "it is not encrypted, so it leaves out secrets or encrypted buckets"
+                if self.report["left_out"][-1].startswith(BEING_RESTORED):
+                    omission = "a bucket is not completely restored yet"
+                return omission, f"copied {ago}, but {omission}"
+            case "failing" if other := self.covered_by:
+                away = (
+                    f"its disk is not mounted, which is fine for {AWAY_DAYS} days while {other} is up to date"
+                )
+                return away, f"away: {away}; {self._describe_claim()}"
+        description = self._faults[state].description
+        if state == "damaged":
+            return description, f"damaged: {description}"
+        return description, f"{state}: {description}; {self._describe_claim()}"
+
+    def _caveats(self) -> Iterator[str]:
+        if (settings := self.report.get("settings")) and settings["buckets"]:
+            yield f"copies only {counted(len(settings['buckets']), 'bucket')}"
+        if self.same_disk:
+            yield _SAME_DISK
 
     def _describe_claim(self) -> str:
         if self._former_claim_us:

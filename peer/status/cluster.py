@@ -19,7 +19,7 @@ from peer.replication import messages
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice, for_services
-from peer.reports.report import Report
+from peer.reports.report import DiskReport, Report
 from peer.status import distances, node_status, precautions, restores
 from peer.status.capacity import explain, room, shortage
 from peer.status.members import Snapshot, flags_of, in_order
@@ -107,9 +107,9 @@ class ClusterView:
     async def poll_counters(self) -> dict[str, Report]:
         """Poll only the request counters. While a link is cut, full reports are polled, as only those can be relayed."""
         members = self._members()
-        return await (
-            self.poll_reports() if members and members.links.unreached() else self.polls.poll_counters()
-        )
+        if members and members.links.unreached():
+            return await self.poll_reports()
+        return await self.polls.poll_counters()
 
     def snapshot(self) -> Snapshot:
         members, polls, epoch = self._members(), self.polls, self._replica.epoch
@@ -117,15 +117,13 @@ class ClusterView:
         reports = {member.id: polls.last_report(member.id) for member in epoch.everybody}
         current = polls.answered | {self._replica.me}
         hosts = {id: views[id].host for id in current & views.keys()}
-        # A stray runs on another machine than the ring says. Status then uses an epoch with the real zones.
+        # A stray is a member that runs on another machine than the ring says. Status uses its real zone.
         strays = self._replica.strays = find_strays(epoch, reports, hosts)
         if strays:
-            if not (
-                self._real_zones and self._real_zones.ring is epoch and self._real_zones.strays == strays
-            ):
-                # The object is kept, because caches compare epochs by identity.
-                self._real_zones = RealZonesEpoch.from_ring(epoch, strays)
-            epoch = self._real_zones
+            cached = self._real_zones  # reused, because other caches compare epochs by identity
+            if not (cached and cached.ring is epoch and cached.strays == strays):
+                cached = self._real_zones = RealZonesEpoch.from_ring(epoch, strays)
+            epoch = cached
         return Snapshot(epoch, self._replica.me, views, reports, polls.answered, polls.silent, polls.offsets)
 
     async def poll_snapshot(self) -> Snapshot:
@@ -138,7 +136,7 @@ class ClusterView:
         return {member.id: self.polls.last_report(member.id) for member in self.snapshot().answering}
 
     async def all_answer(self) -> bool:
-        """Whether every member answers and has finished indexing its disk."""
+        """Whether every member answers and knows what its disk holds."""
         await self.polls.refresh()
         return all_answer(self.snapshot())
 
@@ -163,10 +161,7 @@ class ClusterView:
         """
         members = in_order(self.snapshot().epoch.members)
         if name == "self" and (disks := self._own_report().get("disks")):
-            me, states = self.find(name).id, {disk["member"]: disk["state"] for disk in disks}
-            zone = next(member.zone for member in members if member.id == me)
-            local = (member for member in members if member.id in (me, *states))
-            return tuple(member for member in local if member.zone == zone or states[member.id] == "member")
+            return self._local_members(members, disks)
         if on_machine := tuple(member for member in members if name == f"machine:{member.zone}"):
             return on_machine
         try:
@@ -175,6 +170,13 @@ class ClusterView:
             if on_machine := tuple(member for member in members if member.zone == name):
                 return on_machine
             raise
+
+    def _local_members(self, members: list[Member], disks: list[DiskReport]) -> tuple[Member, ...]:
+        """This peer, and the members on its machine's `disks`. One of another zone counts only while it runs here."""
+        me, states = self.find("self").id, {disk["member"]: disk["state"] for disk in disks}
+        zone = next(member.zone for member in members if member.id == me)
+        local = (member for member in members if member.id in (me, *states))
+        return tuple(member for member in local if member.zone == zone or states[member.id] == "member")
 
     def members_below(self, level: int) -> list[str]:
         """The members that are not known to support this format level, each as "name (reason)"."""
@@ -199,7 +201,8 @@ class ClusterView:
         for member in in_order(snapshot.epoch.members):
             info, view = snapshot.info(member.id), snapshot.views.get(member.id)
             version = view.version if view is not None else self._version
-            if "backups" not in info if info else version != self._version:
+            is_capable = "backups" in info if info else version == self._version
+            if not is_capable:
                 labels.append(f"{member.name} (version {version})")
         return labels
 
@@ -279,11 +282,11 @@ class ClusterView:
         def unwritable_partitions(absent: Iterable[str]) -> int:
             return self._partitions.count(snapshot, {*stuck, *absent})[0]["unavailable"]
 
-        # Each view is the set of members that some remaining peer could not reach.
-        if stuck and max(
-            map(unwritable_partitions, snapshot.reach_after(0).views(stopped))
-        ) > unwritable_partitions(()):
-            return False
+        if stuck:
+            # For each remaining peer, the members that it could not reach after the stop.
+            out_of_reach = snapshot.reach_after(0).views(stopped)
+            if max(map(unwritable_partitions, out_of_reach)) > unwritable_partitions(()):
+                return False
         with_valid_tls = {
             member.id for member in snapshot.answering if not is_refused(snapshot.info(member.id).get("tls"))
         }
@@ -311,23 +314,18 @@ class ClusterView:
     def describe_tolerance_after(self, wanted: Epoch) -> str:
         """Describe which failures the cluster will survive once the ring is `wanted`.
 
-        Returns "" if there is no erasure code, and peers are will_be_grouped by machine neither now nor then.
+        Returns "" if there is no erasure code, and peers are grouped by machine neither now nor then.
         """
         snapshot, wanted = self.snapshot(), staying(wanted)
         if cut := links.cut_links(snapshot):
             return f"Repair the network first: {cut[0]['message']}, so the change may stall, and requests may fail."
         if isinstance(snapshot.epoch, RealZonesEpoch):
             wanted = RealZonesEpoch.from_ring(wanted, snapshot.epoch.strays)
-        will_be_grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
+        zone_count = len({member.zone for member in wanted.members})
+        by_machine = snapshot.by_machine or 1 < zone_count < len(wanted.members)
         if wanted.seats is not None:
-            return coding.afterwards(
-                wanted, wanted.seats, snapshot.dead, snapshot.by_machine or will_be_grouped
-            )
-        return (
-            machines.afterwards(wanted, snapshot.dead, snapshot.disks.served)
-            if snapshot.by_machine or will_be_grouped
-            else ""
-        )
+            return coding.afterwards(wanted, wanted.seats, snapshot.dead, by_machine)
+        return machines.afterwards(wanted, snapshot.dead, snapshot.disks.served) if by_machine else ""
 
     # --- the documents of the API
 
@@ -340,9 +338,22 @@ class ClusterView:
 
         Raises Unavailable if this peer has left the ring, and NotFound while a change of the ring is removing it.
         """
-        epoch, me = snapshot.epoch, self.find(self._replica.me)
-        coded = self._partitions.coded(snapshot)
-        health = self.verdict(snapshot)
+        me = self.find(self._replica.me)
+        coded = self._partitions.coded(snapshot)  # evaluates the erasure code; None without one
+        facts = self._basic_facts(snapshot, me, coded, named=named)
+        if snapshot.by_machine:
+            facts["machines"] = self._machine_facts(snapshot, facts["nodes"], coded)
+        refused = self._refused_writes(snapshot)
+        free = self._free_space(snapshot, facts["nodes"], refused)
+        if free and facts["verdict"] != "unavailable":
+            facts["room"] = growth.judged(free, snapshot, self._replica.env.wall_us() // 1_000_000)
+        _add_details(facts, snapshot)
+        return self._with_summary(facts, snapshot, coded, refused)
+
+    def _basic_facts(
+        self, snapshot: Snapshot, me: Member, coded: coding.Coded | None, *, named: bool
+    ) -> records.ClusterFacts:
+        epoch, health = snapshot.epoch, self.verdict(snapshot)
         redundancy = Redundancy(snapshot, coded, answers.removable(health["reasons"]))
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
@@ -362,56 +373,61 @@ class ClusterView:
         }
         if facts["losses"]["objects"] and not snapshot.dead:
             facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
-        if snapshot.by_machine:
-            spread = self._partitions.spread(epoch)
-            margin = snapshot.reach.margin(spread, snapshot.lacking_or_spreading)
-            spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
-            facts["machines"] = {
-                "each": machines.listed(snapshot, spread, facts["nodes"], coded),
-                "tolerates": max(0, spare),
-                "tolerates_writing": snapshot.reach.margin(
-                    spread, snapshot.non_voting | snapshot.read_only | snapshot.full
-                ).machines,
-            }
-        refused, out = self._refused_writes(snapshot), snapshot.non_voting | snapshot.read_only
-        left = room.of_cluster(epoch, shortage.free_after_moves(snapshot), out)
-        if left and left["bytes"] and refused != "none":
-            left = {"bytes": 0, "message": "no room for more: too few disks take writes"}
-        filling = any(
-            node["standing"]["space"] in (node_status.MIND, node_status.ACT) for node in facts["nodes"]
-        )
-        if left and filling and (steps := shortage.steps_for_room(snapshot)):
-            left["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
-        if left and health["verdict"] != "unavailable":
-            facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
-        facts["space"], notes = explain.describe_space(snapshot)
-        if joining := machines.joining(snapshot):
-            facts["joining"] = joining
-        if leaving := machines.leaving(snapshot):
-            facts["leaving"] = leaving
-        if round_trips := distances.between_machines(snapshot):
-            facts["round_trips"] = round_trips
-        if snapshot.backups:
-            facts["backups"] = [backup.summary() for backup in snapshot.backups]
-        if alerts := precautions.alert_summary(snapshot):
-            facts["alerts"] = alerts
-        if health["verdict"] == "healthy":
-            notes += precautions.missing_precaution_notes(snapshot)
-        if notes:
-            facts["notes"] = notes
-        limit = ""
+        return facts
+
+    def _machine_facts(
+        self, snapshot: Snapshot, nodes: list[records.Node], coded: coding.Coded | None
+    ) -> records.Machines:
+        """The machines, and how many of them may fail before reads or writes do."""
+        spread = self._partitions.spread(snapshot.epoch)
+        margin = snapshot.reach.margin(spread, snapshot.lacking_or_spreading)
+        spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
+        not_writing = snapshot.non_voting | snapshot.read_only | snapshot.full
+        return {
+            "each": machines.listed(snapshot, spread, nodes, coded),
+            "tolerates": max(0, spare),
+            "tolerates_writing": snapshot.reach.margin(spread, not_writing).machines,
+        }
+
+    def _free_space(
+        self, snapshot: Snapshot, nodes: list[records.Node], refused: answers.Refused
+    ) -> records.Room | None:
+        """How much more the cluster can store, with a remedy if a disk is filling up; None if that is unknown."""
+        unusable = snapshot.non_voting | snapshot.read_only
+        free = room.of_cluster(snapshot.epoch, shortage.free_after_moves(snapshot), unusable)
+        if not free:
+            return None
+        if free["bytes"] and refused != "none":
+            free = {"bytes": 0, "message": "no room for more: too few disks take writes"}
+        is_filling = any(node["standing"]["space"] in (node_status.MIND, node_status.ACT) for node in nodes)
+        if is_filling and (steps := shortage.steps_for_room(snapshot)):
+            free["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
+        return free
+
+    def _with_summary(
+        self,
+        facts: records.ClusterFacts,
+        snapshot: Snapshot,
+        coded: coding.Coded | None,
+        refused: answers.Refused,
+    ) -> records.Cluster:
+        """Complete the facts with the summary in plain words: a title, answers to the usual questions, and advice."""
+        limit = ""  # a caveat if fewer members may be lost permanently than may fail for a while
         if not (coded or snapshot.is_mirror):
             noun = "disk" if snapshot.by_machine else "peer"
-            limit = for_good(epoch, snapshot.non_voting, health["tolerates"], noun)
-        hangs = hanging(snapshot.reports)
-        judged = answers.judged(
-            facts, paused=bool(snapshot.paused_workers), hanging=hangs, limit=limit, refused=refused
+            limit = for_good(snapshot.epoch, snapshot.non_voting, facts["tolerates"], noun)
+        cluster = answers.judged(
+            facts,
+            paused=bool(snapshot.paused_workers),
+            hanging=hanging(snapshot.reports),
+            limit=limit,
+            refused=refused,
         )
-        # Gossip is slow to give up far members. Their polls allow for full queues, so silence means more.
+        # Gossip is slow to declare a distant member dead. Its polls have a generous deadline, so its silence is significant.
         overdue = set(filter(self._replica.preference.is_far, snapshot.silent)) - snapshot.dead
         if overdue and self._partitions.count(snapshot, overdue, coded)[0]["unavailable"]:
-            judged = answers.in_doubt(judged, snapshot.display_names(overdue))
-        return answers.of_drill(judged, snapshot.paused_workers) if snapshot.is_drill else judged
+            cluster = answers.in_doubt(cluster, snapshot.display_names(overdue))
+        return answers.of_drill(cluster, snapshot.paused_workers) if snapshot.is_drill else cluster
 
     def _refused_writes(self, snapshot: Snapshot) -> answers.Refused:
         """Which writes fail because disks are full, read-only or hanging: none, those of chunks, of some partitions, or all.
@@ -567,14 +583,10 @@ class ClusterView:
             "whole": member.id not in snapshot.lacking_copies,
             "ring": ring_state(member, is_moving or partitions + seats > 0 or epoch.unsettled),
             "incarnation": view.incarnation if view is not None else 0,
-            "boot": self._replica.identity.boot if is_me else view.boot if view is not None else 0,
-            "last_heard_s": 0.0 if is_me else round(view.last_heard_s, 3) if view is not None else None,
-            "version": self._version if is_me else view.version if view is not None else None,
-            "epoch": [epoch.generation, epoch.number]
-            if is_me
-            else list(view.epoch)
-            if view is not None
-            else None,
+            "boot": view.boot if view is not None else 0,
+            "last_heard_s": round(view.last_heard_s, 3) if view is not None else None,
+            "version": view.version if view is not None else None,
+            "epoch": list(view.epoch) if view is not None else None,
             "flags": flags_of(view) if view is not None else [],
             "capacity_bytes": member.weight,
             "used_bytes": used,
@@ -584,7 +596,10 @@ class ClusterView:
             "share": partitions / total_partitions,
             "owned_fair": member.weight / total_weight,
         }
-        if epoch.seats is not None:
+        if is_me:  # gossip may not know this peer yet, or may lag
+            node["boot"], node["version"] = self._replica.identity.boot, self._version
+            node["last_heard_s"], node["epoch"] = 0.0, [epoch.generation, epoch.number]
+        if epoch.seats is not None:  # with an erasure code, the share counts seats: duties to hold a fragment
             total_seats = epoch.table.partitions * epoch.seats.code.width - epoch.seats.vacant
             node["seats"], node["share"] = seats, seats / max(1, total_seats)
         if member.id in snapshot.full:
@@ -592,6 +607,25 @@ class ClusterView:
         if disk := snapshot.disks.of_member.get(member.id):
             node["disk"] = disk
         return node
+
+
+def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
+    """Add the use of space, and the keys that are present only if there is something to show."""
+    facts["space"], notes = explain.describe_space(snapshot)
+    if joining := machines.joining(snapshot):
+        facts["joining"] = joining
+    if leaving := machines.leaving(snapshot):
+        facts["leaving"] = leaving
+    if round_trips := distances.between_machines(snapshot):
+        facts["round_trips"] = round_trips
+    if snapshot.backups:
+        facts["backups"] = [backup.summary() for backup in snapshot.backups]
+    if alerts := precautions.alert_summary(snapshot):
+        facts["alerts"] = alerts
+    if facts["verdict"] == "healthy":
+        notes += precautions.missing_precaution_notes(snapshot)
+    if notes:
+        facts["notes"] = notes
 
 
 def ring_state(member: Member, needed: bool) -> records.RingState:

@@ -72,6 +72,7 @@ class Snapshot:
         return cast(State, view.state) if view is not None else "unknown"
 
     def is_living(self, member: str) -> bool:
+        """A suspect still counts as living."""
         return self.state(member) in LIVING
 
     def readable_level(self, member: str) -> int:
@@ -86,26 +87,27 @@ class Snapshot:
         return self.infos.get(member, {})
 
     def healing(self, member: str) -> HealingReport:
+        """The part of its report about repair and catching up."""
         return self.info(member).get("healing", {})
 
     def coding(self, member: str) -> CodingReport | None:
+        """The part of its report about misplaced data; None if it has no erasure code and no fragments."""
         return self.healing(member).get("coding")
 
     def has_counted_misplaced(self, member: str) -> bool:
         """Whether the member has finished scanning for misplaced data under this epoch."""
         if self.info(member).get("replication", {}).get("epoch_tag") != tag_of(self.epoch):
             return False
-        coding = self.coding(member)  # absent if it has no code and no fragments
+        coding = self.coding(member)
         return self.epoch.seats is None if coding is None else coding["looked"]
 
     def may_have_misplaced(self, member: str) -> bool:
-        """Once an epoch is settled, no member has misplaced fragments (SEAT-5), unless it reports some."""
+        """An epoch is `unsettled` until no member has misplaced data (SEAT-5). After that only a current report counts."""
         coding = self.coding(member)
         if coding is not None and coding["misplaced"] and self.is_living(member):
             return True
-        return self.epoch.unsettled and (
-            not self.has_counted_misplaced(member) or bool(coding and coding["misplaced"])
-        )
+        had_misplaced = bool(coding and coding["misplaced"])
+        return self.epoch.unsettled and (had_misplaced or not self.has_counted_misplaced(member))
 
     def dial_address(self, member: str) -> tuple[str, int] | None:
         """The host and peer port at which this peer keeps calling a member that is not alive; None if unknown."""
@@ -219,6 +221,7 @@ class Snapshot:
 
     @cached_property
     def lacking_copies(self) -> frozenset[str]:
+        """Members that are not known to have all the data that they should."""
         return (
             self.non_voting
             | self.behind
@@ -254,10 +257,10 @@ class Snapshot:
             uptime_s = self.info(self.me).get("process", {}).get("uptime_s", 0.0)
             seatless = (self.views.get(member) for member in self.dead if not seats.seats_of(member))
             dropped_ago_s += [uptime_s if view is None else view.last_heard_s for view in seatless]
+        if not dropped_ago_s:
+            return False
         compared_ago_s = [info.get("compared_s") for info in healing]
-        return bool(dropped_ago_s) and any(
-            ago_s is None or ago_s >= min(dropped_ago_s) for ago_s in compared_ago_s
-        )
+        return any(ago_s is None or ago_s >= min(dropped_ago_s) for ago_s in compared_ago_s)
 
     # --- who reaches whom
 
@@ -300,11 +303,8 @@ class Snapshot:
         fetching = {
             id for id in members if self.healing(id).get("fetching") or self.healing(id).get("missing")
         }
-        return (
-            self.lacking_copies
-            | fetching
-            | {member.id for member in self.epoch.everybody if member.id not in members}
-        )
+        leaving = {member.id for member in self.epoch.everybody} - members
+        return self.lacking_copies | fetching | leaving
 
     # --- by machine
 
@@ -400,9 +400,8 @@ class Snapshot:
         The median, in which each machine has one vote, shows which clock is wrong even if it is this peer's own. With two
         clocks that cannot be known, and the faster one is reported as ahead. Members without a usable time are absent.
         """
-        offsets = {m.id: self._offsets[m.id] for m in self.answering if m.id in self._offsets} | {
-            self.me: 0.0
-        }
+        offsets = {m.id: self._offsets[m.id] for m in self.answering if m.id in self._offsets}
+        offsets[self.me] = 0.0
         per_machine = (
             [offsets[m.id] for m in members if m.id in offsets] for members in self.machines.values()
         )

@@ -53,12 +53,13 @@ def with_standing(node: NodeFacts) -> Node:
 def standing_of(node: NodeFacts) -> Standing:
     word, severity = _worst_condition(node)
     used, skew_s = used_part(node), node.get("clock_skew_s")
+    clock: Look = MIND if skew_s is not None and is_skewed(skew_s) else FINE
     return {
         "word": word,
         "look": severity,
         "down": node.get("state") not in LIVING or has_unusable_disk(node),
         "space": None if used is None else space_severity(used),
-        "clock": None if skew_s is None else MIND if is_skewed(skew_s) else FINE,
+        "clock": None if skew_s is None else clock,
     }
 
 
@@ -72,7 +73,9 @@ def free_bytes(node: NodeFacts) -> int | None:
 def used_part(node: NodeFacts) -> float | None:
     """How full the peer is, from 0 to 1. Other files on its disk count as if the disk were smaller."""
     used, free = node.get("used_bytes") or 0, free_bytes(node)
-    return None if free is None else used / (used + free) if free else 1.0
+    if free is None:
+        return None
+    return used / (used + free) if free else 1.0
 
 
 def has_unusable_disk(node: NodeFacts) -> bool:
@@ -85,7 +88,9 @@ def is_skewed(skew_s: float) -> bool:
 
 
 def space_severity(used_part: float) -> Look:
-    return ACT if used_part >= NEARLY_FULL else MIND if used_part >= FILLING else FINE
+    if used_part >= NEARLY_FULL:
+        return ACT
+    return MIND if used_part >= FILLING else FINE
 
 
 def _worst_condition(node: NodeFacts) -> tuple[str, Look]:
@@ -114,8 +119,5 @@ def fragments_to_show(chunk: Chunk) -> list[Fragment]:
     fragments = chunk.get("fragments", [])
     stored = [fragment for fragment in fragments if fragment["node"] and fragment["node"].get("holds")]
     has_copy = any(owner.get("holds") for owner in chunk["copies"])
-    return (
-        stored
-        if has_copy or (stored and all(fragment.get("misplaced") for fragment in stored))
-        else fragments
-    )
+    all_misplaced = bool(stored) and all(fragment.get("misplaced") for fragment in stored)
+    return stored if has_copy or all_misplaced else fragments

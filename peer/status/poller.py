@@ -30,7 +30,8 @@ MAX_ROUND_TRIP_S = 1.0
 class ReportPoller:
     """Keeps the last report of each member.
 
-    `own_report()` builds this peer's report. `is_living(member)` is true unless gossip has given the member up.
+    `own_report()` builds this peer's report.
+    `is_living(member)` is true while gossip believes a member alive or only suspects it.
     """
 
     def __init__(
@@ -40,9 +41,8 @@ class ReportPoller:
         self._own_report = own_report
         self._is_living = is_living
         self._reports: dict[str, Report] = {}
-        self._bases: dict[
-            str, bytes
-        ] = {}  # each member's last report, packed, against which it sends the next
+        # Each member's last report, packed. The member sends the next one as a delta against it.
+        self._bases: dict[str, bytes] = {}
         self._encoder = deltas.Encoder()
         self.counters = own_report
         """Builds only the part of this peer's report that counts requests."""
@@ -188,20 +188,14 @@ class ReportPoller:
             done(reply)
 
         watcher = self._replica.me if self.is_watcher else ""
-        call(
-            self._send_patiently,
-            member,
-            Info(0, known=deltas.digest_of(base), watcher=watcher),
-            deadline_s,
-            on_reply,
-        )
+        request = Info(0, known=deltas.digest_of(base), watcher=watcher)
+        call(self._send_patiently, member, request, deadline_s, on_reply)
 
 
 def offset_s(theirs_us: int, sent_us: int, round_trip_s: float) -> float | None:
     """Return the seconds by which another clock is ahead of this peer's; None if the round trip took too long.
 
     `theirs_us` is the time in the answer, `sent_us` this peer's time when it asked.
-
     The offset is the other clock's time minus this clock's time halfway between question and answer (Cristian, Probabilistic
     clock synchronization, 1989). It is off by half of the round trip at most.
     """
