@@ -134,9 +134,10 @@ class BackupHealth:
         """While this backup's disk is unplugged, the name of the backup that takes its place."""
         self.behind_s = self._seconds_since(report["complete_us"] or self._without_claim_since_us())
         self._former_claim_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
+        # `problem` is in words, and `_cause` is a code, usually a key of CAUSES. Both are empty if nothing fails.
         self.problem, self._cause = report["problem"], report["cause"]
-        self.same_disk = report.get("same_disk", False)
-        self.used_part = report.get("used_part", 0.0)
+        self.same_disk = report.get("same_disk", False)  # whether the folder is on a data disk
+        self.used_part = report.get("used_part", 0.0)  # how full the folder's disk is, from 0 to 1
         machine = report["machine"]
         # The machine that has the backup's folder has left the cluster.
         self._is_orphaned = bool(machine and machines) and machine not in machines
@@ -145,7 +146,7 @@ class BackupHealth:
         elif not report["leads"] and self.behind_s > FAILURE_GRACE_S:
             where = f" of the machine {machine}" if machine else ""
             self.problem, self._cause = f"no peer{where} is copying now", "machine" if machine else "peers"
-        # These two causes are most likely a consequence of the unwritable members, if there are any.
+        # Too few peers, or an unreadable object, are blamed on the unwritable members if there are any.
         self._waits_for = unwritable if self._cause in ("peers", "key") else ""
         if self._waits_for:
             self.problem = f"the backup waits for {unwritable}"

@@ -37,7 +37,7 @@ def test_a_verdict_that_takes_long_puts_the_next_look_off_but_not_the_alert(monk
 
     async def scenario(site: Site) -> None:
         site.full.add(site.last.member(site.last.me).name)
-        await asyncio.sleep(TIMES.alert_after_s + 3 * cluster.MAX_REST_S)
+        await asyncio.sleep(TIMES.alert_after_s + 3 * cluster.MAX_PAUSE_S)
         assert site.told == [("a", True)]
         assert site.polls[site.first.me] / (len(site.peers) - 1) < 10
 
