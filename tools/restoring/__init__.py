@@ -1,34 +1,48 @@
-"""Reads a backup at its target and sends it to a cluster: `atoll backup restore`.
+"""The commands that read a backup: `atoll backup restore`, `ls`, `get` and `check --from`.
 
-It runs in the command, so the private key reaches no peer. It keeps no state: the cluster says of each version whether it
-has it, and only the others' contents are read. That is how a second run resumes.
+They read the backup directly from its target (a folder or an S3 bucket). They run in the CLI process, so the private key
+never reaches a peer. A restore keeps no state of its own: it asks the cluster which versions are missing, and reads only
+their contents. That is also how a second run resumes.
 
-command    one restore: observes, reports and executes; start reading here
-decisions  what it asks, its exit code, and what is left to do (pure)
-caveats  why a backup may lack something (pure)
-wording    the sentences for these two
-choice     which of a kit's backups is read, and what the others have that it lacks (pure)
-scanning  observes a target for that
-comparing  observes all places of a kit, and applies `choice`
-base_command  what every command that reads objects says first
-source     the target, which is only read; its failures as errors with the usual exit codes
-formatting formats times, keys and lists of names
-history    the files of one key, in bounded memory
-plan       which buckets and keys are meant, how much they hold
-key_versions  the versions of one key that are sent, with those that may only have been renamed
-deletions  which deleted keys come back: `--undelete` (pure)
-undeleting reads the deletions for that, and names those that stay
-grants     leaves out the access that may have overtaken a removal
-lagging_backup  what is said and asked about these two
-deleting   deletes what did not exist at the restored time: `--delete`
-readers    says who can read the destination
-shares     says what to share again, if the bucket had been removed
-heartbeat  tells the cluster's status how far it is
-sending    the steps in their order
-takeover   whether the backup has changed since an earlier restore into this cluster
-repairing  stores the bytes of the objects that the cluster lists as damaged: `--damaged`
-lost_files  what the target has lost of its inventory
-verifying  reads and verifies a backup without a cluster: `atoll backup check --from`
-browsing   lists it: `atoll backup ls`
-fetching   writes its objects to a local disk: `atoll backup get`
+Start reading at `command`, then `plan` and `sending`.
+
+The commands:
+command         `atoll backup restore`: previews, asks, restores and reports
+deleting        its `--delete`: deletes the objects that did not exist at the restored time
+undeleting      its `--undelete`: brings back the files that were deleted last
+repairing       its `--damaged`: repairs the objects that the cluster lists as damaged
+browsing        `atoll backup ls`
+fetching        `atoll backup get`: writes objects to a local disk
+verifying       `atoll backup check --from`: verifies a backup without a cluster
+base_command    what `restore`, `ls` and `get` share: opens the backup, describes it, and collects warnings
+
+Reading the target:
+source          blocking, read-only access to the target
+history         the files of one key, in bounded memory
+key_versions    which versions of a key a restore sends
+deletions       when keys were deleted, and which deletions `--undelete` undoes (pure)
+lost_files      finds the files that the target has lost
+
+Running a restore:
+plan            which buckets and keys are restored, and their size
+sending         sends the plan to the cluster, step by step
+heartbeat       reports progress to the cluster
+decisions       the questions to ask, the exit code and the final advice (pure)
+lagging_backup  warnings and questions for a backup that had not caught up with its cluster
+takeover        checks whether a restored cluster can safely continue the old cluster's backup
+
+Access:
+grants          withholds recent grants, and finds revoked access that a restore brings back
+readers         reports who can read the restored files
+shares          prints the commands that recreate the shares of a removed bucket
+
+Several backups in one recovery kit:
+scanning        summarizes one backup
+choice          chooses the backup to read, and finds what it lacks of the others (pure)
+comparing       scans all backups of a kit, and applies `choice`
+
+Messages:
+caveats         the reasons why a backup may lack something (pure)
+wording         the texts of caveats, questions and previews
+formatting      formats times, keys and lists of names
 """

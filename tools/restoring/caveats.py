@@ -1,6 +1,10 @@
-"""Reasons why a backup may lack something that was asked for. Pure functions; `wording` has the sentences.
+"""Caveats: the reasons why a backup may lack something that the user asked for. The functions here are pure.
 
-Every doubt is printed as a warning. It makes the exit code 7, unless it is among the notes of a `choice.Verdict`.
+Every caveat is printed as a warning, with the text that `wording` has for its kind. It also makes the exit code 7 (partial
+success), unless it is among the `notes` of a `choice.Verdict`.
+
+Most checks rest on **claims**. A claim is a cluster's statement, stored in the backup, that the backup is complete up to a
+time.
 """
 
 from __future__ import annotations
@@ -14,65 +18,71 @@ from tools.restoring.deletions import MINUTE_US
 
 
 class CaveatKind(Enum):
-    # The time that is restored
-    NEVER_COMPLETE = auto()
-    PRUNED = auto()
+    # The backup is incomplete for the requested time or buckets.
+    NEVER_COMPLETE = auto()  # its first copy never finished
+    PRUNED = auto()  # the time is older than the backup's retention
     AFTER_LAST_CLAIM = auto()
     LONG_AFTER_CLAIM = auto()
     INTERRUPTED = auto()
-    NOT_COPIED = auto()
-    LEFT_OUT = auto()
-    # The choice among the backups of a kit
-    OTHER_IN_FUTURE = auto()
-    OTHER_WRITER = auto()
-    OTHER_HAS_MORE = auto()
-    OTHER_HAS_FILES = auto()
+    NOT_COPIED = auto()  # it did not copy these buckets at that time
+    LEFT_OUT = auto()  # it omits these things by design, as an unencrypted backup omits secrets
+
+    # The recovery kit names another backup than the one that is read.
+    OTHER_IN_FUTURE = auto()  # its date is in the future, so it may be the newer one
+    OTHER_WRITER = auto()  # a different cluster wrote it
+    OTHER_HAS_MORE = auto()  # it has newer files in the requested bucket
+    OTHER_HAS_FILES = auto()  # the same for a full restore, in the named buckets
     OTHER_HAS_SETTINGS = auto()
     OTHER_HAS_ACCOUNTS = auto()
-    OTHER_HAS_REVOKED = auto()
-    OTHER_NOT_COMPARED = auto()
+    OTHER_HAS_REVOKED = auto()  # it may show revocations after --at
+    OTHER_NOT_COMPARED = auto()  # it differs, and has too many files to compare them all
     OTHER_UNREADABLE = auto()
-    OTHER_UNKNOWN = auto()
-    OTHERS_UNNAMED = auto()
-    # --undelete
-    OTHER_DELETIONS = auto()
-    LATE_DELETIONS = auto()
-    NAME_IN_USE = auto()
-    # What the cluster that writes the backup knows
+    OTHER_UNKNOWN = auto()  # it is unreadable, and the one that is read does not copy all that is requested
+    OTHERS_UNNAMED = auto()  # there may be backups that this kit does not name
+
+    # --undelete left deleted files out.
+    OTHER_DELETIONS = auto()  # the user may have meant files that were deleted at another time
+    LATE_DELETIONS = auto()  # deletions reached the backup during the restore
+    NAME_IN_USE = auto()  # the requested key has another object now
+
+    # The cluster that is restored into knows that the backup is out of date.
     ROLLED_BACK = auto()
     NOT_CURRENT = auto()
-    NOT_WRITTEN = auto()
-    # A backup that was still catching up when it ended (BACKUP-7)
-    INEXACT = auto()
-    NEVER_EXACT = auto()
+    NOT_WRITTEN = auto()  # it now writes a newer backup elsewhere
+
+    # The backup was still catching up when its cluster was lost (BACKUP-7).
+    INEXACT = auto()  # its newest state mixes files of different times
+    NEVER_EXACT = auto()  # so do all its earlier states, as far as is known
     DATED_IN_FUTURE = auto()
-    OUTRUN = auto()
-    WRITTEN_MEANWHILE = auto()
-    BUCKETS_RECOVERED = auto()
-    FILES_RECOVERED = auto()
-    GRANTS_WITHHELD = auto()
-    GRANTS_KEPT = auto()
+    OUTRUN = auto()  # files kept changing faster than they were copied
+    WRITTEN_DURING_RESTORE = auto()
+    BUCKETS_RECOVERED = auto()  # deleted buckets come back, as their files may only have been moved
+    FILES_RECOVERED = auto()  # deleted files come back, as they may only have been renamed
+    GRANTS_WITHHELD = auto()  # recently granted access is not restored
+    GRANTS_KEPT = auto()  # recent changes are restored although they may grant access
 
 
 class Caveat(NamedTuple):
+    """The fields after `kind` fill the placeholders of its text."""
+
     kind: CaveatKind
     times_us: Sequence[int] = ()
     names: Sequence[str] = ()
     files: int = 0
 
 
-class Writer(NamedTuple):
-    """What a cluster says of the backup that it writes."""
+class WriterStatus(NamedTuple):
+    """What a cluster reports about the backup that it writes."""
 
     state: str
     written_us: int
-    """The last claim that it has written to the target; 0 if none."""
+    """The time of the last claim that it wrote into the backup, or 0."""
     copied_us: int
-    """Up to when it has copied all changes. An idle cluster tells the target only once a day."""
+    """It has copied all changes up to this time. This can be later, as an idle cluster writes only one claim a day."""
 
 
 def time_caveats(at_us: int | None, claims: ClaimHistory | None, pruned_us: int) -> list[Caveat]:
-    """`at_us` None means the newest state."""
+    """Check that the backup is complete at `at_us` (None: the newest state). States before `pruned_us` may be deleted."""
     if claims is None:
         return [Caveat(CaveatKind.NEVER_COMPLETE)]
     if at_us is None:
@@ -81,18 +91,18 @@ def time_caveats(at_us: int | None, claims: ClaimHistory | None, pruned_us: int)
         return [Caveat(CaveatKind.PRUNED, [pruned_us])]
     if at_us > claims.last_us:
         return [Caveat(CaveatKind.AFTER_LAST_CLAIM)]
-    if at_us - claims.selected.time_us > MAX_CLAIM_GAP_US:
+    if at_us - claims.selected.time_us > MAX_CLAIM_GAP_US:  # a running backup writes claims more often
         return [Caveat(CaveatKind.LONG_AFTER_CLAIM, [claims.selected.time_us])]
     return []
 
 
-def about_group(first_us: int, pruned_us: int) -> list[Caveat]:
-    """Pruning may have taken the beginning of a group of deletions."""
+def pruned_deletion_caveats(first_us: int, pruned_us: int) -> list[Caveat]:
+    """Check whether pruning may have removed the beginning of a group of deletions that appears to start at `first_us`."""
     return [Caveat(CaveatKind.PRUNED, [pruned_us])] if first_us - 2 * MINUTE_US < pruned_us else []
 
 
-def about_buckets(claim: BackupClaim, buckets: Iterable[str]) -> list[Caveat]:
-    """The target has these buckets, but the claim may not cover them."""
+def uncopied_bucket_caveats(claim: BackupClaim, buckets: Iterable[str]) -> list[Caveat]:
+    """Name those of `buckets` that the claim does not include. The backup's files of them are from another time."""
     names = [
         name
         for name in buckets
@@ -101,9 +111,11 @@ def about_buckets(claim: BackupClaim, buckets: Iterable[str]) -> list[Caveat]:
     return [Caveat(CaveatKind.NOT_COPIED, [claim.time_us], names)] if names else []
 
 
-def with_writer(caveats: list[Caveat], at_us: int | None, writer: Writer, claimed_us: int) -> list[Caveat]:
-    """Correct the doubts by what the writing cluster knows. `claimed_us` is the last claim at the target."""
-    if writer.written_us > claimed_us:
+def adjust_for_writer(
+    caveats: list[Caveat], at_us: int | None, writer: WriterStatus, last_claim_us: int
+) -> list[Caveat]:
+    """Add or drop a caveat by what the writing cluster reports. `last_claim_us` is the last claim found in the backup."""
+    if writer.written_us > last_claim_us:
         return [*caveats, Caveat(CaveatKind.ROLLED_BACK, [writer.written_us])]
     if at_us is None and writer.state in ("copying", "late", "failing"):
         return [*caveats, Caveat(CaveatKind.NOT_CURRENT, names=[writer.state])]

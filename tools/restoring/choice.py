@@ -1,11 +1,16 @@
-"""Which of a kit's backups is read, and what the others have that it lacks. Pure.
+"""Chooses which backup to read if a recovery kit names several, and finds what the others have that it lacks. Pure.
 
-CHOICE-1  Each wanted bucket, its settings, and the accounts come from the backup with their newest state at the wanted
-    time. Where they do not, a doubt names the backup that has it. A backup that cannot be read is a doubt if the source
-    does not copy all that is wanted, and otherwise a note.
+Backups are compared subject by subject: the accounts, and for each bucket its settings and its files. `scanning` supplies a
+summary of each subject, and the backup's **claim**, which is its cluster's statement that it is complete up to a time. The
+backup that is read is called the source. A difference is reported as a `Caveat`, a warning that makes the exit code 7.
 
-A later claim alone makes no backup newer: its content must differ, by however little time. No state is dropped for its
-date, because the reader's own clock may be the wrong one. But a date in the future does not make a backup the newest either.
+CHOICE-1  Each requested bucket, its settings, and the accounts come from the backup that has their newest state at the
+    requested time. Where they do not, a caveat names the backup that has it. An unreadable backup is a caveat if the source
+    does not copy all that is requested, and otherwise only a note.
+
+A later claim alone does not make a backup newer: the content must differ, though it may be newer by very little. No state is
+ignored because of its date, since this machine's clock may be the wrong one. But a date in the future does not make a backup
+the newest either.
 """
 
 from __future__ import annotations
@@ -26,77 +31,83 @@ class Aspect(IntEnum):
 
 
 class Subject(NamedTuple):
-    """What two backups are compared in."""
+    """The unit in which backups are compared. The accounts have no bucket."""
 
     aspect: Aspect
     bucket: str = ""
 
 
 class Summary(NamedTuple):
-    """What a backup has of a subject at the wanted time."""
+    """What one backup has of one subject at the requested time."""
 
     digest: int | None = 0
-    """Of the keys and versions; 0 if there are none. None if it leaves some out, as a plain backup does of accounts."""
+    """A checksum of the keys and version ids, or 0 if there are none. It is None if the backup omits some by design, as
+    an unencrypted backup does with accounts."""
     changed_us: int = 0
-    """The last change. Only this shows one in place, as of an ACL or an access key."""
+    """The time of the last change. A change in place, as of an ACL or an access key, shows only here."""
     contents: Mapping[str, str] = MappingProxyType({})
-    """For --undelete: by key, the newest version that it ever had. One that came and went while a backup was away is
-    only in the others, which may not have seen it go."""
-    omitted: str = ""
-    """Up to this version, `contents` leaves keys out."""
+    """Only for --undelete: the newest version id that each key ever had, even if it was deleted. A file that was created
+    and deleted while one backup was offline is only in the others, and those may not have seen its deletion."""
+    omitted_up_to: str = ""
+    """`contents` is limited in size, and omits keys whose version id is not greater than this."""
     contents_digest: int = 0
-    """Of `contents` and of what it leaves out."""
+    """A checksum of `contents`, including the omitted keys."""
 
 
 class Candidate(NamedTuple):
+    """One backup, summarized for the comparison."""
+
     place: str
+    """Its address."""
     claim: BackupClaim | None
-    """What it copied at the wanted time, and up to when it has all changes before that. Never dated in the future."""
+    """Which buckets it copied at the requested time, and how far it was complete. This is never dated in the future."""
     future_us: int = 0
-    """The date of a further claim that may have been written later; 0 if there is none."""
+    """The date of another claim that is in the future and may have been written later, or 0."""
     writer: str = ""
-    """The cluster that writes it. After a takeover, a later claim does not mean that it has all that the others have."""
+    """The id of the cluster that writes it. Claims of different clusters cannot be compared."""
     summaries: Mapping[Subject, Summary] = MappingProxyType({})
     at_us: int = 0
-    """The --at with which it is read; 0 for the newest state."""
+    """The --at with which to read it, or 0 for the newest state."""
 
-    def holding(self, subject: Subject) -> Summary:
+    def summary(self, subject: Subject) -> Summary:
         return self.summaries.get(subject, Summary())
 
     def has_bucket(self, name: str) -> bool:
-        return bool(self.holding(Subject(Aspect.SETTINGS, name)).digest)
+        return bool(self.summary(Subject(Aspect.SETTINGS, name)).digest)
 
     def copies(self, bucket: str | None) -> bool:
-        """None means everything."""
+        """Return whether the backup is set up to copy this bucket, or everything if `bucket` is None."""
         if (claim := self.claim) is None:
             return False
         if bucket is None:
             return not (claim.buckets or claim.left_out)
-        is_named = not claim.buckets or bucket in claim.buckets
-        return is_named and encrypted_bucket_phrase(bucket) not in claim.left_out
+        is_included = not claim.buckets or bucket in claim.buckets
+        return is_included and encrypted_bucket_phrase(bucket) not in claim.left_out
 
     def complete_us(self, bucket: str | None) -> int:
-        """Up to when it has all changes of a bucket, or else of the accounts; 0 if that is unknown."""
+        """Return the time up to which it has all changes of the bucket (without one: of the accounts), or 0 if unknown."""
         return self.claim.time_us if self.claim and (not bucket or self.copies(bucket)) else 0
 
 
 class Verdict(NamedTuple):
+    """Both lists are printed as warnings, but only `caveats` make the exit code 7."""
+
     caveats: list[Caveat]
-    """They make the exit code 7."""
     notes: list[Caveat]
 
 
 def choose_backup(
     candidates: Sequence[Candidate], bucket: str | None = None, others: Sequence[Candidate] = ()
 ) -> tuple[Candidate, list[Caveat]]:
-    """The one to read, and why another may be meant. `others` can be compared, but not restored."""
+    """Return the backup to read, and the reasons why another one may be newer. `bucket` is None for a full restore.
+    `others` take part in the comparison, but cannot be chosen."""
 
-    def rank(one: Candidate) -> tuple[int, ...]:
-        has_secrets = one.claim is not None and not one.claim.left_out
-        is_usable = has_secrets if bucket is None else one.copies(bucket)
-        lacks_nothing = not any(_gaps(one, [*candidates, *others]))
-        time_us = one.complete_us(None)
-        return is_usable, lacks_nothing, one.copies(bucket), time_us, one.future_us
+    def rank(candidate: Candidate) -> tuple[int, ...]:
+        has_secrets = candidate.claim is not None and not candidate.claim.left_out
+        is_usable = has_secrets if bucket is None else candidate.copies(bucket)
+        lacks_nothing = not any(_gaps(candidate, [*candidates, *others]))
+        time_us = candidate.complete_us(None)
+        return is_usable, lacks_nothing, candidate.copies(bucket), time_us, candidate.future_us
 
     best, caveats = max(candidates, key=rank), []
     for other in candidates:
@@ -112,8 +123,9 @@ def choose_backup(
 def compare_candidates(
     source: Candidate, others: Sequence[Candidate], unreadable: Sequence[str] = (), bucket: str | None = None
 ) -> Verdict:
-    """CHOICE-1. The names of a doubt are a place, and then buckets."""
-    found: dict[tuple[CaveatKind, str, int], dict[str, None]] = {}
+    """Report what the source lacks (CHOICE-1). The `names` of each caveat are the other backup's address, then buckets."""
+    # There is one caveat for each kind and backup. The inner dict is an ordered set of its buckets.
+    buckets_by_caveat: dict[tuple[CaveatKind, str, int], dict[str, None]] = {}
     for other, subject in _gaps(source, [source, *others]):
         if subject.aspect is Aspect.ACCOUNTS:
             kind = CaveatKind.OTHER_HAS_ACCOUNTS
@@ -121,16 +133,16 @@ def compare_candidates(
             kind = CaveatKind.OTHER_HAS_SETTINGS
         else:
             kind = CaveatKind.OTHER_HAS_FILES if bucket is None else CaveatKind.OTHER_HAS_MORE
-        found.setdefault((kind, other.place, other.at_us), {})[subject.bucket] = None
+        buckets_by_caveat.setdefault((kind, other.place, other.at_us), {})[subject.bucket] = None
     caveats = [
         Caveat(kind, [at_us] if at_us else [], [place, *filter(None, buckets)])
-        for (kind, place, at_us), buckets in found.items()
+        for (kind, place, at_us), buckets in buckets_by_caveat.items()
     ]
-    named = {place for _, place, _ in found}
+    reported = {place for _, place, _ in buckets_by_caveat}
     caveats += [
         Caveat(CaveatKind.OTHER_NOT_COMPARED, [other.at_us] if other.at_us else [], [other.place])
         for other in others
-        if bucket and other.place not in named and _may_differ_in_omitted(source, other, bucket)
+        if bucket and other.place not in reported and _may_differ_in_omitted(source, other, bucket)
     ]
     if source.copies(bucket):
         return Verdict(caveats, [Caveat(CaveatKind.OTHER_UNREADABLE, names=[place]) for place in unreadable])
@@ -138,49 +150,55 @@ def compare_candidates(
 
 
 def better_source(source: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-    """The backup that a new restore of everything should read, if restoring buckets by name is second best: it has all
-    that the source lacks and more, or newer accounts, which only such a restore brings."""
-    everyone = [source, *others]
-    if not (gaps := list(_gaps(source, everyone))):
+    """Return a backup for which it is worth starting the full restore over, rather than adding single buckets from it.
+
+    That is one without any gaps, or else one with newer accounts, since only a full restore brings those."""
+    backups = [source, *others]
+    if not (gaps := list(_gaps(source, backups))):
         return None
-    whole = (one for one in others if one.copies(None) and not any(_gaps(one, everyone)))
-    with_accounts = (one for one, subject in gaps if subject.aspect is Aspect.ACCOUNTS)
-    return next(whole, None) or next(with_accounts, None)
+    complete = (other for other in others if other.copies(None) and not any(_gaps(other, backups)))
+    with_accounts = (other for other, subject in gaps if subject.aspect is Aspect.ACCOUNTS)
+    return next(complete, None) or next(with_accounts, None)
 
 
-def _gaps(source: Candidate, everyone: Sequence[Candidate]) -> Iterator[tuple[Candidate, Subject]]:
-    """What the source lacks, and where it is. A backup that a third one has overtaken is not named."""
-    for subject in sorted({subject for one in everyone for subject in one.summaries}):
-        newest = max(everyone, key=lambda one: (one.complete_us(subject.bucket), one is source))
-        for other in everyone:
+def _gaps(source: Candidate, backups: Sequence[Candidate]) -> Iterator[tuple[Candidate, Subject]]:
+    """Yield (backup, subject) wherever a backup is ahead of the source, unless a third backup has superseded it."""
+    for subject in sorted({subject for backup in backups for subject in backup.summaries}):
+        newest = max(backups, key=lambda backup: (backup.complete_us(subject.bucket), backup is source))
+        for other in backups:
             is_current = other is newest or _is_ahead(other, newest, subject)
             if other is not source and is_current and _is_ahead(other, source, subject):
                 yield other, subject
 
 
-def _is_ahead(one: Candidate, other: Candidate, subject: Subject) -> bool:
-    """Whether `one` may have a change that `other` lacks."""
-    own, theirs = one.holding(subject), other.holding(subject)
-    if any(version > theirs.contents.get(key, theirs.omitted) for key, version in own.contents.items()):
+def _is_ahead(backup: Candidate, other: Candidate, subject: Subject) -> bool:
+    """Return whether `backup` may have a change of this subject that `other` lacks."""
+    own, theirs = backup.summary(subject), other.summary(subject)
+    if any(version > theirs.contents.get(key, theirs.omitted_up_to) for key, version in own.contents.items()):
         return True
     if own.digest == theirs.digest == 0:
         return False
-    if subject.aspect is Aspect.FILES and _is_removed(one, subject.bucket):  # its settings show that
-        return False
-    if one.writer != other.writer:  # the claims of one cluster say nothing of the changes of another
+    if subject.aspect is Aspect.FILES and _lacks_bucket(backup, subject.bucket):
+        return False  # the removal of a bucket is reported as a change of its settings
+    if backup.writer != other.writer:
+        # The claims of one cluster say nothing about the changes of another, so only the times of changes count. Equal
+        # files with a later time were merely restored from one cluster into the other.
         is_restored = subject.aspect is Aspect.FILES and own.digest == theirs.digest
         return own.changed_us > theirs.changed_us and not is_restored
-    complete_us = other.complete_us(subject.bucket)
-    if own.changed_us > max(complete_us, theirs.changed_us):
+    other_complete_us = other.complete_us(subject.bucket)
+    if own.changed_us > max(other_complete_us, theirs.changed_us):
         return True
     differs = None not in (own.digest, theirs.digest) and own.digest != theirs.digest
-    return differs and max(one.complete_us(subject.bucket), own.changed_us) > complete_us
+    return differs and max(backup.complete_us(subject.bucket), own.changed_us) > other_complete_us
 
 
 def _may_differ_in_omitted(source: Candidate, other: Candidate, bucket: str) -> bool:
-    own, theirs = (one.holding(Subject(Aspect.FILES, bucket)) for one in (source, other))
-    return bool(own.omitted or theirs.omitted) and theirs.contents_digest not in (0, own.contents_digest)
+    own, theirs = (backup.summary(Subject(Aspect.FILES, bucket)) for backup in (source, other))
+    return bool(own.omitted_up_to or theirs.omitted_up_to) and theirs.contents_digest not in (
+        0,
+        own.contents_digest,
+    )
 
 
-def _is_removed(one: Candidate, bucket: str) -> bool:
-    return not (one.has_bucket(bucket) or one.holding(Subject(Aspect.FILES, bucket)).digest)
+def _lacks_bucket(backup: Candidate, bucket: str) -> bool:
+    return not (backup.has_bucket(bucket) or backup.summary(Subject(Aspect.FILES, bucket)).digest)

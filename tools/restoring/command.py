@@ -1,4 +1,15 @@
-"""One restore: observes the target and the cluster, has `decisions` decide, reports, and executes."""
+"""`atoll backup restore`: runs one restore from the first message to the exit code.
+
+The constructor opens the backup, and `prepare` plans the restore (see `BaseCommand`). Then `run`:
+
+1. prints the **caveats**, which are reasons why the backup may lack something, and make the exit code 7;
+2. previews the restore against the cluster, and asks before it replaces, deletes or exposes anything;
+3. has `RestoreSender` send the data;
+4. reports what is left to do.
+
+A **full restore** brings all buckets and the accounts into an empty cluster. Any other restore is of one bucket, folder or
+key.
+"""
 
 from __future__ import annotations
 
@@ -23,301 +34,337 @@ from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
 from tools.restoring.base_command import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
-from tools.restoring.base_command import Survey, tell
-from tools.restoring.caveats import Caveat, CaveatKind, Writer, about_group, with_writer
+from tools.restoring.base_command import BaseCommand, print_notes
+from tools.restoring.caveats import (
+    Caveat,
+    CaveatKind,
+    WriterStatus,
+    adjust_for_writer,
+    pruned_deletion_caveats,
+)
 from tools.restoring.decisions import Action, Conclusion, Preview, Result, Risks
-from tools.restoring.deleting import delete_later
-from tools.restoring.formatting import at_option, datetime_to_us, listed
+from tools.restoring.deleting import delete_later_objects
+from tools.restoring.formatting import at_option, datetime_to_us, join_names
 from tools.restoring.grants import revived_access
-from tools.restoring.lagging_backup import LaggingBackup, missing_renames
-from tools.restoring.plan import Deleted, Part, RestorePlan
-from tools.restoring.readers import Names, RevokedAcls, tell_readers, version_is_public
+from tools.restoring.lagging_backup import LaggingBackup, missing_rename_notes
+from tools.restoring.plan import Part, RestorePlan, WasDeleted
+from tools.restoring.readers import FirstNames, RevokedAcls, tell_readers, version_is_public
 from tools.restoring.sending import RestoreSender, Version
-from tools.restoring.shares import to_share_again
+from tools.restoring.shares import share_again_lines
 from tools.restoring.source import Source
-from tools.restoring.takeover import read_noted
+from tools.restoring.takeover import read_relation
 from tools.restoring.undeleting import Undeletion
 from tools.restoring.wording import MAX_LISTED, caveat_text, preview_lines, question_text, target_at_text
 
-BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
-"""Up to this much is restored so soon that a warning at the end is enough."""
+MAX_SMALL_VERSIONS, MAX_SMALL_BYTES = 100, 100_000_000
+"""A restore up to this size ends so soon that its warnings are printed only at the end."""
 
 
-class RestoreCommand(Survey):
-    """One restore: says what the backup is, asks, restores, and says what is left to do."""
-
+class RestoreCommand(BaseCommand):
     def __init__(
         self,
         source: Source,
         identities: Cipher | None,
         at: datetime | None,
-        files: list[str],
-        reading: Sequence[str] = (),
+        to_options: list[str],
+        from_options: Sequence[str] = (),
         suggests_backup: bool = True,
         undelete: bool = False,
     ) -> None:
-        """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
-        open it here. `advises`: say at the end how to go on with the backup."""
-        self._advises = suggests_backup
+        """The options are for the commands that messages suggest: `from_options` open this backup, and `to_options` give
+        `atoll backup add` its credentials. With `suggests_backup`, a full restore ends by saying how to resume backups."""
+        self._suggests_backup = suggests_backup
         self.is_finished = False
-        """Whether another run would restore nothing more."""
+        """After `run`: whether another run could restore nothing more."""
         self.is_refused = False
-        self._reading = reading
-        self._lag: LaggingBackup | None = None
-        self._only_current = ""
+        """After `run`: whether it restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
+        self._from_options = from_options
+        self._lagging: LaggingBackup | None = None
+        self._unversioned_warning = ""
         self._undeletes = undelete
         self._undeletion: Undeletion | None = None
         super().__init__(source, identities, at)
-        self._acls = RevokedAcls(self._plan)
-        self._plan.on_key = self._acls.add
-        how = (
+        self._revoked_acls = RevokedAcls(self._plan)
+        self._plan.on_key = self._revoked_acls.check_key
+        encryption = (
             ["--encrypt-to", identities.openable_keys[self._marks.marker.fingerprint]]
             if identities
             else ["--plain"]
         )
-        reach = ["--to", str(source.address), *(() if source.address.folder else files)]
-        reach += ["--local"] if is_local(source.address.endpoint) else []
-        self._take_over = shlex.join(["atoll", "backup", "add", "main", *reach, *how, "--confirm"])
+        target = ["--to", str(source.address), *(() if source.address.folder else to_options)]
+        target += ["--local"] if is_local(source.address.endpoint) else []
+        self._takeover_command = shlex.join(
+            ["atoll", "backup", "add", "main", *target, *encryption, "--confirm"]
+        )
 
     @property
     def size(self) -> int:
         return sum(part.amount.size for part in self._plan.parts)
 
-    def _take(
-        self, named: tuple[str, str], into: tuple[str, str] | None, counted: Callable[[], None]
+    def _add_named(
+        self, named: tuple[str, str], into: tuple[str, str] | None, on_progress: Callable[[], None]
     ) -> None:
+        """Extend the base class's planning with --undelete."""
         plan = self._plan
         try:
-            plan.add_named(*named, into, counted)
-        except Deleted as deleted:
+            plan.add_named(*named, into, on_progress)
+        except WasDeleted as deleted:
             if not self._undeletes:
                 raise
-            tell([deleted.fact])
+            print_notes([deleted.summary])
             plan.parts.append(deleted.part)
         if self._undeletes:
-            self._undeletion = undeletion = Undeletion(plan, time.time_ns() // 1000, counted)
+            self._undeletion = undeletion = Undeletion(plan, time.time_ns() // 1000, on_progress)
             if files := sum(group.deleted for group in undeletion.may_be_meant):
-                self._doubts.append(Caveat(CaveatKind.OTHER_DELETIONS, files=files))
+                self._caveats.append(Caveat(CaveatKind.OTHER_DELETIONS, files=files))
             if undeletion.replaced and not plan.parts[0].scope.folder:
-                self._doubts.append(Caveat(CaveatKind.NAME_IN_USE))
+                self._caveats.append(Caveat(CaveatKind.NAME_IN_USE))
             if group := plan.parts[0].undeleted:
-                self._doubt_interruption(group.first_us - 1)
-                self._doubt_interruption(group.last_us - 1)
+                self._check_interruption(group.first_us - 1)
+                self._check_interruption(group.last_us - 1)
 
-    def _about_deletions(self, part: Part) -> Iterator[str]:
-        return self._undeletion.summary() if self._undeletion else super()._about_deletions(part)
+    def _deletion_lines(self, part: Part) -> Iterator[str]:
+        return self._undeletion.summary_lines() if self._undeletion else super()._deletion_lines(part)
 
-    def _doubt_pruning(self) -> None:
-        super()._doubt_pruning()
+    def _check_pruning(self) -> None:
+        super()._check_pruning()
         if self._undeletion and (group := self._plan.parts[0].undeleted):
-            self._doubts += about_group(group.first_us, self._source.pruned_us())
+            self._caveats += pruned_deletion_caveats(group.first_us, self._source.pruned_us())
 
     def run(self, client: Client, jobs: int, dry_run: bool, delete: bool = False) -> int:
-        """Restore, or only list; return the exit code. `delete`: after a success, delete the later objects."""
+        """Restore, and return the exit code. With `delete`, a successful restore then deletes objects created after --at."""
         plan = self._plan
-        if not (plan.everything or plan.parts):  # the target has lost all that was named
-            tell(self._warnings())
+        if not (plan.is_full_restore or plan.parts):  # the backup has lost all that was requested
+            print_notes(self._warnings())
             return PARTLY
-        later = delete_later(plan, client, dry=True, names_all=dry_run) if delete else 0
-        is_warned = self._tell_before(client, dry_run)
-        trial, preview, refusal = self._preview(client, jobs, dry_run)
-        has_new_readers = not refusal and tell_readers(plan, client, self._acls)
-        revives_access = self._tell_revived()
+        to_delete = delete_later_objects(plan, client, dry=True, names_all=dry_run) if delete else 0
+        has_warned = self._print_early_warnings(client, dry_run)
+        dry_sender, preview, refusal = self._preview(client, jobs, dry_run)
+        has_new_readers = not refusal and tell_readers(plan, client, self._revoked_acls)
+        revives_access = self._warn_of_revived_access()
         if preview is not None:
             sys.stdout.flush()
-            tell(preview_lines(preview, _fate(plan, client) if preview.replaced else "", dry_run=dry_run))
+            print_notes(
+                preview_lines(
+                    preview, _replacement_text(plan, client) if preview.replaced else "", dry_run=dry_run
+                )
+            )
             if dry_run:
-                return self._end_dry_run(trial, preview, refusal)
-            if preview.replaced and not is_warned:
-                tell(self._warnings())
-        risks = Risks(later, preview.replaced if preview else 0, has_new_readers, revives_access)
+                return self._finish_dry_run(dry_sender, preview, refusal)
+            if preview.replaced and not has_warned:
+                print_notes(self._warnings())
+        risks = Risks(to_delete, preview.replaced if preview else 0, has_new_readers, revives_access)
         for question in decisions.questions(risks, in_terminal=can_ask()):
             confirm(question_text(question, risks))
-        if self._lag:
-            self._lag.ask()
-        code = self._end(self._send(client, jobs, decisions.may_replace(preview)), client)
-        if later and code != DONE:
+        if self._lagging:
+            self._lagging.ask()
+        code = self._finish(self._send(client, jobs, decisions.may_replace(preview)), client)
+        if to_delete and code != DONE:
             note("nothing is deleted, because of what is said above")
-        elif later:
-            delete_later(plan, client, dry=False)
+        elif to_delete:
+            delete_later_objects(plan, client, dry=False)
         return code
 
-    def _tell_before(self, client: Client, dry_run: bool) -> bool:
-        """Return whether the doubts were among it. A brief restore tells them only at its end."""
-        self._ask_writer(client)
-        self._tell_lag()
-        if is_warned := dry_run or not _is_brief(self._plan):
-            tell(self._warnings())
-        self._only_current = _only_current(self._plan, client)
-        tell([f"warning: {self._only_current}"] if self._only_current else [])
-        tell(_expiring(self._plan, client))
-        return is_warned
+    def _print_early_warnings(self, client: Client, dry_run: bool) -> bool:
+        """Return whether the caveats were printed. A small restore prints them only at its end."""
+        self._check_with_writing_cluster(client)
+        self._check_lagging_backup()
+        if prints_caveats := dry_run or not _is_small(self._plan):
+            print_notes(self._warnings())
+        self._unversioned_warning = _unversioned_warning(self._plan, client)
+        print_notes([f"warning: {self._unversioned_warning}"] if self._unversioned_warning else [])
+        print_notes(_lifecycle_warnings(self._plan, client))
+        return prints_caveats
 
-    def _tell_revived(self) -> bool:
+    def _warn_of_revived_access(self) -> bool:
         """Return whether revoked accounts or links may work again."""
-        if revived := listed(list(revived_access(self._plan)), MAX_LISTED):
+        if revived := join_names(list(revived_access(self._plan)), MAX_LISTED):
             text = "this was revoked or changed since that time, and works again unless you revoke it anew"
-            tell([f"warning: {text}: {revived}"])
+            print_notes([f"warning: {text}: {revived}"])
         if target_at_us := self._source.target_at_us:
-            tell([f"warning: {target_at_text(target_at_us)}"])
-        return bool(revived or (target_at_us and self._plan.everything))
+            print_notes([f"warning: {target_at_text(target_at_us)}"])
+        return bool(revived or (target_at_us and self._plan.is_full_restore))
 
-    def _ask_writer(self, client: Client) -> None:
-        """If this cluster writes the backup, it knows more than the target says."""
+    def _check_with_writing_cluster(self, client: Client) -> None:
+        """If this cluster writes the backup, it knows better how complete that is. Adjust the caveats accordingly."""
         at_us, address = self._plan.at_us, str(self._source.address)
-        is_settled = at_us is not None and Caveat(CaveatKind.AFTER_LAST_CLAIM) not in self._doubts
-        if is_settled or self._source.target_at_us is not None:
+        is_known_complete = at_us is not None and Caveat(CaveatKind.AFTER_LAST_CLAIM) not in self._caveats
+        if is_known_complete or self._source.target_at_us is not None:
             return
 
-        def own(*, at_target: bool = False) -> BackupInfo | None:
+        def own_backup(*, at_target: bool = False) -> BackupInfo | None:
             backups = client.backups(at_target=at_target)
-            return next((one for one in backups if one.to == address or one.to.endswith(f":{address}")), None)
+            return next(
+                (backup for backup in backups if backup.to == address or backup.to.endswith(f":{address}")),
+                None,
+            )
 
-        # Asking `at_target` makes the cluster look at the target, so the state is read again after it.
-        if self._claims and not own():
-            self._doubt_other_backups(client)
-        elif self._claims and (at_target := own(at_target=True)) and (backup := own()):
-            writer = Writer(backup.state, _copied_us(at_target), _copied_us(backup))
-            claims = self._source.claims(None)  # last, so that it has all that was written
-            self._plan.spares_newer = at_us is None and backup.state == "held"
-            self._doubts = with_writer(self._doubts, at_us, writer, claims.last_us if claims else 0)
+        # With `at_target` the cluster inspects the backup's files, which can change its state. So that is read afterwards.
+        if self._claims and not own_backup():
+            self._check_newer_backups(client)
+        elif self._claims and (at_target := own_backup(at_target=True)) and (backup := own_backup()):
+            writer = WriterStatus(backup.state, _copied_us(at_target), _copied_us(backup))
+            # The claims are read last, so that they include all that the cluster has reported.
+            claims = self._source.claims(None)
+            # A held backup is paused, so it lacks the cluster's newer objects.
+            self._plan.keeps_newer_objects = at_us is None and backup.state == "held"
+            self._caveats = adjust_for_writer(self._caveats, at_us, writer, claims.last_us if claims else 0)
 
-    def _doubt_other_backups(self, client: Client) -> None:
-        """The target may be a disk of this cluster that is rotated out, or a copy of one."""
-        newer = [one.name for one in client.backups() if _copied_us(one) > self._claimed_us]
-        if self._plan.at_us is None and newer and read_noted(self._source, client).is_writer:
-            self._doubts.append(Caveat(CaveatKind.NOT_WRITTEN, names=newer))
+    def _check_newer_backups(self, client: Client) -> None:
+        """Warn if this cluster once wrote the backup, but now has a newer one. The user may have picked a disk that is
+        rotated out, or a copy of one."""
+        newer = [backup.name for backup in client.backups() if _copied_us(backup) > self._last_claim_us]
+        if self._plan.at_us is None and newer and read_relation(self._source, client).is_writer:
+            self._caveats.append(Caveat(CaveatKind.NOT_WRITTEN, names=newer))
 
-    def _tell_lag(self) -> None:
-        if self._plan.everything and self._plan.at_us is None:
-            self._lag = LaggingBackup(self._plan, self._earliest_us, time.time_ns() // 1000, self._reading)
-            tell(self._lag.names())
+    def _check_lagging_backup(self) -> None:
+        """Report what follows if the backup had not caught up with its cluster's last changes."""
+        if self._plan.is_full_restore and self._plan.at_us is None:
+            self._lagging = LaggingBackup(
+                self._plan, self._earliest_us, time.time_ns() // 1000, self._from_options
+            )
+            print_notes(self._lagging.recovered_file_lines())
         else:
-            tell(f"note: {caveat}" for caveat in missing_renames(self._plan))
+            print_notes(f"note: {text}" for text in missing_rename_notes(self._plan))
 
     def _preview(self, client: Client, jobs: int, dry_run: bool) -> tuple[RestoreSender, Preview | None, str]:
-        """Ask the cluster what the restore would do. The text is why it would refuse, for a dry run."""
+        """Ask the cluster what the restore would do. Return the sender that asked, the counts (None if --yes makes them
+        needless), and for a dry run the reason why a real run would be refused, or ""."""
         with Steps("compared") as steps:
             client.on_trouble(steps.say)
-            say = steps.say if dry_run else lambda text: None
-            trial = RestoreSender(self._plan, client, jobs, say, self._claimed_us)
-            outcomes, refusal = trial.preview(every=dry_run), ""
+            print_line = steps.say if dry_run else lambda text: None
+            sender = RestoreSender(self._plan, client, jobs, print_line, self._last_claim_us)
+            # `preview` is a generator, so it asks the cluster only after `_begin`.
+            outcomes, refusal = (
+                sender.preview(includes_new_buckets=dry_run),
+                "",
+            )
             try:
-                self._begin(trial, dry=True)
+                self._begin(sender, dry=True)
             except AtollError as error:
                 if not dry_run or error.code != "ClusterNotEmpty":
                     raise
-                outcomes, refusal = trial.preview_empty_cluster(), str(error).removeprefix("restore: ")
-            if decisions.needs_preview(dry_run=dry_run, agrees=current().yes, is_repeated=trial.is_repeated):
-                return trial, _compare(outcomes, steps, self._acls, dry_run), refusal
-            return trial, None, refusal
+                outcomes, refusal = sender.preview_empty_cluster(), str(error).removeprefix("restore: ")
+            if decisions.needs_preview(
+                dry_run=dry_run, has_yes=current().yes, is_repeated=sender.is_repeated
+            ):
+                return sender, _count_preview(outcomes, steps, self._revoked_acls, dry_run), refusal
+            return sender, None, refusal
 
-    def _begin(self, work: RestoreSender, *, dry: bool) -> None:
-        if self._plan.everything:
-            work.begin(self._marks.marker.id, self._source.salt(self._marks), dry=dry)
+    def _begin(self, sender: RestoreSender, *, dry: bool) -> None:
+        if self._plan.is_full_restore:
+            sender.begin(self._marks.marker.id, self._source.salt(self._marks), dry=dry)
 
     def _send(self, client: Client, jobs: int, may_replace: bool) -> RestoreSender:
         def report(version: Version) -> None:
-            records.add(_row(version), version.name)
+            output.add(_output_row(version), version.name)
             if version_is_public(version):
                 public.add(version.name)
 
-        public = Names()
-        with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
+        public = FirstNames()
+        with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as output:
             client.on_trouble(progress.say)
-            work = RestoreSender(self._plan, client, jobs, progress.say, self._claimed_us)
-            work.on_restored = report
-            work.only_current = bool(self._only_current)
-            work.damaged = work.tally.failed = self._lost
+            sender = RestoreSender(self._plan, client, jobs, progress.say, self._last_claim_us)
+            sender.on_restored = report
+            sender.has_warned_unversioned = bool(self._unversioned_warning)
+            sender.damaged = sender.tally.failed = self._lost_count
             try:
-                self._begin(work, dry=False)
-                work.run(self._marks.marker.id, progress, may_replace=may_replace)
+                self._begin(sender, dry=False)
+                sender.run(self._marks.marker.id, progress, may_replace=may_replace)
             except (AtollError, KeyboardInterrupt) as problem:
                 if progress.done or not isinstance(problem, Invalid):
                     done = count_text(progress.done, "version")
-                    progress.say(f"stopped after {done}; to go on, {self._again()}")
+                    progress.say(f"stopped after {done}; to go on, {self._rerun_advice()}")
                 raise
-            progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
-        tell([f"note: the public can read these by their own ACL: {public}"] if public else [])
-        return work
+            progress.summary(
+                sender.tally.failed, f", {progress.same:,} there already" if progress.same else ""
+            )
+        print_notes([f"note: the public can read these by their own ACL: {public}"] if public else [])
+        return sender
 
-    def _end_dry_run(self, trial: RestoreSender, preview: Preview, refusal: str) -> int:
-        tell(trial.take_notes())
-        tell(self._undeletion.left_out(self._reading) if self._undeletion else ())
-        tell([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
-        result = self._result(trial)
+    def _finish_dry_run(self, sender: RestoreSender, preview: Preview, refusal: str) -> int:
+        print_notes(sender.pop_notes())
+        print_notes(self._undeletion.left_out_lines(self._from_options) if self._undeletion else ())
+        print_notes([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
+        result = self._result(sender)
         result = result._replace(failed=result.failed + preview.impossible)
         return decisions.exit_code(result, PARTLY, is_partial=True)
 
-    def _end(self, work: RestoreSender, client: Client) -> int:
-        tell(work.take_notes())
-        tell(to_share_again(self._plan, client))
-        self._doubt_pruning()
-        if self._undeletion and (files := self._undeletion.count_late()):
-            self._doubts.append(Caveat(CaveatKind.LATE_DELETIONS, files=files))
-        result = self._result(work)
+    def _finish(self, sender: RestoreSender, client: Client) -> int:
+        """Print the final warnings and advice, and return the exit code."""
+        print_notes(sender.pop_notes())
+        print_notes(share_again_lines(self._plan, client))
+        self._check_pruning()
+        if self._undeletion and (files := self._undeletion.count_late_deletions()):
+            self._caveats.append(Caveat(CaveatKind.LATE_DELETIONS, files=files))
+        result = self._result(sender)
         self.is_finished, self.is_refused = result.is_finished, result.is_refused
-        tell(self._warnings())
-        tell(self._lag.ways_back() if self._lag else ())
-        tell(self._undeletion.left_out(self._reading) if self._undeletion else ())
-        tell(self._remedies(work))
-        ending = decisions.ending_of(result, everything=self._plan.everything)
-        tell(self._advice(ending, work))
-        is_partial = self._plan.everything or bool(self._only_current)
-        return decisions.exit_code(result, work.tally.exit_code(), is_partial=is_partial)
+        print_notes(self._warnings())
+        print_notes(self._lagging.rollback_lines() if self._lagging else ())
+        print_notes(self._undeletion.left_out_lines(self._from_options) if self._undeletion else ())
+        print_notes(self._remedy_lines(sender))
+        conclusion = decisions.conclusion_of(result, everything=self._plan.is_full_restore)
+        print_notes(self._conclusion_lines(conclusion, sender))
+        is_partial = self._plan.is_full_restore or bool(self._unversioned_warning)
+        return decisions.exit_code(result, sender.tally.exit_code(), is_partial=is_partial)
 
-    def _result(self, work: RestoreSender) -> Result:
-        caveats = work.caveats + len(self._warnings())
-        return Result(work.tally.failed, work.damaged, work.unfit, caveats, work.is_refused)
+    def _result(self, sender: RestoreSender) -> Result:
+        caveats = sender.caveats + len(self._warnings())
+        return Result(sender.tally.failed, sender.damaged, sender.rejected, caveats, sender.is_refused)
 
     def _warnings(self) -> list[str]:
-        of_lag = [*map(caveat_text, self._lag.caveats()), *self._lag.declined] if self._lag else []
-        return super()._warnings() + [f"warning: {text}" for text in of_lag]
+        lagging = (
+            [*map(caveat_text, self._lagging.caveats()), *self._lagging.declined_warnings]
+            if self._lagging
+            else []
+        )
+        return super()._warnings() + [f"warning: {text}" for text in lagging]
 
-    def _again(self) -> str:
-        same = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"
+    def _rerun_advice(self) -> str:
+        """Name the exact times, since a relative one such as "yesterday" would mean another state in the next run."""
+        options = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"
         if (target_at_us := self._source.target_at_us) is not None:
-            same += f", with {at_option(target_at_us).replace('--at', '--target-at')}"
-        return f"run this again{same}"
+            options += f", with {at_option(target_at_us).replace('--at', '--target-at')}"
+        return f"run this again{options}"
 
-    def _remedies(self, work: RestoreSender) -> Iterator[str]:
-        if work.damaged:
+    def _remedy_lines(self, sender: RestoreSender) -> Iterator[str]:
+        if sender.damaged:
             yield (
-                f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
+                f"the backup is damaged in {count_text(sender.damaged, 'place')}, as told above; "
                 "if these objects have an earlier state, it may be whole: name one, with --at"
             )
-        if (work.damaged or self._claims is None) and (hint := self._source.hint()):
-            yield hint
-        if work.accounts_left:
+        if (sender.damaged or self._claims is None) and (advice := self._source.damage_advice()):
+            yield advice
+        if sender.rejected_accounts:
             yield (
-                f"{count_text(work.accounts_left, 'record')} of accounts, named above, could not be restored; "
-                f"if something is in the way, remove it, and {self._again()}"
+                f"{count_text(sender.rejected_accounts, 'record')} of accounts, named above, could not be restored; "
+                f"if something is in the way, remove it, and {self._rerun_advice()}"
             )
 
-    def _advice(self, ending: Conclusion, work: RestoreSender) -> Iterator[str]:
-        match ending:
+    def _conclusion_lines(self, conclusion: Conclusion, sender: RestoreSender) -> Iterator[str]:
+        match conclusion:
             case Conclusion.UNFINISHED:
-                yield f"the restore is not finished, for the reasons above; to go on, {self._again()}"
-            case Conclusion.SOME_DO_NOT_FIT:
-                is_all = not (work.damaged or work.accounts_left or work.caveats)
-                rest = "; nothing else is left to restore" if is_all else ""
-                yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
-            case Conclusion.TARGET_IS_DAMAGED:
+                yield f"the restore is not finished, for the reasons above; to go on, {self._rerun_advice()}"
+            case Conclusion.SOME_REJECTED:
+                is_only_problem = not (sender.damaged or sender.rejected_accounts or sender.caveats)
+                rest = "; nothing else is left to restore" if is_only_problem else ""
+                yield f"{count_text(sender.rejected, 'version')} cannot go there as things are, for the reasons above{rest}"
+            case Conclusion.BACKUP_DAMAGED:
                 for part in self._plan.parts:
                     if isinstance(part.bucket, AtollError):
                         yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
                 yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
             case Conclusion.FINISHED:
                 yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
-                yield from self._way_to_a_backup() if self._advises and work.may_take_over else ()
+                yield from self._next_backup_lines() if self._suggests_backup and sender.may_take_over else ()
 
-    def _way_to_a_backup(self) -> Iterator[str]:
+    def _next_backup_lines(self) -> Iterator[str]:
         if self._source.target_at_us is not None:
             yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
         else:
             yield "to end a drill of `atoll setup`, run it with --no-drill, in place of the command below"
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
-            yield f"  {self._take_over}"
+            yield f"  {self._takeover_command}"
 
 
 def _copied_us(backup: BackupInfo) -> int:
@@ -325,7 +372,8 @@ def _copied_us(backup: BackupInfo) -> int:
 
 
 def is_local(endpoint: str) -> bool:
-    """Whether its text shows that `atoll backup add` needs --local for it."""
+    """Return whether the URL has a loopback or link-local host, for which `atoll backup add` needs --local. Names are not
+    resolved."""
     host = urlsplit(endpoint).hostname or ""
     try:
         ip = ipaddress.ip_address(host)
@@ -334,18 +382,18 @@ def is_local(endpoint: str) -> bool:
     return ip.is_loopback or ip.is_link_local
 
 
-def _is_brief(plan: RestorePlan) -> bool:
+def _is_small(plan: RestorePlan) -> bool:
     amounts = [part.amount for part in plan.parts]
     return (
-        not plan.everything
-        and sum(one.versions for one in amounts) <= BRIEF_VERSIONS
-        and sum(one.size for one in amounts) <= BRIEF_BYTES
+        not plan.is_full_restore
+        and sum(amount.versions for amount in amounts) <= MAX_SMALL_VERSIONS
+        and sum(amount.size for amount in amounts) <= MAX_SMALL_BYTES
     )
 
 
-def _only_current(plan: RestorePlan, client: Client) -> str:
-    """The warning that the destination takes only current objects; "" if that leaves nothing out."""
-    if plan.everything or (part := plan.parts[0]).amount.versions == part.amount.objects:
+def _unversioned_warning(plan: RestorePlan, client: Client) -> str:
+    """Return a warning if the plan has old versions or delete markers that the destination cannot keep, otherwise ""."""
+    if plan.is_full_restore or (part := plan.parts[0]).amount.versions == part.amount.objects:
         return ""
     try:
         if client.bucket(part.scope.destination).versioning != "off":
@@ -359,8 +407,8 @@ def _only_current(plan: RestorePlan, client: Client) -> str:
     )
 
 
-def _expiring(plan: RestorePlan, client: Client) -> Iterator[str]:
-    """The warning for buckets that come back with lifecycle rules. The cluster tells of the rules of existing ones."""
+def _lifecycle_warnings(plan: RestorePlan, client: Client) -> Iterator[str]:
+    """Warn of buckets that will be created with lifecycle rules. For existing buckets, the cluster itself warns."""
     names = []
     for part in plan.parts:
         settings = (
@@ -373,45 +421,47 @@ def _expiring(plan: RestorePlan, client: Client) -> Iterator[str]:
                 names.append(part.scope.bucket)
     if names:
         yield (
-            f"warning: restored versions keep their age, so the lifecycle rules of {listed(names)} may delete them again"
+            f"warning: restored versions keep their age, so the lifecycle rules of {join_names(names)} may delete them again"
             " soon; a bucket that --into creates has no rules"
         )
 
 
-def _fate(plan: RestorePlan, client: Client) -> str:
-    """What becomes of replaced objects."""
-    if plan.everything:
+def _replacement_text(plan: RestorePlan, client: Client) -> str:
+    """Return the end of the sentence "N objects would be replaced", which says whether they are lost."""
+    if plan.is_full_restore:
         return ", for good unless their buckets keep versions"
     if client.bucket(plan.parts[0].scope.destination).versioning == "off":
         return " for good, as the bucket keeps no versions"
     return "; the bucket keeps the present contents as versions"
 
 
-def _compare(
+def _count_preview(
     outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, acls: RevokedAcls, dry_run: bool
 ) -> Preview:
-    """Count what the cluster lacks. A dry run prints each version."""
-    preview, records = Preview(), Records(steps.write)
+    """Count the cluster's answers. A dry run also prints each version that the cluster lacks."""
+    preview, output = Preview(), Records(steps.write)
     for version, outcome in outcomes:
-        change, why = decisions.action_for(outcome, has_content=version.found.held), outcome.why
-        preview.add(change, version.name, version.size)
+        action, reason = decisions.action_for(outcome, has_content=version.listed.has_content), outcome.why
+        preview.add(action, version.name, version.size)
         steps.advance(1)
-        if change is Action.REPLACE and version_is_public(version):
-            acls.note(version.name)  # the cluster may have revoked that after the backup's last copy
-        if change is Action.LOST:
-            change, why = Action.STAYS, "the target has lost its content, or a part of it"
-        if dry_run and change is not Action.THERE:
-            size = "deleted" if version.found.record.is_marker else size_text(version.size)
-            old = "" if version.found.current else "  (old version)"
-            old += "  (recovered)" * version.found.recovered
-            line = clean(f"{change.value:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}")
-            records.add(_row(version) | {"change": change.value, "why": why or None}, version.name, line)
+        if action is Action.REPLACE and version_is_public(version):
+            acls.add_name(version.name)  # its ACL may have been revoked after the backup last copied it
+        if action is Action.CONTENT_LOST:
+            action, reason = Action.REJECTED, "the target has lost its content, or a part of it"
+        if dry_run and action is not Action.ALREADY_THERE:
+            size = "deleted" if version.listed.record.is_marker else size_text(version.size)
+            labels = "" if version.listed.current else "  (old version)"
+            labels += "  (recovered)" * version.listed.recovered
+            line = clean(f"{action.value:7}  {size:>10}  {version.name}{labels}{reason and f'  ({reason})'}")
+            output.add(
+                _output_row(version) | {"change": action.value, "why": reason or None}, version.name, line
+            )
     if dry_run:
-        records.end()
+        output.end()
     return preview
 
 
-def _row(version: Version) -> dict[str, object]:
-    record = version.found.record
+def _output_row(version: Version) -> dict[str, object]:
+    record = version.listed.record
     row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
-    return row | {"current": version.found.current, "marker": record.is_marker, "size": version.size}
+    return row | {"current": version.listed.current, "marker": record.is_marker, "size": version.size}

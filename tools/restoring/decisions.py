@@ -1,4 +1,5 @@
-"""What a restore asks before it writes, its exit code, and what is left to do afterwards. Pure functions."""
+"""The decisions of `atoll backup restore`, as pure functions: what it asks before it writes, its exit code, and which
+advice it ends with."""
 
 from __future__ import annotations
 
@@ -17,50 +18,51 @@ class Action(Enum):
 
     RESTORE = "restore"
     REPLACE = "replace"
-    THERE = "there"
-    STAYS = "stays"
-    LOST = "lost"
+    ALREADY_THERE = "there"
+    REJECTED = "stays"
+    CONTENT_LOST = "lost"
 
 
 def action_for(answer: EntryResult, *, has_content: bool) -> Action:
-    """`answer` is the cluster's to a dry run. `has_content`: the target holds the version's bytes."""
+    """Classify the cluster's answer to a dry run. `has_content` is False if the backup has lost the version's bytes."""
     if answer.wants_content and not has_content:
-        return Action.LOST
+        return Action.CONTENT_LOST
     if answer.outcome == "left":
-        return Action.STAYS
+        return Action.REJECTED
     if answer.outcome != "missing":
-        return Action.THERE
+        return Action.ALREADY_THERE
     return Action.REPLACE if answer.replaces else Action.RESTORE
 
 
 @dataclass(slots=True)
 class Preview:
-    """What a restore would do, in versions."""
+    """Counts what a restore would do, in versions."""
 
     restored: int = 0
-    size: int = 0
-    there: int = 0
+    restored_bytes: int = 0
+    already_there: int = 0
     impossible: int = 0
     replaced: int = 0
-    """Those of `restored` that take the place of a newer object."""
+    """How many of `restored` replace a newer object."""
     replaced_names: list[str] = field(default_factory=list)
 
-    def add(self, change: Action, name: str, size: int) -> None:
-        if change is Action.THERE:
-            self.there += 1
-        elif change in (Action.STAYS, Action.LOST):
+    def add(self, action: Action, name: str, size: int) -> None:
+        if action is Action.ALREADY_THERE:
+            self.already_there += 1
+        elif action in (Action.REJECTED, Action.CONTENT_LOST):
             self.impossible += 1
         else:
             self.restored += 1
-            self.size += size
-        if change is Action.REPLACE:
+            self.restored_bytes += size
+        if action is Action.REPLACE:
             self.replaced += 1
             self.replaced_names = [*self.replaced_names, name][:MAX_NAMED]
 
 
-def needs_preview(*, dry_run: bool, agrees: bool, is_repeated: bool) -> bool:
-    """A preview reads all records once more, so --yes skips it. But people may have worked since an earlier run."""
-    return dry_run or not agrees or is_repeated
+def needs_preview(*, dry_run: bool, has_yes: bool, is_repeated: bool) -> bool:
+    """A preview reads the metadata of every version a second time, so --yes skips it. A repeated full restore always gets
+    one, because people may have stored files since the earlier run."""
+    return dry_run or not has_yes or is_repeated
 
 
 class Risks(NamedTuple):
@@ -80,8 +82,10 @@ class Question(Enum):
 
 
 def questions(risks: Risks, *, in_terminal: bool) -> list[Question]:
-    """All risks are told before the first question, because --yes answers all of them. Recovery from ransomware means
-    going back to the accounts and policies of a time, so a script is only warned of these."""
+    """Return the questions to ask. The caller prints all risks before the first one, because --yes answers them all.
+
+    Only a terminal is asked about revived access, and a script just gets the warning: going back to the accounts and
+    policies of an earlier time is the very purpose of a recovery from ransomware."""
     needed = {
         Question.DELETE: risks.deleted > 0,
         Question.REPLACE: risks.replaced > 0,
@@ -92,53 +96,57 @@ def questions(risks: Risks, *, in_terminal: bool) -> list[Question]:
 
 
 def may_replace(preview: Preview | None) -> bool:
-    """Without a preview, --yes has allowed it. Otherwise the user has been asked only if the preview found any."""
+    """Return whether the user has agreed to replace newer objects. No preview means --yes. After a preview, the user was
+    asked only if it found such objects."""
     return preview is None or preview.replaced > 0
 
 
 class Result(NamedTuple):
-    """What a run has not achieved."""
+    """Counts what went wrong in a run."""
 
     failed: int
     damaged: int
-    """The failures that are due to lost or changed files at the target."""
-    unfit: int
-    """The failures of versions that the cluster does not take as things are."""
-    doubts: int
+    """How many of the failures are due to lost or corrupt files in the backup."""
+    rejected: int
+    """How many of the failures are versions that the cluster does not accept in its present state."""
+    caveats: int
+    """Warnings that something may be missing."""
     is_refused: bool = False
-    """Whether it has restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
+    """Whether the run restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
 
     @property
     def is_finished(self) -> bool:
-        """Whether all is restored that can be."""
-        return not self.is_refused and self.failed <= self.damaged + self.unfit
+        """Whether another run could restore nothing more."""
+        return not self.is_refused and self.failed <= self.damaged + self.rejected
 
 
 def exit_code(result: Result, failure_code: int, *, is_partial: bool) -> int:
-    """`failure_code`: what the failures alone give. `is_partial`: something is in place even if every version has failed."""
+    """`failure_code` is the code that the failures alone would give. `is_partial` says that the run counts as a partial
+    success even if every version failed."""
     if result.failed:
         return PARTLY if is_partial or result.damaged else failure_code
-    return PARTLY if result.doubts else DONE
+    return PARTLY if result.caveats else DONE
 
 
-class Ending(Enum):
-    """What the user is told last."""
+class Conclusion(Enum):
+    """Selects the last message of a restore."""
 
-    NOTHING = auto()
+    NO_MESSAGE = auto()
     UNFINISHED = auto()
-    SOME_DO_NOT_FIT = auto()
-    TARGET_IS_DAMAGED = auto()
+    SOME_REJECTED = auto()
+    BACKUP_DAMAGED = auto()
     FINISHED = auto()
-    """Only after this may the cluster take the backup over."""
+    """A full restore succeeded. Only then may the cluster take the backup over, and continue to write it."""
 
 
-def ending_of(result: Result, *, everything: bool) -> Ending:
+def conclusion_of(result: Result, *, everything: bool) -> Conclusion:
+    """`everything` is True for a full restore."""
     if result.is_refused:
-        return Ending.NOTHING
+        return Conclusion.NO_MESSAGE
     if not result.is_finished:
-        return Ending.UNFINISHED
-    if result.unfit:
-        return Ending.SOME_DO_NOT_FIT
+        return Conclusion.UNFINISHED
+    if result.rejected:
+        return Conclusion.SOME_REJECTED
     if not everything:
-        return Ending.NOTHING
-    return Ending.TARGET_IS_DAMAGED if result.damaged else Ending.FINISHED
+        return Conclusion.NO_MESSAGE
+    return Conclusion.BACKUP_DAMAGED if result.damaged else Conclusion.FINISHED

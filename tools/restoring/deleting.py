@@ -1,6 +1,7 @@
-"""`atoll backup restore --at TIME --delete`: deletes the objects that did not exist then.
+"""`atoll backup restore --at TIME --delete`: deletes the objects that did not exist at that time.
 
-It deletes only the very versions that the backup holds, so nothing is lost, and what people have stored since stays.
+It deletes an object only if the backup holds that very version. So nothing is lost, and anything that was stored but never
+backed up stays.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from tools.restoring.plan import MAX_NAMED, RestorePlan
 from tools.restoring.sending import MAX_BATCH_RECORDS, entry_of
 
 
-def delete_later(plan: RestorePlan, client: Client, *, dry: bool, names_all: bool = False) -> int:
-    """Name and count the objects, and unless `dry` delete them."""
-    count, entries = 0, _entries(plan)
+def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_all: bool = False) -> int:
+    """Delete the objects and return their number. A `dry` run only counts them, and prints the first names, or all."""
+    count, entries = 0, _entries_to_delete(plan)
     with Steps("compared" if dry else "looked at") as steps:
         while batch := list(islice(entries, MAX_BATCH_RECORDS)):
             try:
@@ -31,7 +32,7 @@ def delete_later(plan: RestorePlan, client: Client, *, dry: bool, names_all: boo
                     raise
                 raise Invalid("this peer's version has no --delete; upgrade all peers first") from None
             for entry, outcome in zip(batch, outcomes, strict=True):
-                if outcome.outcome != "there":
+                if outcome.outcome != "there":  # "there" means that there is nothing to delete
                     count += 1
                     if dry and (names_all or count <= MAX_NAMED):
                         steps.say(clean(f"  to delete: {entry['area']}/{entry['key']}"))
@@ -42,20 +43,21 @@ def delete_later(plan: RestorePlan, client: Client, *, dry: bool, names_all: boo
     return count
 
 
-def _entries(plan: RestorePlan) -> Iterator[dict[str, Any]]:
-    """Each later object, under the names that a restore may have given it."""
+def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
+    """Yield a request entry for each later object, under every key that an earlier full restore may have given it: its
+    own, and `NAME (recovered TIME)`. The cluster deletes an object only if it has the entry's version."""
     assert plan.at_us is not None
     scope = plan.parts[0].scope
-    for history in plan.folders(scope):
+    for history in plan.histories(scope):
         existed = history.current(plan.at_us) is not None
         for version in versions_since(history, min(plan.at_us, plan.covered_us)):
             content = version.record.content
-            if content and version.current and version.held and (version.needs_new_key or not existed):
-                (described,) = plan.source.describe([version.record])
-                if not isinstance(described, VersionDescription):
-                    raise described
-                if (key := described.key.decode()).startswith(scope.name):
-                    entry = entry_of(described._replace(state={}))
+            if content and version.current and version.has_content and (version.needs_new_key or not existed):
+                (description,) = plan.source.describe([version.record])
+                if not isinstance(description, VersionDescription):
+                    raise description
+                if (key := description.key.decode()).startswith(scope.name):
+                    entry = entry_of(description._replace(state={}))
                     if not existed:
                         yield entry
                     if version.needs_new_key:

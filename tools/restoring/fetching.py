@@ -1,4 +1,8 @@
-"""`atoll backup get`: writes objects of a backup to a local disk, without a cluster."""
+"""`atoll backup get`: writes objects from a backup to a local disk or a stream. It needs no cluster.
+
+In the backup, a `Record` file describes each version, and `VersionDescription` is the content of such a file. Files of a
+folder are fetched in parallel, and each is verified before it replaces a local file.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +22,11 @@ from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.browsing import JOBS, Reading
-from tools.restoring.formatting import label_of
+from tools.restoring.browsing import JOBS, OfflineCommand
+from tools.restoring.formatting import key_label
 from tools.restoring.history import History
-from tools.restoring.lagging_backup import missing_renames
-from tools.restoring.plan import Scope, belongs_to, size_of
+from tools.restoring.lagging_backup import missing_rename_notes
+from tools.restoring.plan import Scope, belongs_to, stored_size
 from tools.restoring.source import Damaged
 
 NEEDS_KEY = (
@@ -30,111 +34,115 @@ NEEDS_KEY = (
 )
 
 
-class GetCommand(Reading):
-    """Call `choose`, then `file` or `folder`. They return the exit code."""
+class GetCommand(OfflineCommand):
+    """Call `resolve`, and then `get_file` or `get_folder`, which return the exit code."""
 
     _version: str | None = None
 
     def resolve(self, bucket: str, name: str, version: str | None) -> Scope:
-        """Say what the name means, and how much that is. Raises NotFound if that is nothing."""
+        """Find out whether the name means a file or a folder, and print its size. Raise NotFound if it is neither."""
         self._version = version
         if version is not None:
             return Scope(bucket, name, folder=False)
         self.prepare((bucket, name), None)
         if not self._plan.parts:
-            self._end(damaged=True)
+            self._finish(is_damaged=True)
             raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
         part = self._plan.parts[0]
         if not isinstance(part.bucket, VersionDescription):
+            # `part.bucket` is the error from reading the bucket's settings.
             self._faults.append(
                 f"{part.bucket}, so files of an earlier bucket of this name may be among these"
             )
-        self._faults += missing_renames(self._plan)
+        self._faults += missing_rename_notes(self._plan)
         return part.scope
 
-    def get_file(self, scope: Scope, target: Path | BinaryIO) -> int:
+    def get_file(self, scope: Scope, destination: Path | BinaryIO) -> int:
         history = self._source.history(folder_of(scope.bucket, scope.name.encode()))
         record = (
             history.copy_of(self._version)
             if self._version is not None
-            else next(self._current([history]), None)
+            else next(self._current_records([history]), None)
         )
-        if record is None or record.is_marker or not (described := self._read(scope, record)):
+        if record is None or record.is_marker or not (description := self._read_record(scope, record)):
             raise NotFound(f"the backup has no such file; `atoll backup ls` lists the versions of {scope}")
         with Transfers("fetched", counted=True) as progress:
-            progress.expect(1, described.size or 0)
-            if isinstance(target, Path):
-                self._refuse_in_backup(target)
-                with LocalTree(target.parent, exact=False) as tree, Records(progress.write) as records:
-                    self._save(record, described, tree, [target.name], progress)
-                    _tell_written(records, scope.bucket, scope.name, target)
+            progress.expect(1, description.size or 0)
+            if isinstance(destination, Path):
+                self._refuse_path_in_backup(destination)
+                with LocalTree(destination.parent, exact=False) as tree, Records(progress.write) as output:
+                    self._save(record, description, tree, [destination.name], progress)
+                    _report_written(output, scope.bucket, scope.name, destination)
             else:
-                with progress.begin(scope.name, described.size) as item:
-                    self._write(record, described, target, item)
-                    target.flush()
-        progress.summary(more=f" to the local file {target.absolute()}" if isinstance(target, Path) else "")
-        return self._end()
+                with progress.begin(scope.name, description.size) as item:
+                    self._copy_content(record, description, destination, item)
+                    destination.flush()
+        progress.summary(
+            more=f" to the local file {destination.absolute()}" if isinstance(destination, Path) else ""
+        )
+        return self._finish()
 
     def get_folder(self, scope: Scope, root: Path) -> int:
         def fetch(record: Record) -> str:
-            """Return the key, or "" if there is nothing to write."""
-            described = self._read(scope, record)
-            if described is None or (described.key.decode() == scope.name and not described.size):
+            """Write one object and return its key, or "" if there is nothing to write."""
+            description = self._read_record(scope, record)
+            if description is None or (description.key.decode() == scope.name and not description.size):
                 return ""
-            relative = (key := described.key.decode()).removeprefix(scope.name)
-            is_folder = not described.size and key.endswith("/")  # how S3 tools mark one
+            relative = (key := description.key.decode()).removeprefix(scope.name)
+            is_folder = not description.size and key.endswith("/")  # this is how S3 tools mark a folder
             parts = parts_of(relative.removesuffix("/") if is_folder else relative)
-            self._refuse_in_backup(root.joinpath(*parts))
+            self._refuse_path_in_backup(root.joinpath(*parts))
             if is_folder:
                 tree.make_folder(parts)
                 progress.end(None, worked=True)
             else:
-                self._save(record, described, tree, parts, progress)
-            progress.expect(0, (described.size or 0) - size_of(record))
+                self._save(record, description, tree, parts, progress)
+            # The total so far counted this file with its size in the backup.
+            progress.expect(0, (description.size or 0) - stored_size(record))
             return key
 
-        self._refuse_in_backup(root)
-        amount, damaged = self._plan.parts[0].amount, False
+        self._refuse_path_in_backup(root)
+        amount, is_damaged = self._plan.parts[0].amount, False
         with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
             tree.make()
             progress.expect(amount.objects, amount.current_size)
             tally = Tally(JOBS, progress.say)
-            wanted = self._current(self._plan.folders(scope))
-            jobs = run_parallel(wanted, fetch, workers=JOBS, stop=self._source.stop)
-            with closing(jobs), Records(progress.write) as records:
-                for done in jobs:
-                    if key := done.result:
-                        _tell_written(records, scope.bucket, key, root / key.removeprefix(scope.name))
+            records = self._current_records(self._plan.histories(scope))
+            outcomes = run_parallel(records, fetch, workers=JOBS, stop=self._source.stop)
+            with closing(outcomes), Records(progress.write) as output:
+                for outcome in outcomes:
+                    if key := outcome.result:
+                        _report_written(output, scope.bucket, key, root / key.removeprefix(scope.name))
                     else:
-                        progress.expect(-1, -size_of(done.job))
-                    damaged |= isinstance(done.error, Damaged)
-                    if not tally.count(f"{label_of(done.job.folder)}: not written", done.error):
+                        progress.expect(-1, -stored_size(outcome.job))
+                    is_damaged |= isinstance(outcome.error, Damaged)
+                    if not tally.count(f"{key_label(outcome.job.folder)}: not written", outcome.error):
                         break
         progress.summary(tally.failed, f" to the local folder {root.absolute()}")
         if tally.gave_up:
             return tally.exit_code()
-        return self._end(damaged=damaged) or (tally.failed and PARTLY)
+        return self._finish(is_damaged=is_damaged) or (tally.failed and PARTLY)
 
-    def _current(self, histories: Iterable[History]) -> Iterator[Record]:
+    def _current_records(self, histories: Iterable[History]) -> Iterator[Record]:
         for history in histories:
-            self._doubt_unrecorded(history)
+            self._check_unrecorded(history)
             if current := history.current(self._plan.at_us):
                 yield current[0]
 
-    def _read(self, scope: Scope, record: Record) -> VersionDescription | None:
-        """None if its key lies outside, or in an earlier bucket of that name."""
-        (described,) = self._source.describe([record])
-        if not isinstance(described, VersionDescription):
-            raise described
-        if not described.key.startswith(scope.name.encode()):
+    def _read_record(self, scope: Scope, record: Record) -> VersionDescription | None:
+        """Return None if the key turns out to be outside the scope, or to belong to an earlier bucket of the same name."""
+        (description,) = self._source.describe([record])
+        if not isinstance(description, VersionDescription):
+            raise description
+        if not description.key.startswith(scope.name.encode()):
             return None
-        if self._version is None and not belongs_to(described, self._plan.parts[0].bucket):
+        if self._version is None and not belongs_to(description, self._plan.parts[0].bucket):
             return None
-        if described.state.get("envelope"):
+        if description.state.get("envelope"):
             raise Invalid(NEEDS_KEY)
-        return described
+        return description
 
-    def _refuse_in_backup(self, path: Path) -> None:
+    def _refuse_path_in_backup(self, path: Path) -> None:
         folder = self._source.address.folder
         if folder and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
             raise Unmappable(f"{path} lies in the backup itself; write to another folder")
@@ -142,26 +150,28 @@ class GetCommand(Reading):
     def _save(
         self,
         record: Record,
-        described: VersionDescription,
+        description: VersionDescription,
         tree: LocalTree,
         parts: list[str],
         progress: Transfers,
     ) -> None:
-        part = tree.create(parts)
+        temporary = tree.create(parts)
         try:
-            with progress.begin(described.key.decode(), described.size) as item:
-                self._write(record, described, part.file, item)
-                stored_s = described.state.get("modified_us", record.time_us) // 10**6
-                part.commit(modified_ns(described.state.get("metadata", {}), stored_s * 10**9))
+            with progress.begin(description.key.decode(), description.size) as item:
+                self._copy_content(record, description, temporary.file, item)
+                stored_s = description.state.get("modified_us", record.time_us) // 10**6
+                temporary.commit(modified_ns(description.state.get("metadata", {}), stored_s * 10**9))
         finally:
-            part.discard()
+            temporary.discard()
 
-    def _write(self, record: Record, described: VersionDescription, file: BinaryIO, item: Item) -> None:
-        with closing(self._source.content(record, described)) as blocks:
+    def _copy_content(
+        self, record: Record, description: VersionDescription, file: BinaryIO, item: Item
+    ) -> None:
+        with closing(self._source.content(record, description)) as blocks:
             for block in blocks:
                 write_all(file, memoryview(block))
                 item.moved(len(block))
 
 
-def _tell_written(records: Records, bucket: str, key: str, path: Path) -> None:
-    records.add({"bucket": bucket, "key": key, "path": str(path.absolute())}, str(path))
+def _report_written(output: Records, bucket: str, key: str, path: Path) -> None:
+    output.add({"bucket": bucket, "key": key, "path": str(path.absolute())}, str(path))

@@ -1,4 +1,7 @@
-"""Formats times, keys and lists of names for the messages of the backup commands."""
+"""Formats times, keys and lists of names for the messages of the commands that read a backup.
+
+Times in this package are microseconds since 1970 (UTC), and their names end in `_us`.
+"""
 
 from __future__ import annotations
 
@@ -15,23 +18,24 @@ def datetime_to_us(moment: datetime) -> int:
     return (moment - _1970) // _MICROSECOND
 
 
-def when(time_us: int) -> str:
+def human_time(time_us: int) -> str:
     return moment_text(_1970 + time_us * _MICROSECOND)
 
 
-def exactly(time_us: int) -> str:
+def exact_time(time_us: int) -> str:
     return format_time(_1970 + time_us * _MICROSECOND)
 
 
 def at_option(time_us: int) -> str:
-    """The option that names exactly this time."""
-    return f"--at {exactly(time_us)}"
+    return f"--at {exact_time(time_us)}"
 
 
-def label_of(folder: str) -> str:
-    area, key, whole = key_of(folder)
-    return f"{area}/{key.decode(errors='replace')}{'' if whole else '...'}"
+def key_label(folder: str) -> str:
+    """Turn the name of a key's folder in the backup into `BUCKET/KEY`. The folder of a very long key names only the
+    beginning of the key, so that label ends in `...`."""
+    area, key, is_complete = key_of(folder)
+    return f"{area}/{key.decode(errors='replace')}{'' if is_complete else '...'}"
 
 
-def listed(names: list[str], most: int = 10) -> str:
-    return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
+def join_names(names: list[str], limit: int = 10) -> str:
+    return ", ".join(names[:limit]) + (f" and {len(names) - limit:,} more" if len(names) > limit else "")

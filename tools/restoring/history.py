@@ -1,4 +1,9 @@
-"""The files of one key at a target, for blocking callers. Memory does not grow with their number."""
+"""Gives blocking code the history of one key in a backup, in memory that does not grow with the number of versions.
+
+The backup has a folder for each key. In it, a `Record` file describes a version from some time on, a content file holds the
+version's bytes, and another kind of file marks its removal. A `Span` is a record or a removal together with the period in
+which it applied. Everything here is derived from the names of these files; none is opened.
+"""
 
 from __future__ import annotations
 
@@ -11,46 +16,50 @@ from peer.backup.target.names import Content, Record
 T = TypeVar("T")
 
 
-class Blocking(Protocol):
+class ToBlocking(Protocol):
     def __call__(self, items: AsyncIterator[T]) -> Iterator[T]: ...
 
 
 class History:
-    """One listing of a key's folder. It can be read many times, by one thread at a time."""
+    """One listing of a key's folder. It can be read many times, by one thread at a time.
 
-    def __init__(self, listing: Listing, each: Blocking) -> None:
+    In all methods, a `time_us` of None means the newest state."""
+
+    def __init__(self, listing: Listing, to_blocking: ToBlocking) -> None:
         self.name, self.files = listing.name, listing.files
-        self._listing, self._each = listing, each
+        """The name of the folder, and the number of files in it."""
+        self._listing, self._to_blocking = listing, to_blocking
 
     def spans(self) -> Iterator[Span]:
-        """All records and removals, in the order of `spans_of`."""
-        if (folder := self._listing.in_memory) is not None:  # saves two switches of threads for each key
+        """Yield all records and removals, grouped by version and then ordered by time. The null version (S3's version
+        of a bucket without versioning) comes first, then the others from the oldest on."""
+        if (folder := self._listing.in_memory) is not None:  # saves two thread switches for each key
             return spans_of(folder)
-        return (span for page in self._each(self._listing.spans()) for span in page)
+        return (span for page in self._to_blocking(self._listing.spans()) for span in page)
 
     def at(self, time_us: int | None) -> Iterator[tuple[Record, Span]]:
-        """As `Folder.at`: the versions at a time, or the latest ones; oldest first."""
-        null = None
+        """Yield the versions that existed at a time, oldest first."""
+        null_version = None  # it is listed first, so it is held back until its place in the order
         for span in self.spans():
             if not isinstance(record := span.file, Record) or not span.covers(time_us):
                 continue
             if record.null:
-                null = record, span
+                null_version = record, span
                 continue
-            if null and null[0].version < record.version:
-                yield null
-                null = None
+            if null_version and null_version[0].version < record.version:
+                yield null_version
+                null_version = None
             yield record, span
-        if null:
-            yield null
+        if null_version:
+            yield null_version
 
     def current(self, time_us: int | None) -> tuple[Record, Span] | None:
-        """The last of `at`, unless that is a delete marker."""
-        last = max(self.at(time_us), key=lambda version: version[0].version, default=None)
-        return None if last is None or last[0].is_marker else last
+        """Return the newest version at a time, or None if there is none or it is a delete marker."""
+        newest = max(self.at(time_us), key=lambda version: version[0].version, default=None)
+        return None if newest is None or newest[0].is_marker else newest
 
     def copy_of(self, version: str) -> Record | None:
-        """The newest record of exactly this version, of whatever time; if possible one whose content the target holds."""
+        """Return the newest record of this version id, from any time. One whose files are intact is preferred."""
         copies = (
             (folder.is_intact(file), file.time_us, file)
             for file, _, folder in self.spans()
@@ -60,7 +69,8 @@ class History:
         return best[2] if best else None
 
     def unrecorded(self, time_us: int | None) -> list[Content]:
-        """As `Folder.unrecorded`."""
+        """Return the content files that have no record, unless their version is known to have been removed by then.
+        Either their copy was interrupted, or the record is lost."""
         if (folder := self._listing.in_memory) is not None:
             return folder.unrecorded(time_us)
 
@@ -70,4 +80,4 @@ class History:
                 yield page
                 after = page[-1]
 
-        return [content for page in self._each(pages()) for content in page]
+        return [content for page in self._to_blocking(pages()) for content in page]

@@ -1,4 +1,15 @@
-"""The versions of one key that a restore sends, also if it disregards the removals that no claim covers (BACKUP-7)."""
+"""Selects the versions of one key that a restore sends, from the key's history in the backup.
+
+The simple case is `versions_at`: the versions that existed at one time.
+
+`versions_since` is for a backup that was still catching up when its cluster was lost. A rename is a deletion plus a write,
+and the backup may have copied only the deletion. So a full restore does not trust deletions after the backup's **covered
+time**, up to which the new names of all renamed files are known to be copied. It **recovers** what was deleted or replaced
+after that (BACKUP-7).
+
+A `Record` describes one version from some time on; a version gets a further record when, say, its ACL changes. Version ids
+sort by age. A record's `slot` is its version id, except that all null versions of a key share one slot.
+"""
 
 from __future__ import annotations
 
@@ -14,38 +25,41 @@ from peer.client.protocol.wire import MAX_KEY_BYTES
 from tools.restoring.history import History
 
 MAX_NAME_BYTES = 255
-MAX_SUFFIX = 16
+MAX_SUFFIX_CHARS = 16
 
 
-class Found(NamedTuple):
-    """A version as the names at the target show it."""
+class ListedVersion(NamedTuple):
+    """A version to restore, as far as the file names in the backup describe it."""
 
     record: Record
     current: bool
-    held: bool
+    """Whether it is to be the newest version of the key under which it is restored."""
+    has_content: bool
+    """False if the backup has lost its bytes, or a part of them."""
     recovered: bool = False
-    """Whether it was deleted or replaced, and comes back all the same."""
+    """Whether it is restored although it was deleted or replaced."""
     needs_new_key: bool = False
-    """Whether it needs another name for that."""
+    """Whether it is restored under `recovered_key`, because another object has its key."""
 
 
-def versions_at(history: History, at_us: int | None) -> Iterator[Found]:
-    """Oldest first."""
+def versions_at(history: History, at_us: int | None) -> Iterator[ListedVersion]:
+    """Yield the versions that existed at a time (None: the newest state), oldest first."""
     for version, following in pairwise(chain(history.at(at_us), [None])):
         assert version is not None
         record, span = version
-        yield Found(record, following is None, span.folder.is_content_intact(record))
+        yield ListedVersion(record, following is None, span.folder.is_content_intact(record))
 
 
 def last_change_us(history: History) -> int:
-    records = (span for span in history.spans() if isinstance(span.file, Record))
-    return max((span.until_us or span.file.time_us for span in records), default=0)
+    spans = (span for span in history.spans() if isinstance(span.file, Record))
+    return max((span.until_us or span.file.time_us for span in spans), default=0)
 
 
-def versions_since(history: History, covered_us: int) -> Iterator[Found]:
-    """The newest state, and every other content that the key has had since a time.
+def versions_since(history: History, covered_us: int) -> Iterator[ListedVersion]:
+    """Yield the newest state, and recover every other content that the key has had since `covered_us`.
 
-    A deleted key gets its last object back. Other objects of that span go aside, and old versions stay old ones."""
+    A deleted key gets its last object back. Other objects that were current in that period get new keys. Removed old
+    versions come back as old versions."""
     before, newest = _newest(history, covered_us), _newest(history, None)
     is_deleted = newest is None or newest.is_marker
 
@@ -56,17 +70,17 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
 
     current = newest
     if is_deleted:
-        # What was in the trash stays below its delete marker.
-        tops = (
+        # A version that a delete marker hid at the covered time stays below that marker.
+        candidates = (
             before if before and is_old(record) else record
             for record, _ in _contents_since(history, covered_us)
         )
-        current = max(tops, key=lambda record: (record.version, record.time_us), default=newest)
+        current = max(candidates, key=lambda record: (record.version, record.time_us), default=newest)
         if current and current.is_marker:
             if newest and newest.version >= current.version:
                 current = newest
             else:
-                yield Found(current, True, True, recovered=True)
+                yield ListedVersion(current, True, True, recovered=True)
     if current is None:
         return
     for version in versions_at(history, None):
@@ -75,7 +89,7 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
         elif version.record.version < current.version:
             yield version._replace(current=False)
     for record, span in _contents_since(history, covered_us):
-        recovered = Found(record, True, span.folder.is_content_intact(record), recovered=True)
+        recovered = ListedVersion(record, True, span.folder.is_content_intact(record), recovered=True)
         if record == current != newest:
             yield recovered
         elif is_old(record):
@@ -85,25 +99,28 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
             yield recovered._replace(needs_new_key=True)
 
 
-def later_states(history: History, at_us: int) -> Iterator[tuple[Record, Record]]:
-    """Each content of that time with the last record of its version; and the current one with the key's last content."""
-    then: Record | None = None
-    last: Record | None = None
+def later_records(history: History, at_us: int) -> Iterator[tuple[Record, Record]]:
+    """Yield pairs (record at `at_us`, later record that superseded it), so that a caller can compare their ACLs.
+
+    A version that changed since is paired with its own last record. The current version of that time is also paired with
+    the key's newest content, if that is another version."""
+    record_then: Record | None = None
+    newest: Record | None = None
     for span in history.spans():
         if isinstance(span.file, Record) and span.covers(at_us):
-            then = span.file
+            record_then = span.file
         if record := _last_of_version(span, at_us):
-            if then and then.version == record.version and then != record:
-                yield then, record
-            last = record if last is None or record.version > last.version else last
-    if last and (current := history.current(at_us)) and current[0].version != last.version:
-        yield current[0], last
+            if record_then and record_then.version == record.version and record_then != record:
+                yield record_then, record
+            newest = record if newest is None or record.version > newest.version else newest
+    if newest and (current := history.current(at_us)) and current[0].version != newest.version:
+        yield current[0], newest
 
 
 def recovered_key(key: str, content: Content) -> str:
-    """`a.txt` becomes `a (recovered TIME).txt`. A long name is cut, so that it fits a key and a file system."""
+    """Turn `a.txt` into `a (recovered TIME).txt`. A long name is cut to the limits of keys and of file systems."""
     folder, slash, name = key.rstrip("/").rpartition("/")
-    suffix = PurePosixPath(name).suffix[-MAX_SUFFIX:]
+    suffix = PurePosixPath(name).suffix[-MAX_SUFFIX_CHARS:]
     ending = f" (recovered {time_to_name(content.modified_us)}){suffix}".encode()
     stem = name.removesuffix(suffix).encode()[: MAX_NAME_BYTES - len(ending)]
     return ((f"{folder}{slash}".encode() + stem)[: MAX_KEY_BYTES - len(ending)] + ending).decode(
@@ -112,17 +129,19 @@ def recovered_key(key: str, content: Content) -> str:
 
 
 def _newest(history: History, at_us: int | None) -> Record | None:
+    """Return the newest version at a time, which may be a delete marker."""
     return next((record for record, _ in deque(history.at(at_us), maxlen=1)), None)
 
 
 def _contents_since(history: History, time_us: int) -> Iterator[tuple[Record, Span]]:
-    """The last record of each version with a content that has existed since."""
+    """Yield the last record of each version that has content and existed at or after a time."""
     for span in history.spans():
         if record := _last_of_version(span, time_us):
             yield record, span
 
 
 def _last_of_version(span: Span, since_us: int) -> Record | None:
+    """Return the span's record if it has content, still applied after `since_us`, and is the last of its version."""
     record, following = span.file, span.following
     if not isinstance(record, Record) or record.content is None or 0 < span.until_us <= since_us:
         return None

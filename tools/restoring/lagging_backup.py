@@ -1,4 +1,11 @@
-"""What a restore of everything says and asks if the backup was still catching up when it ended (BACKUP-7)."""
+"""Warns and asks the user when a restore reads a backup that was still catching up with its cluster (BACKUP-7).
+
+Such a backup has some of the last changes and lacks others. Two times describe it:
+
+- At the **exact time**, it has every key just as it was. Later states may mix files of different times.
+- Up to the **covered time**, every deletion is trustworthy. A later one may be half of a rename whose new name was never
+  copied. So a full restore **recovers** the files that were deleted or replaced after it, and withholds later grants.
+"""
 
 from __future__ import annotations
 
@@ -10,100 +17,111 @@ from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
 from tools.clikit.session import can_ask, confirm
 from tools.restoring.caveats import Caveat, CaveatKind
-from tools.restoring.formatting import at_option, listed, when
+from tools.restoring.deletions import MINUTE_US
+from tools.restoring.formatting import at_option, human_time, join_names
 from tools.restoring.grants import LateGrants
-from tools.restoring.plan import MINUTE_US, Part, RestorePlan
+from tools.restoring.plan import Part, RestorePlan
 
-MAX_BUCKETS = 10
+MAX_ROLLBACK_COMMANDS = 10
 
 
 class LaggingBackup:
-    def __init__(self, plan: RestorePlan, first_us: int, now_us: int, reading: Sequence[str]) -> None:
-        """`first_us`: the earliest --at. `reading`: the options that open the backup."""
-        self._plan, self._first_us = plan, first_us
-        self._is_in_future = plan.claimed_us > now_us + MINUTE_US
-        self._reading, self._cluster = reading, cluster_options()
-        self.declined: list[str] = []
-        """Warnings for the buckets in which the user wants nothing recovered."""
-        self._grants = LateGrants(plan)
-        self._unsure = [part for part in plan.parts if self._is_unsure(part)]
-        self._recovering = [part for part in plan.parts if part.removed and not part.scope.into]
+    """For a full restore of the newest state. Constructing it removes the late grants from the plan. If the backup had
+    caught up, its methods yield nothing."""
 
-    def _is_unsure(self, part: Part) -> bool:
+    def __init__(self, plan: RestorePlan, earliest_us: int, now_us: int, from_options: Sequence[str]) -> None:
+        """`earliest_us` is the earliest possible --at. `from_options` are the command line options that open the backup."""
+        self._plan, self._earliest_us = plan, earliest_us
+        self._is_dated_in_future = plan.last_claim_us > now_us + MINUTE_US
+        self._from_options, self._cluster_options = from_options, cluster_options()
+        self.declined_warnings: list[str] = []
+        """A warning for each bucket in which the user has declined the recovery of files."""
+        self._grants = LateGrants(plan)
+        self._inexact_parts = [part for part in plan.parts if self._is_inexact(part)]
+        self._recovering_parts = [part for part in plan.parts if part.recovered_count and not part.scope.into]
+
+    def _is_inexact(self, part: Part) -> bool:
+        """Return whether the bucket changed after the covered time, or after its own exact time."""
         covered_us = self._plan.covered_us
         return part.changed_us > min(covered_us, self._plan.cover.exact_for(part.scope.bucket) or covered_us)
 
-    def names(self) -> Iterator[str]:
-        for part in self._recovering:
-            yield from (f"  to recover: {name}" for name in part.removed_names)
-            if more := part.removed - len(part.removed_names):
-                yield f"  and {more:,} more in {part.scope.bucket}; --dry-run lists all"
+    def recovered_file_lines(self) -> Iterator[str]:
+        for part in self._recovering_parts:
+            yield from (f"  to recover: {name}" for name in part.recovered_names)
+            if rest := part.recovered_count - len(part.recovered_names):
+                yield f"  and {rest:,} more in {part.scope.bucket}; --dry-run lists all"
 
     def caveats(self) -> Iterator[Caveat]:
-        plan, cover, since = self._plan, self._plan.cover, [self._plan.covered_us]
-        if unsure := sorted({part.scope.bucket for part in self._unsure}):
-            kind = CaveatKind.INEXACT if cover.exact_us >= self._first_us else CaveatKind.NEVER_EXACT
-            yield Caveat(kind, [cover.exact_us], unsure)
-            if self._is_in_future:
+        plan, cover, covered_time = self._plan, self._plan.cover, [self._plan.covered_us]
+        if buckets := sorted({part.scope.bucket for part in self._inexact_parts}):
+            kind = CaveatKind.INEXACT if cover.exact_us >= self._earliest_us else CaveatKind.NEVER_EXACT
+            yield Caveat(kind, [cover.exact_us], buckets)
+            if self._is_dated_in_future:
                 yield Caveat(CaveatKind.DATED_IN_FUTURE)
-        if 0 < cover.exact_us < cover.covered_us:  # COVER-3
-            yield Caveat(CaveatKind.OUTRUN, since)
-        if plan.is_in_use:
-            yield Caveat(CaveatKind.WRITTEN_MEANWHILE, [max(cover.exact_us, self._first_us)])
+        if 0 < cover.exact_us < cover.covered_us:
+            # The cluster gave up waiting for a key to stop changing (COVER-3).
+            yield Caveat(CaveatKind.OUTRUN, covered_time)
+        if plan.backup_has_changed:
+            yield Caveat(CaveatKind.WRITTEN_DURING_RESTORE, [max(cover.exact_us, self._earliest_us)])
         if plan.recovered_buckets:
-            yield Caveat(CaveatKind.BUCKETS_RECOVERED, since, plan.recovered_buckets)
-        if removed := sum(part.removed for part in self._recovering):
-            yield Caveat(CaveatKind.FILES_RECOVERED, since, files=removed)
+            yield Caveat(CaveatKind.BUCKETS_RECOVERED, covered_time, plan.recovered_buckets)
+        if files := sum(part.recovered_count for part in self._recovering_parts):
+            yield Caveat(CaveatKind.FILES_RECOVERED, covered_time, files=files)
         if self._grants.withheld:
-            yield Caveat(CaveatKind.GRANTS_WITHHELD, since, self._grants.withheld)
+            yield Caveat(CaveatKind.GRANTS_WITHHELD, covered_time, self._grants.withheld)
         if self._grants.kept:
-            yield Caveat(CaveatKind.GRANTS_KEPT, since, self._grants.kept)
+            yield Caveat(CaveatKind.GRANTS_KEPT, covered_time, self._grants.kept)
 
     def ask(self) -> None:
-        """Before anything is written."""
-        if (kept := self._grants.kept) and can_ask():
-            confirm(f"Restore {listed(kept)} all the same?")
-        for part in self._recovering:
+        """Ask before deleted files come back where others may read them. Call this before anything is written.
+
+        In a terminal, "no" for a bucket restores it without those files. A script without --yes is refused."""
+        if (late_changes := self._grants.kept) and can_ask():
+            confirm(f"Restore {join_names(late_changes)} all the same?")
+        for part in self._recovering_parts:
             bucket = part.scope.bucket
             try:
-                if bucket in self._grants.shared or kept:
+                if bucket in self._grants.shared_buckets or late_changes:
                     confirm(
                         f"A share, link, policy or new account may show {bucket} to others."
-                        f" Recover {count_text(part.removed, 'file')} there?"
+                        f" Recover {count_text(part.recovered_count, 'file')} there?"
                     )
             except UnsafeRefusal:
                 if not can_ask():
                     raise
-                self._plan.apply_removals(part)
-                get = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._reading])
-                at = at_option(max(self._plan.covered_us, self._first_us))
-                self.declined.append(
-                    f"this run recovers nothing in {bucket}; to look at those files: {get} {at}"
+                self._plan.skip_recovery(part)
+                command = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._from_options])
+                at = at_option(max(self._plan.covered_us, self._earliest_us))
+                self.declined_warnings.append(
+                    f"this run recovers nothing in {bucket}; to look at those files: {command} {at}"
                 )
 
-    def ways_back(self) -> Iterator[str]:
-        """The commands that put a restored bucket into its last exact state."""
-        for part in self._unsure[:MAX_BUCKETS]:
+    def rollback_lines(self) -> Iterator[str]:
+        """Yield the commands that put a restored bucket back to its exact time."""
+        for part in self._inexact_parts[:MAX_ROLLBACK_COMMANDS]:
             bucket = part.scope.bucket
             exact_us = self._plan.cover.exact_for(bucket)
-            if exact_us >= max(self._first_us, part.created_us) and not part.scope.into:
-                restore = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--delete"]
-                yield f"if the files of {bucket} belong together, put it back to {when(exact_us)}, before anything uses it:"
-                yield f"  {shlex.join([*restore, *self._reading, *self._cluster])}"
+            if exact_us >= max(self._earliest_us, part.created_us) and not part.scope.into:
+                command = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--delete"]
+                yield (
+                    f"if the files of {bucket} belong together, put it back to {human_time(exact_us)},"
+                    " before anything uses it:"
+                )
+                yield f"  {shlex.join([*command, *self._from_options, *self._cluster_options])}"
 
 
-def missing_renames(plan: RestorePlan) -> Iterator[str]:
-    """The note for a restore of a part, which recovers nothing."""
-    at = at_option(max(plan.covered_us, plan.first_us))
+def missing_rename_notes(plan: RestorePlan) -> Iterator[str]:
+    """Warn that renamed files may be missing. This is for a single bucket or folder, where nothing is recovered."""
+    at = at_option(max(plan.covered_us, plan.first_claim_us))
     for part in plan.parts:
-        if part.removed and part.scope.folder:
+        if part.recovered_count and part.scope.folder:
             yield (
-                f"the backup may lack the new names of files that were renamed after {when(plan.covered_us)}. Deleted"
-                f" or replaced since: {count_text(part.removed, 'file')}, such as {part.removed_names[0]}; for the state"
-                f" before, give {at}"
+                f"the backup may lack the new names of files that were renamed after {human_time(plan.covered_us)}. Deleted"
+                f" or replaced since: {count_text(part.recovered_count, 'file')}, such as {part.recovered_names[0]}; for the"
+                f" state before, give {at}"
             )
         elif part.scope.folder and part.changed_us > plan.covered_us:
             yield (
                 f"the backup was still copying {part.scope}, so files that were stored or moved there after"
-                f" {when(plan.covered_us)} may be missing; moved ones have their old names {at}"
+                f" {human_time(plan.covered_us)} may be missing; moved ones have their old names {at}"
             )

@@ -1,4 +1,15 @@
-"""What a restore is about: its buckets and keys at a time, and how much that is. It reads names, and records of buckets."""
+"""Plans a restore: which buckets and keys it includes, at which time, and how much data that is.
+
+A plan has one `Part` for each bucket. Planning lists the file names in the backup, and opens only the files with the
+buckets' settings. The backup has a folder for each key, in which a `Record` file describes each version;
+`VersionDescription` is the content of such a file. Throughout, an `at_us` of None means the newest state.
+
+Two times of a backup matter here:
+
+- A **claim** is the cluster's statement that the backup is complete up to a time. No --at can be before the first claim.
+- A deletion after the **covered time** may be half of a rename whose new name was never copied. So a full restore of the
+  newest state **recovers** the files and buckets that were deleted or replaced after that time (BACKUP-7).
+"""
 
 from __future__ import annotations
 
@@ -12,19 +23,18 @@ from peer.backup.target.marks import ClaimHistory, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError, Invalid, NotFound
-from tools.restoring.deletions import MINUTE_US as MINUTE_US
 from tools.restoring.deletions import (
     BucketState,
     Deletion,
-    Fate,
-    Group,
-    grouped,
+    DeletionGroup,
+    KeyStatus,
+    group_deletions,
     last_deletion,
     versions_before,
 )
-from tools.restoring.formatting import at_option, label_of, listed, when
+from tools.restoring.formatting import at_option, human_time, join_names, key_label
 from tools.restoring.history import History
-from tools.restoring.key_versions import Found, last_change_us, versions_at, versions_since
+from tools.restoring.key_versions import ListedVersion, last_change_us, versions_at, versions_since
 from tools.restoring.source import Damaged, Source
 
 MAX_NAMED = 20
@@ -32,15 +42,16 @@ MAX_NAMED = 20
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The one key `name` of a bucket, or with `folder` all keys that begin with it; and where they go."""
+    """The keys to restore from one bucket, and their destination."""
 
     bucket: str
     name: str = ""
     folder: bool = True
+    """Whether `name` is a prefix rather than a single key."""
     into: str = ""
-    """Another bucket."""
-    below: str = ""
-    """What takes the place of `name` in the keys."""
+    """The destination bucket, if it is a different one."""
+    new_name: str = ""
+    """If set, this replaces `name` at the beginning of each key."""
 
     def __str__(self) -> str:
         return f"{self.bucket}/{self.name}".removesuffix("" if self.name else "/")
@@ -49,164 +60,178 @@ class Scope:
     def destination(self) -> str:
         return self.into or self.bucket
 
-    def may_hold(self, folder: Folder | History) -> bool:
-        """False if its key lies outside. A folder with a shortened name tells only the key's beginning."""
-        _, key, whole = key_of(folder.name)
+    def may_contain(self, folder: Folder | History) -> bool:
+        """Return False if the folder's key is certainly outside. The folder of a very long key names only its beginning."""
+        _, key, is_complete = key_of(folder.name)
         name = self.name.encode()
-        return key.startswith(name) or (not whole and name.startswith(key))
+        return key.startswith(name) or (not is_complete and name.startswith(key))
 
-    def key_for(self, key: str) -> str:
-        return self.below + key.removeprefix(self.name) if self.below else key
+    def destination_key(self, key: str) -> str:
+        return self.new_name + key.removeprefix(self.name) if self.new_name else key
 
-    def moved_to(self, bucket: str, below: str) -> Scope:
-        """Without `below` keys stay whole. A single key keeps its last part if `below` ends with a slash."""
-        if below and self.folder:
-            below = below.removesuffix("/") + "/"
-        elif below.endswith("/"):
-            below += self.name.rpartition("/")[2]
-        return replace(self, into="" if bucket == self.bucket else bucket, below=below)
+    def with_destination(self, bucket: str, new_name: str) -> Scope:
+        """Apply `--into bucket/new_name`. As with `cp`, a single key keeps its last part if `new_name` ends with a slash."""
+        if new_name and self.folder:
+            new_name = new_name.removesuffix("/") + "/"
+        elif new_name.endswith("/"):
+            new_name += self.name.rpartition("/")[2]
+        return replace(self, into="" if bucket == self.bucket else bucket, new_name=new_name)
 
 
 @dataclass(slots=True)
 class Amount:
     objects: int = 0
-    """Keys whose newest version is no delete marker."""
+    """Keys whose newest version is not a delete marker."""
     versions: int = 0
     size: int = 0
-    """As at the target, where encryption adds a little."""
+    """Bytes as stored in the backup, where encryption adds a little."""
     current_size: int = 0
+    """The same without old versions."""
 
-    def add(self, versions: Iterable[Found]) -> None:
+    def add(self, versions: Iterable[ListedVersion]) -> None:
         for version in versions:
             self.objects += version.current and not version.record.is_marker
             self.versions += 1
-            self.current_size += size_of(version.record) if version.current else 0
-            self.size += size_of(version.record)
+            self.current_size += stored_size(version.record) if version.current else 0
+            self.size += stored_size(version.record)
 
 
 @dataclass(slots=True)
 class Part:
-    """What is restored of one bucket."""
+    """The part of a restore that concerns one bucket."""
 
     scope: Scope
     bucket: VersionDescription | AtollError
-    """Its record and settings, or why they cannot be read."""
+    """The bucket's settings, or the reason why they cannot be read."""
     amount: Amount = field(default_factory=Amount)
-    ended_us: int = 0
-    """Of its objects that are not there at the time of the restore: when the last group of deletions began; 0 if no
-    --at reaches the state before."""
-    deleted: int = 0
-    """How many those are."""
-    undeleted: Group | None = None
-    """The deletions that are undone."""
-    began_us: int = 0
-    """The first later time at which one is stored."""
+    deleted_us: int = 0
+    """When the last group of deletions before the restored time began. It is 0 if no --at reaches the state before."""
+    deleted_count: int = 0
+    """The keys that are not restored because they were deleted before the restored time."""
+    undeleted: DeletionGroup | None = None
+    """The deletions that --undelete undoes."""
+    next_stored_us: int = 0
+    """The first time after the restored one at which a key that is missing then gets an object, or 0."""
     changed_us: int = 0
-    removed: int = 0
-    removed_names: list[str] = field(default_factory=list)
-    """Only for the newest state: its last change, and the keys with removals that are not covered."""
+    """The last change of any key. This and the next two fields are set only for a restore of the newest state."""
+    recovered_count: int = 0
+    """The keys that lost a content after the covered time, which a full restore recovers."""
+    recovered_names: list[str] = field(default_factory=list)
 
     @property
     def created_us(self) -> int:
         return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, VersionDescription) else 0
 
-    def takes(self, version: VersionDescription) -> bool:
-        """False for a version of another bucket of the same name, unless its deletions are undone."""
-        is_undeleted = self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_us
+    def includes(self, version: VersionDescription) -> bool:
+        """Return False for a version from another bucket of the same name, unless that bucket's deletions are undone."""
+        is_undeleted = (
+            self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_created_us
+        )
         return bool(is_undeleted) or belongs_to(version, self.bucket)
 
 
-def belongs_to(described: VersionDescription, bucket: VersionDescription | AtollError) -> bool:
-    """False for a version of an earlier bucket of the same name."""
+def belongs_to(version: VersionDescription, bucket: VersionDescription | AtollError) -> bool:
+    """Return False for a version from another bucket of the same name. Their creation times tell such buckets apart."""
     created_us = bucket.state.get("created_us") if isinstance(bucket, VersionDescription) else None
-    return created_us in (None, described.state.get("bucket_created_us"))
+    return created_us in (None, version.state.get("bucket_created_us"))
 
 
-def size_of(record: Record) -> int:
+def stored_size(record: Record) -> int:
     return record.content_sent.size if record.content_sent else 0
 
 
 class RestorePlan:
-    """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
+    """Fill it with `add_everything` or `add_named`. Both call `on_progress` for each key that they count."""
 
     def __init__(
         self, source: Source, at_us: int | None, claims: ClaimHistory | None, added_us: int = 0
     ) -> None:
-        """`added_us`: when the backup was added."""
-        self.first_us = claims.first_us if claims else 0
+        """`added_us` is when the backup was set up. It serves as the covered time of a backup that names none."""
+        self.first_claim_us = claims.first_us if claims else 0
         self._claim = claims.selected if claims else None
         self.source = source
         self.at_us = at_us
         self.parts: list[Part] = []
-        self.everything = False
+        self.is_full_restore = False
         self.tenant = ""
         """The tenant that gets the objects, if the user has named one."""
-        self.spares_newer = False
-        """Objects that were stored after the backup's stay, because the backup may not have them."""
+        self.keeps_newer_objects = False
+        """Whether objects in the cluster that are newer than the backup's stay, because the backup may not have them."""
         self.lost_areas: set[str] = set()
+        """The buckets, and the areas of accounts and settings, in which the backup has lost files."""
         self.lost_accounts: list[str] = []
-        """See `Shortfall`."""
-        self.accounts = 0
-        self.deleted: list[str] = []
-        """Buckets that were deleted before the time."""
+        """The folders of accounts that the backup has lost entirely."""
+        self.account_count = 0
+        self.deleted_buckets: list[str] = []
+        """Buckets that are not restored because they were deleted before the restored time."""
         self.cover = source.cover()
         self.covered_us = self.cover.covered_us or added_us
         self.recovered_buckets: list[str] = []
-        """Buckets that come back although they were deleted, by their new names."""
-        self.withheld: set[str] = set()
-        """The folders of links that are not restored."""
-        self.is_in_use = False
-        """Whether the target has got changes since they were counted."""
+        """The destination names of the buckets that are recovered although they were deleted."""
+        self.withheld_links: set[str] = set()
+        """The folders of the links and shares that are not restored."""
+        self.backup_has_changed = False
+        """Whether new changes have reached the backup since its keys were counted."""
         self.on_key: Callable[[Part, History], None] = lambda part, history: None
-        """Is called for each key that is counted."""
-        self.claimed_us = claims.last_us if claims else 0
+        """This is called for each key that is counted."""
+        self.last_claim_us = claims.last_us if claims else 0
 
-    def take_everything(self, counted: Callable[[], None]) -> None:
-        self.everything = True
-        self.accounts = sum(
+    def add_everything(self, on_progress: Callable[[], None]) -> None:
+        self.is_full_restore = True
+        self.account_count = sum(
             bool(folder.at(self.at_us)) for folder in self.source.folders(prefix_of(ACCOUNTS))
         )
-        folders = {key_of(one.name)[1].decode(): one for one in self.source.folders(prefix_of(BUCKETS))}
-        areas = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
-        for name in sorted({*folders, *areas}):
-            folder = folders.get(name) or Folder("")
+        settings_by_name = {
+            key_of(folder.name)[1].decode(): folder for folder in self.source.folders(prefix_of(BUCKETS))
+        }
+        # A bucket may have files although the backup has lost its settings.
+        with_files = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
+        for name in sorted({*settings_by_name, *with_files}):
+            settings = settings_by_name.get(name) or Folder("")
             if self.at_us is None:
-                self._take_removed(name, folder, counted)
-            if folder.slots and not folder.at(self.at_us):
-                if around(partial(spans_of, folder), self.at_us)[0] and name not in self.recovered_buckets:
-                    self.deleted.append(name)
+                self._add_recovered_buckets(name, settings, on_progress)
+            if settings.slots and not settings.at(self.at_us):  # the bucket existed only at other times
+                if (
+                    gap_around(partial(spans_of, settings), self.at_us)[0]
+                    and name not in self.recovered_buckets
+                ):
+                    self.deleted_buckets.append(name)
                 continue
-            part = self._part(Scope(name), folder.at(self.at_us), counted)
-            if folder.slots or part.amount.versions:
+            part = self._counted_part(Scope(name), settings.at(self.at_us), on_progress)
+            if settings.slots or part.amount.versions:
                 self.parts.append(part)
 
     def add_named(
-        self, bucket: str, name: str, into: tuple[str, str] | None, counted: Callable[[], None]
+        self, bucket: str, name: str, into: tuple[str, str] | None, on_progress: Callable[[], None]
     ) -> Scope:
-        """A name without a final slash is an object if the backup has one of it at any time, and otherwise a folder.
-        Raises NotFound if there is nothing at the time."""
-        scope = self.scopes_of(bucket, name)[0]
-        folder = self.source.folder(folder_of(BUCKETS, bucket.encode()))
-        part = self._part(scope.moved_to(*into) if into else scope, folder.at(self.at_us), counted)
-        if folder.slots and not folder.at(self.at_us):
-            ended_us, began_us = around(partial(spans_of, folder), self.at_us)
-            emptied_us = min(ended_us, part.ended_us or ended_us)
-            raise _lacking(f"the bucket {bucket}", part, ended_us, began_us, emptied_us)
-        if not folder.slots and not part.amount.versions:
+        """Add a bucket, or one folder or key of it. Raise NotFound if it does not exist at the restored time."""
+        scope = self.resolve_name(bucket, name)[0]
+        settings = self.source.folder(folder_of(BUCKETS, bucket.encode()))
+        part = self._counted_part(
+            scope.with_destination(*into) if into else scope, settings.at(self.at_us), on_progress
+        )
+        if settings.slots and not settings.at(self.at_us):  # the bucket existed only at other times
+            deleted_us, next_stored_us = gap_around(partial(spans_of, settings), self.at_us)
+            emptied_us = min(deleted_us, part.deleted_us or deleted_us)
+            raise _not_found(f"the bucket {bucket}", part, deleted_us, next_stored_us, emptied_us)
+        if not settings.slots and not part.amount.versions:
             if self._claim and encrypted_bucket_phrase(bucket) in self._claim.left_out:
                 raise NotFound(
                     f"the backup has no bucket {bucket}, as a plain backup leaves out encrypted buckets"
                 )
-            names = [key_of(one.name)[1].decode() for one in self.source.folders(prefix_of(BUCKETS))]
-            raise NotFound(f"the backup has no bucket {bucket}; it has {listed(sorted(names)) or 'none'}")
-        if name and not part.amount.objects and (part.ended_us or not part.amount.versions):
-            ended_us = part.ended_us or (self.first_us if part.deleted else 0)
-            raise _lacking(f"{bucket}/{name}", part, ended_us, part.began_us, part.ended_us)
+            names = [key_of(folder.name)[1].decode() for folder in self.source.folders(prefix_of(BUCKETS))]
+            raise NotFound(f"the backup has no bucket {bucket}; it has {join_names(sorted(names)) or 'none'}")
+        if name and not part.amount.objects and (part.deleted_us or not part.amount.versions):
+            deleted_us = part.deleted_us or (self.first_claim_us if part.deleted_count else 0)
+            raise _not_found(f"{bucket}/{name}", part, deleted_us, part.next_stored_us, part.deleted_us)
         self.parts.append(part)
         return scope
 
-    def scopes_of(self, bucket: str, name: str) -> list[Scope]:
-        """What a name means; and after that the object that it would mean if the target had not lost it."""
+    def resolve_name(self, bucket: str, name: str) -> list[Scope]:
+        """Return the scopes that a name may mean, the likely one first.
+
+        A name without a final slash means a key if the backup has that key at any time, and otherwise a folder. In that
+        case the key follows as a second scope, because the backup may have lost it."""
         if bucket.startswith("."):
             raise Invalid(f"{bucket!r} is not the name of a bucket")
         if not name or name.endswith("/"):
@@ -215,30 +240,30 @@ class RestorePlan:
         is_key = self.source.history(folder_of(bucket, name.encode())).files
         return [key] if is_key else [Scope(bucket, f"{name}/"), key]
 
-    def folders(self, scope: Scope) -> Iterable[History]:
+    def histories(self, scope: Scope) -> Iterable[History]:
         if not scope.folder:
             return [self.source.history(folder_of(scope.bucket, scope.name.encode()))]
-        return filter(scope.may_hold, self.source.histories(prefix_of(scope.bucket, scope.name.encode())))
+        return filter(scope.may_contain, self.source.histories(prefix_of(scope.bucket, scope.name.encode())))
 
-    def versions(self, history: History, part: Part | None = None) -> Iterator[Found]:
-        """The versions of a key that are restored, oldest first. Counting and sending both go by this."""
-        if history.name in self.withheld:
+    def versions(self, history: History, part: Part | None = None) -> Iterator[ListedVersion]:
+        """Return the versions of a key that are restored. Counting and sending both use this, so they agree."""
+        if history.name in self.withheld_links:
             return iter(())
-        if deletion := self.undone(history, part):
+        if deletion := self.undone_deletion(history, part):
             return versions_before(history, deletion)
         if (
             part
-            and self.everything
+            and self.is_full_restore
             and self.at_us is None
             and (changed_us := last_change_us(history)) > self.covered_us
         ):
-            self.is_in_use |= changed_us > part.changed_us
-            if part.removed:
+            self.backup_has_changed |= changed_us > part.changed_us
+            if part.recovered_count:
                 return versions_since(history, self.covered_us)
         return versions_at(history, self.at_us)
 
-    def undone(self, history: History, part: Part | None) -> Deletion | None:
-        """The key's deletion, if the restore undoes it."""
+    def undone_deletion(self, history: History, part: Part | None) -> Deletion | None:
+        """Return the key's last deletion if --undelete undoes it."""
         if part is None or (group := part.undeleted) is None:
             return None
         deletion = last_deletion(history, self.at_us)
@@ -247,24 +272,24 @@ class RestorePlan:
         )
         return deletion if is_undone else None
 
-    def states_of(self, bucket: str) -> list[BucketState]:
-        """All settings that buckets of this name have had, oldest first. Damaged ones count as private."""
+    def bucket_states(self, bucket: str) -> list[BucketState]:
+        """Return all settings that buckets of this name have had, oldest first. Damaged settings count as private."""
         spans = spans_of(self.source.folder(folder_of(BUCKETS, bucket.encode())))
-        ends = {span.file: span.until_us for span in spans if isinstance(span.file, Record)}
+        until_us = {span.file: span.until_us for span in spans if isinstance(span.file, Record)}
         states: list[BucketState] = []
-        for record, described in zip(ends, self.source.describe(list(ends)), strict=True):
-            if isinstance(described, VersionDescription):
-                states.append(BucketState(described, record.time_us, ends[record]))
-            elif not isinstance(described, Damaged):
-                raise described
+        for record, description in zip(until_us, self.source.describe(list(until_us)), strict=True):
+            if isinstance(description, VersionDescription):
+                states.append(BucketState(description, record.time_us, until_us[record]))
+            elif not isinstance(description, Damaged):
+                raise description
             elif states:
-                private = states[-1].described._replace(state=states[-1].described.state | {"rights": {}})
-                states.append(BucketState(private, record.time_us, ends[record]))
+                private = states[-1].description._replace(state=states[-1].description.state | {"rights": {}})
+                states.append(BucketState(private, record.time_us, until_us[record]))
         return states
 
-    def is_as_everything(self, part: Part) -> bool:
-        """Whether a restore of everything would give this whole bucket the same files and rights."""
-        if self.everything:
+    def matches_full_restore(self, part: Part) -> bool:
+        """Return whether a full restore would give the same files and rights as this part, which is an entire bucket."""
+        if self.is_full_restore:
             return True
         settings = self.source.history(folder_of(BUCKETS, part.scope.bucket.encode()))
         is_covered = (
@@ -272,108 +297,119 @@ class RestorePlan:
         )
         return is_covered and not (self.tenant or part.scope.into or part.undeleted)
 
-    def apply_removals(self, part: Part) -> None:
-        """Recover nothing in this bucket."""
-        part.amount, part.removed = Amount(), 0
-        for history in self.folders(part.scope):
+    def skip_recovery(self, part: Part) -> None:
+        """Recover no deleted or replaced files in this bucket, and count it again."""
+        part.amount, part.recovered_count = Amount(), 0
+        for history in self.histories(part.scope):
             part.amount.add(self.versions(history, part))
 
-    def _note_changes(self, part: Part, history: History) -> None:
+    def _count_recent_changes(self, part: Part, history: History) -> None:
         part.changed_us = max(part.changed_us, changed_us := last_change_us(history))
         if changed_us <= self.covered_us:
             return
         if any(version.recovered for version in versions_since(history, self.covered_us)):
-            part.removed += 1
-            if len(part.removed_names) < MAX_NAMED:
-                part.removed_names.append(label_of(history.name))
+            part.recovered_count += 1
+            if len(part.recovered_names) < MAX_NAMED:
+                part.recovered_names.append(key_label(history.name))
 
-    def _take_removed(self, name: str, folder: Folder, counted: Callable[[], None]) -> None:
-        """Add the buckets of this name whose removal is not covered. One whose name is taken gets another."""
-        spans = (span for span in spans_of(folder) if span.until_us > self.covered_us)
+    def _add_recovered_buckets(self, name: str, settings: Folder, on_progress: Callable[[], None]) -> None:
+        """Add the buckets of this name that were deleted after the covered time. If the name is in use, or an even newer
+        one gets it, a bucket becomes `NAME-recovered-N`."""
+        spans = (span for span in spans_of(settings) if span.until_us > self.covered_us)
         if not (records := [span.file for span in spans if isinstance(span.file, Record)]):
             return
-        records += (present := folder.at())
-        buckets = {
-            described.state["created_us"]: record
-            for record, described in zip(records, self.source.describe(records), strict=True)
-            if isinstance(described, VersionDescription)
+        records += (present := settings.at())
+        last_record_by_bucket = {
+            description.state["created_us"]: record
+            for record, description in zip(records, self.source.describe(records), strict=True)
+            if isinstance(description, VersionDescription)
         }
-        former = [record for record in reversed(buckets.values()) if record not in present]
-        for number, record in enumerate(former, len(present)):
-            scope = Scope(name, into=sibling_of(name, f"recovered-{number}") if number else "")
-            if (part := self._part(scope, [record], counted)).amount.versions:
+        deleted = [record for record in reversed(last_record_by_bucket.values()) if record not in present]
+        for number, record in enumerate(deleted, len(present)):
+            scope = Scope(name, into=derived_bucket_name(name, f"recovered-{number}") if number else "")
+            if (part := self._counted_part(scope, [record], on_progress)).amount.versions:
                 self.parts.append(part)
                 self.recovered_buckets.append(scope.destination)
 
-    def _part(self, scope: Scope, bucket: list[Record], counted: Callable[[], None]) -> Part:
-        described = self.source.describe(bucket)
-        part = Part(scope, described[0] if described else Damaged("the target has lost the bucket's record"))
-        self.count(part, counted)
+    def _counted_part(self, scope: Scope, settings: list[Record], on_progress: Callable[[], None]) -> Part:
+        description = self.source.describe(settings)
+        part = Part(
+            scope, description[0] if description else Damaged("the target has lost the bucket's record")
+        )
+        self.count(part, on_progress)
         return part
 
-    def count(self, part: Part, counted: Callable[[], None]) -> None:
-        part.amount, part.removed, part.removed_names = Amount(), 0, []
-        groups = grouped((deletion, Fate.DELETED, 0) for deletion in self._count_keys(part, counted))
-        part.deleted = sum(group.deleted for group in groups)
-        is_reachable = groups and groups[-1].last_us > self.first_us
-        part.ended_us = max(groups[-1].first_us, self.first_us + 1) if is_reachable else 0
+    def count(self, part: Part, on_progress: Callable[[], None]) -> None:
+        """List the part's keys, and fill in its amounts and times."""
+        part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
+        groups = group_deletions(
+            (deletion, KeyStatus.STILL_DELETED, 0) for deletion in self._count_keys(part, on_progress)
+        )
+        part.deleted_count = sum(group.deleted for group in groups)
+        is_reachable = groups and groups[-1].last_us > self.first_claim_us
+        part.deleted_us = max(groups[-1].first_us, self.first_claim_us + 1) if is_reachable else 0
 
-    def _count_keys(self, part: Part, counted: Callable[[], None]) -> Iterator[Deletion]:
-        """Yield the deletions of the keys that get no object."""
-        for history in self.folders(part.scope):
+    def _count_keys(self, part: Part, on_progress: Callable[[], None]) -> Iterator[Deletion]:
+        """Add each key to the part's amounts, and yield the deletions of the keys that get no object."""
+        for history in self.histories(part.scope):
             if self.at_us is None:
-                self._note_changes(part, history)
-            objects = part.amount.objects
+                self._count_recent_changes(part, history)
+            objects_before = part.amount.objects
             part.amount.add(self.versions(history, part))
-            if part.amount.objects == objects:
-                began_us = around(history.spans, self.at_us)[1]
-                part.began_us = min(filter(None, (part.began_us, began_us)), default=0)
+            if part.amount.objects == objects_before:
+                next_stored_us = gap_around(history.spans, self.at_us)[1]
+                part.next_stored_us = min(filter(None, (part.next_stored_us, next_stored_us)), default=0)
                 if not history.current(self.at_us) and (deletion := last_deletion(history, self.at_us)):
                     yield deletion
             self.on_key(part, history)
-            counted()
+            on_progress()
 
 
-def unrecorded_contents(folder: Folder | History, at_us: int | None, claimed_us: int) -> list[str]:
-    """The contents without a record that a restore to a time may lack. Those after the claim may be under way."""
-    until_us = min(claimed_us, at_us or claimed_us)
+def unrecorded_contents(folder: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
+    """Name the key's content files that have no record, and that a restore to `at_us` may therefore miss. Those after the
+    last claim do not count, as they may still be being copied."""
+    until_us = min(last_claim_us, at_us or last_claim_us)
     return [content.name for content in folder.unrecorded(at_us) if content.modified_us <= until_us]
 
 
-def sibling_of(bucket: str, word: str) -> str:
-    """The name for another bucket that holds something of this one."""
-    return f"{bucket[: 62 - len(word)].rstrip('.-')}-{word}"
+def derived_bucket_name(bucket: str, suffix: str) -> str:
+    """Return `BUCKET-SUFFIX`, shortened to the 63 characters that a bucket's name may have."""
+    return f"{bucket[: 62 - len(suffix)].rstrip('.-')}-{suffix}"
 
 
-def around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int, int]:
-    """For a key that is not there at a time: when it was deleted before, and when it is stored after; 0 for never."""
-    stored_us = began_us = 0
+def gap_around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int, int]:
+    """For a key that does not exist at `at_us`, return when it was deleted before, and when it is stored next (0: never)."""
+    last_stored_us = next_stored_us = 0
     for file, _, _ in spans():
         if isinstance(file, Record) and not file.is_marker:
             if at_us is None or file.time_us <= at_us:
-                stored_us = max(stored_us, file.time_us)
+                last_stored_us = max(last_stored_us, file.time_us)
             else:
-                began_us = min(began_us or file.time_us, file.time_us)
-    ends = (file.time_us for file, _, _ in spans() if 0 < stored_us < file.time_us)
-    return min((time_us for time_us in ends if at_us is None or time_us <= at_us), default=0), began_us
+                next_stored_us = min(next_stored_us or file.time_us, file.time_us)
+    later_times = (file.time_us for file, _, _ in spans() if 0 < last_stored_us < file.time_us)
+    return min(
+        (time_us for time_us in later_times if at_us is None or time_us <= at_us), default=0
+    ), next_stored_us
 
 
-class Deleted(NotFound):
-    """What was named is deleted. `part` is what a restore with --undelete begins with."""
+class WasDeleted(NotFound):
+    """The requested bucket, folder or key was deleted. A restore with --undelete catches this, and goes on with `part`."""
 
-    def __init__(self, what: str, part: Part, ended_us: int, emptied_us: int) -> None:
-        self.fact, self.part = f"{what} was deleted on {when(ended_us)}", part
-        before = f"; to get it as it was before, give {at_option(emptied_us - 1)}" if emptied_us else ""
+    def __init__(self, label: str, part: Part, deleted_us: int, emptied_us: int) -> None:
+        self.summary, self.part = f"{label} was deleted on {human_time(deleted_us)}", part
+        advice = f"; to get it as it was before, give {at_option(emptied_us - 1)}" if emptied_us else ""
         super().__init__(
-            f"{self.fact}; `atoll backup restore --undelete` gives each file its last content{before}"
+            f"{self.summary}; `atoll backup restore --undelete` gives each file its last content{advice}"
         )
 
 
-def _lacking(what: str, part: Part, ended_us: int, began_us: int, emptied_us: int) -> NotFound:
-    if ended_us:
-        return Deleted(what, part, ended_us, emptied_us)
-    if began_us:
+def _not_found(label: str, part: Part, deleted_us: int, next_stored_us: int, emptied_us: int) -> NotFound:
+    """`emptied_us` is when the deletion of the files began; for a bucket, that is before its own deletion."""
+    if deleted_us:
+        return WasDeleted(label, part, deleted_us, emptied_us)
+    if next_stored_us:
         return NotFound(
-            f"the backup has {what} only from {when(began_us)}; give {at_option(began_us)} or a later time"
+            f"the backup has {label} only from {human_time(next_stored_us)}; give {at_option(next_stored_us)}"
+            " or a later time"
         )
-    return NotFound(f"the backup has no object or folder {what}, of any time that it keeps")
+    return NotFound(f"the backup has no object or folder {label}, of any time that it keeps")

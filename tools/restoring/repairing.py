@@ -1,4 +1,8 @@
-"""`atoll backup restore --damaged`: sends the contents of the versions that the cluster lists as damaged."""
+"""`atoll backup restore --damaged`: repairs the versions that the cluster lists as damaged.
+
+Each is looked up in the backup by its id, and its bytes are sent again. The cluster replaces only the bytes, so the version
+keeps its metadata.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +23,9 @@ from tools.clikit.session import note
 from tools.restoring.sending import content_of, entry_of
 from tools.restoring.source import Source
 
-Row = dict[str, Any]
-LEFT = (
+DamagedVersion = dict[str, Any]
+"""A row of `atoll repair damaged`. Its "place" is the id under which the backup stores the version."""
+NOT_REPAIRED = (
     "{count} could not be mended; try another backup, put the file again, or give it up with"
     " `atoll rm BUCKET/KEY --version VERSION`"
 )
@@ -29,42 +34,42 @@ LEFT = (
 def repair_damaged(
     source: Source, client: Client, named: tuple[str, str] | None, jobs: int, dry_run: bool
 ) -> int:
-    """Mend all damaged versions, or those of one bucket, folder or key. Return the exit code. `source` is open."""
+    """Repair all damaged versions, or those in `named` (bucket, folder or key), and return the exit code."""
 
     def stop() -> None:
         source.stop()
         client.close()
 
-    def work(one: Row) -> str:
-        return _repair_version(source, client, one, progress, dry_run)
+    def repair(version: DamagedVersion) -> str:
+        return _repair_version(source, client, version, progress, dry_run)
 
-    def wanted() -> Iterator[Row]:
-        for one in _listed(client, named):
-            progress.expect(1, one["size"])
-            yield one
+    def versions_to_repair() -> Iterator[DamagedVersion]:
+        for version in _list_damaged(client, named):
+            progress.expect(1, version["size"])
+            yield version
 
     if named is not None:
         client.bucket(named[0])  # a misspelt name must not pass for "nothing is damaged"
     with Transfers("mended") as progress:
         client.on_trouble(progress.say)
-        tally, records = Tally(jobs, progress.say), Records()
-        with closing(run_parallel(wanted(), work, workers=jobs, stop=stop)) as outcomes:
-            for done in outcomes:
-                name = clean(damaged_name(done.job))
-                records.add(done.job | {"change": done.result or "stays"}, name)
-                if done.result:
-                    progress.say(f"{_SAID[done.result]}: {name}")
-                if not tally.count(name, done.error):
+        tally, output = Tally(jobs, progress.say), Records()
+        with closing(run_parallel(versions_to_repair(), repair, workers=jobs, stop=stop)) as outcomes:
+            for outcome in outcomes:
+                name = clean(damaged_name(outcome.job))
+                output.add(outcome.job | {"change": outcome.result or "stays"}, name)
+                if outcome.result:
+                    progress.say(f"{_OUTCOME_TEXTS[outcome.result]}: {name}")
+                if not tally.count(name, outcome.error):
                     break
-        records.end()
+        output.end()
         if not dry_run and (tally.done or tally.failed):
             progress.summary(tally.failed)
     if tally.failed:
-        note(LEFT.format(count=count_text(tally.failed, "object")))
-    elif tally.done and not dry_run and next(_listed(client, named), None):
+        note(NOT_REPAIRED.format(count=count_text(tally.failed, "object")))
+    elif tally.done and not dry_run and next(_list_damaged(client, named), None):
         note("more objects were listed as damaged meanwhile; run this command again")
         return PARTLY
-    elif not tally.done and _in_doubt(client):
+    elif not tally.done and _may_have_unlisted_damage(client):
         note("nothing is listed as damaged yet, but some data may be lost; `atoll status` says what to do")
         return PARTLY
     elif not tally.done:
@@ -72,45 +77,52 @@ def repair_damaged(
     return PARTLY if tally.failed else DONE
 
 
-_SAID = {"restored": "mended", "missing": "would be mended", "there": "replaced or deleted meanwhile"}
+_OUTCOME_TEXTS = {
+    "restored": "mended",
+    "missing": "would be mended",
+    "there": "replaced or deleted meanwhile",
+}
 
 
-def _listed(client: Client, named: tuple[str, str] | None) -> Iterator[Row]:
-    return (one for one in each_damaged(client) if named is None or _is_within(one, *named))
+def _list_damaged(client: Client, named: tuple[str, str] | None) -> Iterator[DamagedVersion]:
+    return (version for version in each_damaged(client) if named is None or _is_within(version, *named))
 
 
-def _in_doubt(client: Client) -> bool:
-    """Whether the list may be empty only because the peers cannot decide yet."""
+def _may_have_unlisted_damage(client: Client) -> bool:
+    """Return whether the list may be empty only because the peers cannot decide yet what is lost."""
     cluster = client.cluster().raw
-    missing = any(one["code"] == "chunks_missing" for one in cluster["reasons"])
-    return missing or bool(cluster.get("losses", {}).get("checking"))
+    lacks_chunks = any(reason["code"] == "chunks_missing" for reason in cluster["reasons"])
+    return lacks_chunks or bool(cluster.get("losses", {}).get("checking"))
 
 
-def _is_within(one: Row, bucket: str, name: str) -> bool:
+def _is_within(version: DamagedVersion, bucket: str, name: str) -> bool:
     folder = name and name.removesuffix("/") + "/"
-    return bool(one["bucket"] == bucket and (one["key"] == name or one["key"].startswith(folder)))
+    return bool(version["bucket"] == bucket and (version["key"] == name or version["key"].startswith(folder)))
 
 
-def _repair_version(source: Source, client: Client, one: Row, progress: Transfers, dry_run: bool) -> str:
-    """Return the cluster's outcome, which is a key of _SAID."""
-    record, described = _copy_of(source, one)
+def _repair_version(
+    source: Source, client: Client, version: DamagedVersion, progress: Transfers, dry_run: bool
+) -> str:
+    """Return the cluster's outcome, which is a key of `_OUTCOME_TEXTS`."""
+    record, description = _find_in_backup(source, version)
     with (
-        progress.begin(damaged_name(one), one["size"]) as item,
-        content_of(source, record, described, item) as blocks,
+        progress.begin(damaged_name(version), version["size"]) as item,
+        content_of(source, record, description, item) as blocks,
     ):
         content = None if dry_run else blocks
-        (outcome,) = client.restore_step("mend", [entry_of(described)], dry=dry_run, content=content)
+        (outcome,) = client.restore_step("mend", [entry_of(description)], dry=dry_run, content=content)
         item.worked = outcome.outcome == "restored"
-    if outcome.outcome not in _SAID:
+    if outcome.outcome not in _OUTCOME_TEXTS:
         raise Conflict(outcome.why)
     return outcome.outcome
 
 
-def _copy_of(source: Source, one: Row) -> tuple[Record, VersionDescription]:
-    record = source.history(folder_of(one["bucket"], one["key"].encode())).copy_of(one["place"])
+def _find_in_backup(source: Source, version: DamagedVersion) -> tuple[Record, VersionDescription]:
+    """Return the version's metadata file in the backup, and what that file says."""
+    record = source.history(folder_of(version["bucket"], version["key"].encode())).copy_of(version["place"])
     if record is None:
         raise NotFound("the backup does not have this version")
-    (described,) = source.describe([record])
-    if isinstance(described, AtollError):
-        raise described
-    return record, described
+    (description,) = source.describe([record])
+    if isinstance(description, AtollError):
+        raise description
+    return record, description

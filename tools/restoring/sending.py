@@ -1,4 +1,19 @@
-"""Sends the steps of a restore to a cluster; or, as a preview, asks what they would do."""
+"""Sends a planned restore to a cluster, or previews it by asking what the cluster would do.
+
+A restore is a sequence of **steps**, each a request to POST /v1/restore that is safe to repeat. A step has a name, entries
+(one for each version, account or bucket), and a `note` with its parameters. A `dry` step changes nothing. The cluster
+answers each entry with "restored", "there" (it has it already), "missing" (still to be restored) or "left" (rejected).
+
+    begin          only in a full restore: checks that the cluster is empty, or that this resumes an earlier run
+    account        only in a full restore: tenants, users, access keys, policies and links
+    bucket         creates a bucket **closed**, so that clients get 503 and do not mistake missing files for deleted ones
+    version        first in batches without contents; then one by one, with the content, for those that are "missing"
+    bucket-done    applies the bucket's last settings, and opens it
+    end            only in a full restore: records that it succeeded
+
+After "end", the cluster may **take over** the backup, which means to continue writing it. That is safe only if the backup
+has not changed since the restore began, so "begin" and "end" carry a **snapshot**, a digest of the backup's file names.
+"""
 
 from __future__ import annotations
 
@@ -32,138 +47,149 @@ from peer.errors import (
 from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.formatting import label_of, listed
+from tools.restoring.formatting import join_names, key_label
 from tools.restoring.heartbeat import RestoreHeartbeat
 from tools.restoring.history import History
-from tools.restoring.key_versions import Found, recovered_key
-from tools.restoring.plan import Part, RestorePlan, Scope, size_of, unrecorded_contents
+from tools.restoring.key_versions import ListedVersion, recovered_key
+from tools.restoring.plan import Part, RestorePlan, Scope, stored_size, unrecorded_contents
 from tools.restoring.source import Damaged, Source
-from tools.restoring.takeover import has_all_buckets, read_noted, snapshot_of
+from tools.restoring.takeover import has_all_buckets, read_relation, snapshot_of
 
-MAX_BATCH_RECORDS, BATCH_BYTES = 200, 1 << 20
-"""The most records of one request, and about their bytes."""
-CONTENT_BYTES = 1 << 30
-"""Up to so many bytes of the versions in one request are read by the cluster, to find damage."""
-PAUSES_S = (1.0, 4.0)
-"""Before further attempts, when the client or the store has given up."""
-NOTES_MOST, NAMED_MOST = 100, 20
-SPARED = EntryResult(
+MAX_BATCH_RECORDS, MAX_BATCH_BYTES = 200, 1 << 20
+"""The limits of one request: its number of versions, and roughly the bytes of their metadata."""
+MAX_BATCH_CONTENT_BYTES = 1 << 30
+"""The cluster reads the versions that it already has to find damage, but only if those of a request are within this size."""
+RETRY_PAUSES_S = (1.0, 4.0)
+"""The pauses before a step is retried, after the client or the backup's store has exhausted its own retries."""
+MAX_DISTINCT_NOTES, MAX_NAMED = 100, 20
+NEWER_WHILE_HELD = EntryResult(
     "left",
     "the object here is newer, and stays while the backup is held; use --into for the backup's, or --at to replace it",
 )
-KEPT = EntryResult("left", "it was written here since, and stays; to replace it, restore it by its name")
-OVERTAKEN = EntryResult(
+WRITTEN_SINCE_EARLIER_RUN = EntryResult(
+    "left", "it was written here since, and stays; to replace it, restore it by its name"
+)
+WRITTEN_DURING_RUN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
-CHANGED = "DestinationChanged"
-_KINDS = {
+"""These three stand in for the cluster's answer when the restore itself decides to keep a newer object."""
+DESTINATION_CHANGED = "DestinationChanged"
+_ACCOUNT_KIND_NAMES = {
     "key": "access key",
     "given": "index of access keys",
     "proof": "second factor",
     "subject": "sign-in",
 }
 ALL_ACCOUNTS_LEVEL = SHARES_LEVEL
-"""From this format level on, a ring takes every kind of account."""
+"""From this format level on, a cluster accepts every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
-"""The first bytes of the keys of `.accounts`, in the order in which they must be restored."""
+"""Accounts are restored in stages, by the first byte of their keys: 1 users, 2 tenants, 3 access keys, groups, policies and
+providers, 4 links. This is the order for a cluster that cannot close buckets."""
 BEFORE_CLOSING, AFTER_CLOSING = (b"2",), (b"1", b"3", b"4")
-"""The same if buckets are closed: only tenants precede them, so that nobody signs in and misses one."""
-VERSION_BYTES = 200_000
-"""For the progress in status, a version counts like so many bytes."""
-NOT_CLOSED = (
+"""If it can, only tenants precede the creation of the closed buckets, so that nobody signs in and finds a bucket missing."""
+VERSION_WEIGHT_BYTES = 200_000
+"""In the percentage that `atoll status` shows, each version counts as this many bytes in addition to its size."""
+CANNOT_CLOSE_WARNING = (
     "warning: this cluster cannot close buckets before `atoll ring upgrade`, so clients take what is not yet restored for"
     " deleted; stop every sync until the restore is finished"
 )
 
 
-class GaveUp(Unavailable):
-    """The cluster or the target has not answered many times in a row."""
+class TooManyFailures(Unavailable):
+    """The cluster or the backup's store has failed to answer many times in a row."""
 
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """A version whose record has been read, and the entry that tells the cluster of it."""
+    """A version that is ready to be sent."""
 
-    found: Found
-    described: VersionDescription
+    listed: ListedVersion
+    """What the backup's file names say about it."""
+    description: VersionDescription
+    """What its record, the metadata file in the backup, says."""
     entry: dict[str, Any]
+    """Its entry in a step, with the bucket ("area") and key of its destination."""
 
     @property
     def name(self) -> str:
         if self.entry["area"] == ACCOUNTS:
             kind, _, id = self.entry["key"].partition("/")[2].partition("-")
-            rows = self.described.state.get("rows", {}).values()
+            rows = self.description.state.get("rows", {}).values()
             names = [str(name) for row in rows if (name := row.get("name") or row.get("label"))]
-            return f"the {_KINDS.get(kind, kind)} {listed(names) or id}".rstrip()
+            return f"the {_ACCOUNT_KIND_NAMES.get(kind, kind)} {join_names(names) or id}".rstrip()
         return f"{self.entry['area']}/{self.entry['key']}"
 
     @property
     def size(self) -> int:
-        return self.described.size or 0
+        return self.description.size or 0
 
 
 class RestoreSender:
-    """`tally` counts versions, and failures of any kind."""
+    """Serves one preview or one run. For a full restore, call `begin` first. Afterwards, its attributes hold the result."""
 
     def __init__(
-        self, plan: RestorePlan, client: Client, jobs: int, say: Callable[[str], None], claimed_us: int
+        self,
+        plan: RestorePlan,
+        client: Client,
+        jobs: int,
+        print_line: Callable[[str], None],
+        last_claim_us: int,
     ) -> None:
-        self.tally = Tally(jobs, say)
+        """The backup is complete up to `last_claim_us`."""
+        self.tally = Tally(jobs, print_line)
+        """Counts the versions that succeeded, and failures of any kind."""
         self._notes = Counter[str]()
-        """What the cluster has remarked, and how often."""
+        """Remarks to print later, with how often each was made."""
         self.caveats = 0
-        """Things that may be missing, but do not keep the restore from being finished."""
-        self.accounts_left = 0
+        """Counts warnings that something may be missing. They do not keep the restore from being finished."""
+        self.rejected_accounts = 0
         self.damaged = 0
-        """The failures that are due to lost or changed files at the target."""
-        self.unfit = 0
-        """The failures of versions that the cluster does not take as things are, so that another run would not help."""
-        self.only_current = False
-        """Whether the user has been told that the bucket takes neither old versions nor delete markers."""
+        """Counts the failures that are due to lost or corrupt files in the backup."""
+        self.rejected = 0
+        """Counts the failures of versions that the cluster does not accept in its present state."""
+        self.has_warned_unversioned = False
+        """Whether the user already knows that the bucket accepts neither old versions nor delete markers."""
         self.on_restored: Callable[[Version], None] = lambda version: None
-        self._refused = Counter[str]()
-        self._if_restored = ""
-        """A note on the present bucket that matters only if a version goes into it."""
-        self._opened: BucketInfo | None = None
-        self._destination = ""
-        """The present bucket as it was checked, and the peers' word for that; "" if they have none."""
+        self._rejections_by_reason = Counter[str]()
+        self._note_if_restored = ""
+        """A remark about the current bucket that matters only if a version is restored into it."""
+        self._checked_bucket: BucketInfo | None = None
+        self._destination_token = ""
+        """The cluster's token for the current bucket and its tenant as they were checked. Older peers give none."""
         self._plan = plan
         self._source = plan.source
         self._client = client
         self._jobs = jobs
-        self._say = say
-        self._claimed_us = claimed_us
-        self._closed: set[str] = set()
-        self._pulse = RestoreHeartbeat(client, self._percent)
-        self._done = 0
-        """In bytes, with VERSION_BYTES for each version."""
+        self._print = print_line
+        self._last_claim_us = last_claim_us
+        self._closed_buckets: set[str] = set()
+        self._heartbeat = RestoreHeartbeat(client, self._percent_done)
+        self._done_weight = 0
         self.is_repeated = False
-        """Whether an earlier run has begun this restore of everything, so that people may have worked since."""
+        """Whether an earlier run began this full restore, so that people may have used the cluster since."""
         self.may_take_over = True
-        """False if this cluster will be refused the target, although the restore is finished."""
+        """False if the cluster will not be allowed to take over the backup, even when the restore is finished."""
         self.is_refused = False
         """Whether `begin` has found that this run must restore nothing (TAKEOVER-2)."""
         self._snapshot: Snapshot | None = None
-        """What this run notes in the cluster."""
-        self._returned = 0
+        self._possibly_undeleted_count = 0
         self._backup_id = ""
-        self._unread = list(plan.lost_accounts)
-        """Folders of accounts that a further run may bring from a mended target."""
+        self._unreadable_accounts = list(plan.lost_accounts)
+        """The folders of the accounts that a later run may still restore, if the backup is repaired."""
 
     @cached_property
     def _can_close(self) -> bool:
         return bool(self._client.ring().get("format_level", 0) >= CLOSED_LEVEL)
 
     @property
-    def _passing(self) -> int:
-        """The failures that another run may not have."""
-        return self.tally.failed - self.damaged - self.unfit
+    def _transient_failures(self) -> int:
+        return self.tally.failed - self.damaged - self.rejected
 
-    def _percent(self) -> int:
-        return min(99, 100 * self._done // max(1, sum(map(_weight, self._plan.parts))))
+    def _percent_done(self) -> int:
+        return min(99, 100 * self._done_weight // max(1, sum(map(_weight, self._plan.parts))))
 
     def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
-        """Raises unless everything may be restored into this cluster."""
+        """Start or resume a full restore. Raise if this cluster cannot accept one."""
         encrypted = [
             part.scope.bucket
             for part in self._plan.parts
@@ -177,7 +203,7 @@ class RestoreSender:
         }
         note["about"] = str(self._source.address)
         (outcome,) = self._step("begin", [], dry=True, note=note)
-        self._note(outcome.why)
+        self._add_note(outcome.why)
         self.is_repeated = outcome.outcome == "there"
         if self.is_repeated:
             self._compare_with_earlier_run(has_ended=bool(outcome.why))
@@ -189,251 +215,289 @@ class RestoreSender:
                     "the backup's buckets have changed just now; nothing was restored, so run this again"
                 )
             self._step_with_snapshot("begin", note)
-        # `why`: it has ended. Then --yes means "replace", unless it is needed to recover files.
-        if self.is_repeated and (not outcome.why or any(part.removed for part in self._plan.parts)):
-            self._plan.spares_newer = True
+        # A resumed restore keeps what people have stored since. If the earlier run had ended, --yes means "replace",
+        # unless the user needs --yes to have deleted files recovered.
+        if self.is_repeated and (not outcome.why or any(part.recovered_count for part in self._plan.parts)):
+            self._plan.keeps_newer_objects = True
         if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
-            self._try_accounts()
+            self._require_accounts_accepted()
 
     def _compare_with_earlier_run(self, *, has_ended: bool) -> None:
-        """TAKEOVER-2"""
-        noted = read_noted(self._source, self._client)
-        if noted.is_writer:  # the changes are its own
+        """Decide whether this run may go on, and renew the snapshot, given how the backup has changed (TAKEOVER-2)."""
+        relation = read_relation(self._source, self._client)
+        if relation.is_writer:  # the cluster has taken the backup over, so the changes are its own
             return
-        state = noted.state or RestoreState(self._plan.at_us or 0)
-        now = state.snapshot and snapshot_of(self._source, state.snapshot)
-        change = change_between(state.snapshot, now) if state.snapshot and now else TargetChange.NOT_NOTED
+        state = relation.restore or RestoreState(self._plan.at_us or 0)
+        snapshot = state.snapshot and snapshot_of(self._source, state.snapshot)
+        change = (
+            change_between(state.snapshot, snapshot)
+            if state.snapshot and snapshot
+            else TargetChange.NOT_NOTED
+        )
         repeat = decide_repeat(state, change)
         if repeat is not RepeatAction.RENEW:
-            # An unfinished restore that an earlier version began must still be able to succeed.
-            tell = self._note if change is TargetChange.NOT_NOTED and not has_ended else self._doubt
-            tell(repeat_warning(state, change, repeat, str(self._source.address)))
+            # An older Atoll stored no snapshot. An unfinished restore that it began must still be able to succeed.
+            report = self._add_note if change is TargetChange.NOT_NOTED and not has_ended else self._warn
+            report(repeat_warning(state, change, repeat, str(self._source.address)))
         self.may_take_over = repeat in (RepeatAction.RENEW, RepeatAction.RENEW_AND_WARN)
         self.is_refused = repeat is RepeatAction.STOP
-        self._snapshot = now if self.may_take_over else None
+        self._snapshot = snapshot if self.may_take_over else None
 
-    def _compare_with_beginning(self) -> None:
-        """The old cluster may have gone on working during this run."""
-        noted = self._snapshot
-        if noted is None or self._source.read(read_serial)[0] == noted.serial:
+    def _check_backup_unchanged(self) -> None:
+        """Warn if the old cluster is still alive and has changed the backup during this run."""
+        at_start = self._snapshot
+        if at_start is None or self._source.read(read_serial)[0] == at_start.serial:
             return
-        change = change_between(noted, snapshot_of(self._source, noted))
+        change = change_between(at_start, snapshot_of(self._source, at_start))
         if change is TargetChange.NONE:
             return
         self.may_take_over = False
         text = outdated_text(RestoreState(self._plan.at_us or 0), change, str(self._source.address))
-        if self._plan.at_us and not self.is_repeated:  # the cluster has all that was asked for
-            self._note(text)
+        if self._plan.at_us and not self.is_repeated:  # the cluster has all that the user asked for
+            self._add_note(text)
         else:
-            self._doubt(text)
+            self._warn(text)
 
     def _step_with_snapshot(self, step: str, note: dict[str, Any]) -> None:
         if self._snapshot is not None:
-            with suppress(UnknownArgument):  # from a peer before 0.25.0
+            with suppress(UnknownArgument):  # a peer before 0.25.0 gets the step without it
                 self._step(step, [], note=note | {"snapshot": msgspec.to_builtins(self._snapshot)})
                 return
         self._step(step, [], note=note)
 
-    def _try_accounts(self) -> None:
-        """Raise if the ring's format level is too low for one of them. Damage is left for the restore to report."""
-        quiet = RestoreSender(self._plan, self._client, self._jobs, lambda _: None, self._claimed_us)
-        quiet._accounts((*BEFORE_BUCKETS, *AFTER_BUCKETS), dry=True)
+    def _require_accounts_accepted(self) -> None:
+        """Raise if the cluster's format level is too low for some account. Damage is left for the real run to report."""
+        silent = RestoreSender(self._plan, self._client, self._jobs, lambda _: None, self._last_claim_us)
+        silent._send_accounts((*BEFORE_BUCKETS, *AFTER_BUCKETS), dry=True)
 
-    def preview(self, *, every: bool) -> Iterator[tuple[Version, EntryResult]]:
-        """What the cluster would do with each version; without `every`, only in buckets that it has. Changes nothing."""
+    def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:
+        """Yield what the cluster would do with each version. This changes nothing."""
         for part in () if self.is_refused else self._plan.parts:
-            if (every or self._exists(part.scope.destination)) and self._open(part, dry=True):
-                for batch in self._versions(part, None):
-                    yield from self._ask(batch, dry=True)
+            if (includes_new_buckets or self._bucket_exists(part.scope.destination)) and self._prepare_bucket(
+                part, dry=True
+            ):
+                for batch in self._version_batches(part, None):
+                    yield from self._send_entries(batch, dry=True)
 
     def preview_empty_cluster(self) -> Iterator[tuple[Version, EntryResult]]:
-        """As `preview` would be in an empty cluster. It asks none."""
+        """Yield what `preview` would for an empty cluster, without asking any."""
         for part in self._plan.parts:
             if not isinstance(part.bucket, VersionDescription):
                 self._fail(part.scope.bucket, part.bucket)
-            for batch in self._versions(part, None):
-                yield from ((one, EntryResult("missing", wants_content=bool(one.size))) for one in batch)
+            for batch in self._version_batches(part, None):
+                yield from (
+                    (version, EntryResult("missing", wants_content=bool(version.size))) for version in batch
+                )
 
     def run(self, backup_id: str, progress: Transfers, *, may_replace: bool) -> None:
-        """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
+        """Restore as much as possible. After any failure, the cluster does not record the restore as ended (BACKUP-3)."""
         if self.is_refused:
             return
         for part in self._plan.parts:
             progress.expect(part.amount.versions, part.amount.size)
         self._backup_id = backup_id
-        whole = [part.scope.destination for part in self._plan.parts if _is_whole(part.scope)]
-        if self._can_close and (whole or self._plan.everything):
-            self._step("running", [])  # before anything is closed, so that the peers watch
-            self._pulse.start()
-        elif not all(map(self._exists, whole)):
-            self._say(NOT_CLOSED)
+        entire_buckets = [
+            part.scope.destination for part in self._plan.parts if _is_entire_bucket(part.scope)
+        ]
+        if self._can_close and (entire_buckets or self._plan.is_full_restore):
+            self._step("running", [])  # before any bucket is closed, so that the peers monitor the restore
+            self._heartbeat.start()
+        elif not all(map(self._bucket_exists, entire_buckets)):
+            self._print(CANNOT_CLOSE_WARNING)
         try:
-            if self._plan.everything and not self._prepare():
+            if self._plan.is_full_restore and not self._restore_accounts_and_create_buckets():
                 return
-            for part in sorted(self._plan.parts, key=_weight):
-                done = self._done + _weight(part)
+            for part in sorted(self._plan.parts, key=_weight):  # small buckets become usable first
+                done_weight = self._done_weight + _weight(part)
                 self._restore_bucket(part, progress, may_replace)
-                self._done = done
-            if self._plan.everything and not self._can_close:
-                self._accounts(AFTER_BUCKETS)
-            if self._plan.everything and not self.tally.failed:
+                self._done_weight = done_weight
+            if self._plan.is_full_restore and not self._can_close:
+                self._send_accounts(AFTER_BUCKETS)
+            if self._plan.is_full_restore and not self.tally.failed:
                 self._step_with_snapshot("end", {"backup": backup_id})
-                self._compare_with_beginning()
-            elif self._plan.everything and self._can_close and not self._passing:
+                self._check_backup_unchanged()
+            elif self._plan.is_full_restore and self._can_close and not self._transient_failures:
                 self._step("stopped", [], note={"everything": True, "percent": 100})
         finally:
-            self._pulse.stop()
-            if self._closed:
-                self._say(
-                    f"closed to clients until completely restored: {listed(sorted(self._closed))};"
+            self._heartbeat.stop()
+            if self._closed_buckets:
+                self._print(
+                    f"closed to clients until completely restored: {join_names(sorted(self._closed_buckets))};"
                     " to use a bucket as it is: atoll bucket set NAME --open"
                 )
 
-    def _prepare(self) -> bool:
-        """Restore what precedes the objects. Return False if buckets would lose their tenants, or users miss buckets."""
+    def _restore_accounts_and_create_buckets(self) -> bool:
+        """Do what precedes the objects in a full restore. Return False if the run must stop, because buckets would lose
+        their tenants, or users would miss buckets."""
         if not self._can_close:
-            return self._all_accounts(BEFORE_BUCKETS)
-        if not self._all_accounts(BEFORE_CLOSING):
+            return self._restore_accounts(BEFORE_BUCKETS)
+        if not self._restore_accounts(BEFORE_CLOSING):
             return False
         for part in self._plan.parts:
             if isinstance(part.bucket, VersionDescription):
-                with suppress(Invalid):  # it is refused again in its turn, and named then
-                    self._ask_bucket("bucket", part, part.bucket)
-        if not self._all_accounts(AFTER_CLOSING):
+                with suppress(Invalid):  # the bucket is refused again when its turn comes, and reported then
+                    self._send_bucket_step("bucket", part, part.bucket)
+        if not self._restore_accounts(AFTER_CLOSING):
             return False
-        keys = (key.decode(errors="replace") for _, key, _ in map(key_of, self._unread))
+        keys = (key.decode(errors="replace") for _, key, _ in map(key_of, self._unreadable_accounts))
         self._step("accounts-done", [{"area": ACCOUNTS, "key": key, "state": {}} for key in keys])
         return True
 
-    def _all_accounts(self, turns: Sequence[bytes]) -> bool:
-        self._accounts(turns)
-        for line in self.take_notes():  # a second run would not know that a user was renamed
-            self._say(line)
+    def _restore_accounts(self, stages: Sequence[bytes]) -> bool:
+        """Return whether nothing has failed, apart from damage in the backup."""
+        self._send_accounts(stages)
+        for line in self.pop_notes():  # print them now: a second run would not know that a user was renamed
+            self._print(line)
         return self.tally.failed == self.damaged
 
-    def take_notes(self) -> list[str]:
-        """What the cluster has remarked since the last call."""
+    def pop_notes(self) -> list[str]:
+        """Return the remarks that were collected since the last call, as lines to print."""
         notes, self._notes = self._notes, Counter()
         return [
             f"note: {text}" + (f" ({count:,} times)" if count > 1 else "") for text, count in notes.items()
         ]
 
-    def _accounts(self, turns: Sequence[bytes], *, dry: bool = False) -> None:
-        for turn in turns:
-            for batch in _batches(self._found(self._source.histories(prefix_of(ACCOUNTS, turn + b"/")))):
+    def _send_accounts(self, stages: Sequence[bytes], *, dry: bool = False) -> None:
+        for stage in stages:
+            for batch in _batches(
+                self._list_versions(self._source.histories(prefix_of(ACCOUNTS, stage + b"/")))
+            ):
                 versions = [
-                    Version(one, described, entry_of(described))
-                    for one, described in self._described(batch, None)
+                    Version(listed, description, entry_of(description))
+                    for listed, description in self._read_records(batch, None)
                 ]
-                unread = {one.record.folder for one in batch} - {one.found.record.folder for one in versions}
-                self._unread = [*self._unread, *unread][:MAX_BATCH_RECORDS]
-                for version, outcome in self._ask(versions, step="account", dry=dry):
+                unreadable = {listed.record.folder for listed in batch} - {
+                    version.listed.record.folder for version in versions
+                }
+                self._unreadable_accounts = [*self._unreadable_accounts, *unreadable][:MAX_BATCH_RECORDS]
+                for version, outcome in self._send_entries(versions, step="account", dry=dry):
                     if outcome.outcome == "restored":
-                        self._note_return(version.name)
+                        self._note_possibly_undeleted(version.name)
                     if outcome.outcome == "left":
-                        self.accounts_left += 1
-                        self._doubt(f"{version.name} is not restored: {outcome.why}")
+                        self.rejected_accounts += 1
+                        self._warn(f"{version.name} is not restored: {outcome.why}")
                     else:
-                        self._note(outcome.why)
+                        self._add_note(outcome.why)
 
     def _restore_bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
-        """It stays closed, and without its last settings, if another run may bring more versions."""
-        passing, flaws = self._passing, self.tally.failed + self.caveats
-        if not self._open(part, dry=False):
+        """After a transient failure, the bucket stays closed and without its last settings, until a later run."""
+        transient_before, problems_before = self._transient_failures, self.tally.failed + self.caveats
+        if not self._prepare_bucket(part, dry=False):
             progress.expect(-part.amount.versions, -part.amount.size)
             return
-        self._opened = self._client.bucket(part.scope.destination)
+        self._checked_bucket = self._client.bucket(part.scope.destination)
         if isinstance(part.bucket, VersionDescription) and "restoring" in part.bucket.state.get("more", ()):
-            self._doubt(f"{part.scope.bucket} was itself being restored at that time, and may lack anything")
+            self._warn(f"{part.scope.bucket} was itself being restored at that time, and may lack anything")
 
-        def send(versions: list[Version]) -> list[EntryResult | AtollError]:
-            return [self._send(one, progress) for one in versions]
+        def upload_key(versions: list[Version]) -> list[EntryResult | AtollError]:
+            return [self._upload(version, progress) for version in versions]
 
         def stop() -> None:
             self._source.stop()
-            self._pulse.stop()
+            self._heartbeat.stop()
             self._client.close()
 
-        keys = self._wanting(part, progress, may_replace)
-        with closing(run_parallel(keys, send, workers=self._jobs, stop=stop)) as done:
-            for key in done:
-                if key.error is not None:
-                    raise key.error
-                for version, outcome in zip(key.job, key.result or (), strict=True):
+        # Keys are uploaded in parallel, but the versions of one key in their order.
+        keys = self._keys_to_upload(part, progress, may_replace)
+        with closing(run_parallel(keys, upload_key, workers=self._jobs, stop=stop)) as uploads:
+            for upload in uploads:
+                if upload.error is not None:
+                    raise upload.error
+                for version, outcome in zip(upload.job, upload.result or (), strict=True):
                     self._count(version, outcome, progress)
-        if isinstance(part.bucket, VersionDescription) and self._passing == passing:
-            is_flawed = part.scope.bucket in self._plan.lost_areas or self.tally.failed + self.caveats > flaws
-            self._bucket_step("bucket-done", part, part.bucket, dry=False, is_flawed=is_flawed)
+        if isinstance(part.bucket, VersionDescription) and self._transient_failures == transient_before:
+            is_incomplete = (
+                part.scope.bucket in self._plan.lost_areas
+                or self.tally.failed + self.caveats > problems_before
+            )
+            self._run_bucket_step("bucket-done", part, part.bucket, dry=False, is_incomplete=is_incomplete)
 
-    def _open(self, part: Part, *, dry: bool) -> bool:
-        """Make the bucket ready for its versions; return whether it is."""
-        self._if_restored = ""
+    def _prepare_bucket(self, part: Part, *, dry: bool) -> bool:
+        """Create or check the destination bucket, and return whether its versions are to be sent."""
+        self._note_if_restored = ""
         if isinstance(part.bucket, VersionDescription):
-            return self._bucket_step("bucket", part, part.bucket, dry=dry)
+            return self._run_bucket_step("bucket", part, part.bucket, dry=dry)
         if not isinstance(part.bucket, Damaged):
             self._fail(part.scope.bucket, part.bucket)
             return False
-        if not self._exists(part.scope.destination):
-            way = (
+        # The backup has lost the bucket's settings, so its objects can only go into a suitable bucket that exists.
+        if not self._bucket_exists(part.scope.destination):
+            advice = (
                 f"create the bucket {part.scope.destination} with the versioning, lock and encryption that "
                 f"{part.scope.bucket if part.scope.into else 'it'} had, and run this again"
             )
-            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {way}"))
+            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {advice}"))
             return False
         if (tenant := self._client.bucket(part.scope.destination).tenant) != (
             self._plan.tenant or "operators"
         ):
-            way = f"its objects may not be those of the tenant {tenant!r}, who has the name now; use --into"
-            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; {way}"))
+            advice = (
+                f"its objects may not be those of the tenant {tenant!r}, who has the name now; use --into"
+            )
+            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; {advice}"))
             return False
         self._fail(part.scope.bucket, Damaged(f"its settings are not restored: {part.bucket}"))
-        self._destination = self._destination_without_record(part.scope)
+        self._destination_token = self._fetch_destination_token(part.scope)
         return True
 
-    def _destination_without_record(self, scope: Scope) -> str:
+    def _fetch_destination_token(self, scope: Scope) -> str:
+        """The "bucket" step usually returns the token, but needs the bucket's settings. The "readers" step does not."""
         entry = {"area": BUCKETS, "key": scope.destination, "state": {}}
         try:
             return self._step("readers", [entry], dry=True, note={"tenant": self._plan.tenant})[0].destination
         except Invalid as error:
-            if error.code != "InvalidArgument":  # as peers before 0.18.0 answer
+            if error.code != "InvalidArgument":  # peers before 0.18.0 lack this step
                 raise
             return ""
 
-    def _exists(self, bucket: str) -> bool:
+    def _bucket_exists(self, bucket: str) -> bool:
         try:
             self._client.bucket(bucket)
         except NotFound:
             return False
         return True
 
-    def _ask_bucket(
-        self, step: str, part: Part, bucket: VersionDescription, *, dry: bool = False, is_flawed: bool = False
+    def _send_bucket_step(
+        self,
+        step: str,
+        part: Part,
+        bucket: VersionDescription,
+        *,
+        dry: bool = False,
+        is_incomplete: bool = False,
     ) -> EntryResult:
+        """Send "bucket" or "bucket-done", and keep track of which buckets are closed."""
         scope = part.scope
-        note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
-        if self._plan.tenant:  # earlier peers refuse the field
+        note = {
+            "into": scope.into,
+            "prefix": scope.new_name or scope.name,
+            "everything": self._plan.is_full_restore,
+        }
+        if self._plan.tenant:  # older peers refuse the field
             note["tenant"] = self._plan.tenant
-        if _is_whole(scope) and self._can_close:
+        if _is_entire_bucket(scope) and self._can_close:
             note["close"] = True
-            if self._plan.is_as_everything(part):
+            if self._plan.matches_full_restore(part):
+                # The cluster records how far the bucket is complete, so that a resumed full restore can skip it.
                 note |= {"backup": self._backup_id, "at_us": self._plan.at_us or 0}
-                note["claimed_us"] = 0 if is_flawed else max(self._claimed_us, part.changed_us, 1)
+                note["claimed_us"] = 0 if is_incomplete else max(self._last_claim_us, part.changed_us, 1)
         (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
         if (step, outcome.outcome) == ("bucket", "restored"):
-            self._note_return(f"the bucket {scope.destination}")
-        if outcome.is_closed != (scope.destination in self._closed):
-            self._closed ^= {scope.destination}
-            self._pulse.send_now()
+            self._note_possibly_undeleted(f"the bucket {scope.destination}")
+        if outcome.is_closed != (scope.destination in self._closed_buckets):
+            self._closed_buckets ^= {scope.destination}
+            self._heartbeat.send_now()
         return outcome
 
-    def _bucket_step(
-        self, step: str, part: Part, bucket: VersionDescription, *, dry: bool, is_flawed: bool = False
+    def _run_bucket_step(
+        self, step: str, part: Part, bucket: VersionDescription, *, dry: bool, is_incomplete: bool = False
     ) -> bool:
+        """Send "bucket" or "bucket-done", report the answer, and return whether to go on with this bucket."""
         scope = part.scope
         try:
-            outcome = self._ask_bucket(step, part, bucket, dry=dry, is_flawed=is_flawed)
+            outcome = self._send_bucket_step(step, part, bucket, dry=dry, is_incomplete=is_incomplete)
         except AtollError as error:
-            if not self._plan.everything:
+            if not self._plan.is_full_restore:
                 raise
             self._fail(scope.destination, error)
             return False
@@ -441,174 +505,201 @@ class RestoreSender:
             self._fail(scope.destination, Conflict(outcome.why))
             return False
         if outcome.is_complete:  # its users may have replaced or deleted files since
-            self._note("a bucket that an earlier run has completed is left as it is now")
+            self._add_note("a bucket that an earlier run has completed is left as it is now")
             return False
-        self._destination = outcome.destination
+        self._destination_token = outcome.destination
         remark = outcome.why and f"{scope.destination}: {outcome.why}"
         if outcome.outcome == "there" and not dry and not outcome.is_closed:
-            self._if_restored = remark
+            self._note_if_restored = remark
         else:
-            self._note(remark)
+            self._add_note(remark)
         return True
 
-    def _wanting(self, part: Part, progress: Transfers, may_replace: bool) -> Iterator[list[Version]]:
-        """Restore what needs no content, and yield for each key the versions that need theirs."""
-        for batch in self._versions(part, progress):
-            due, wanting = batch, list[Version]()
-            if not may_replace or self._plan.spares_newer:
-                due = []
-                for version, outcome in self._ask(batch, dry=True):
+    def _keys_to_upload(self, part: Part, progress: Transfers, may_replace: bool) -> Iterator[list[Version]]:
+        """Restore the versions that need no content, and yield for each key those whose content must be uploaded."""
+        for batch in self._version_batches(part, progress):
+            to_send, to_upload = batch, list[Version]()
+            if not may_replace or self._plan.keeps_newer_objects:
+                # An entry alone can replace an object, so a dry step first finds those that must not be sent.
+                to_send = []
+                for version, outcome in self._send_entries(batch, dry=True):
                     if outcome.outcome != "missing":
-                        self._count(version, outcome, progress, sent=False)
+                        self._count(version, outcome, progress, was_uploaded=False)
                     elif outcome.replaces and not may_replace:
-                        self._count(version, OVERTAKEN, progress, sent=False)
+                        self._count(version, WRITTEN_DURING_RUN, progress, was_uploaded=False)
                     else:
-                        (wanting if outcome.wants_content else due).append(version)
-            for version, outcome in self._ask(due):
+                        (to_upload if outcome.wants_content else to_send).append(version)
+            for version, outcome in self._send_entries(to_send):
                 if outcome.outcome == "missing":
-                    wanting.append(version)
+                    to_upload.append(version)
                 else:
-                    self._count(version, outcome, progress, sent=False)
-            for _, versions in groupby(wanting, lambda one: one.described.key):
+                    self._count(version, outcome, progress, was_uploaded=False)
+            for _, versions in groupby(to_upload, lambda version: version.description.key):
                 yield list(versions)
 
-    def _send(self, version: Version, progress: Transfers) -> EntryResult | AtollError:
+    def _upload(self, version: Version, progress: Transfers) -> EntryResult | AtollError:
         try:
             with (
                 progress.begin(version.name, version.size) as item,
-                content_of(self._source, version.found.record, version.described, item) as content,
+                content_of(self._source, version.listed.record, version.description, item) as content,
             ):
                 outcome = self._step("version", [version.entry], content=content)[0]
                 item.worked = outcome.outcome == "restored"
                 return outcome
         except AtollError as error:
-            if error.code == CHANGED:
+            if error.code == DESTINATION_CHANGED:
                 raise
             return error
 
     def _count(
-        self, version: Version, outcome: EntryResult | AtollError, progress: Transfers, *, sent: bool = True
+        self,
+        version: Version,
+        outcome: EntryResult | AtollError,
+        progress: Transfers,
+        *,
+        was_uploaded: bool = True,
     ) -> None:
+        """Add the final outcome of a version to the counters and the progress bar, and report it."""
         is_restored = isinstance(outcome, EntryResult) and outcome.outcome == "restored"
-        self._done += VERSION_BYTES + size_of(version.found.record)
-        moved = version.size if is_restored and sent else 0
-        progress.expect(is_restored - 1, moved - size_of(version.found.record))
-        if outcome is KEPT:
-            if not self._is_tiring(KEPT.why):
-                self._doubt(f"{version.name}: {KEPT.why}")
+        self._done_weight += VERSION_WEIGHT_BYTES + stored_size(version.listed.record)
+        # The bar's totals assumed that every version is uploaded, with its size in the backup. Correct them.
+        uploaded_bytes = version.size if is_restored and was_uploaded else 0
+        progress.expect(is_restored - 1, uploaded_bytes - stored_size(version.listed.record))
+        if outcome is WRITTEN_SINCE_EARLIER_RUN:
+            if not self._exceeds_naming_limit(WRITTEN_SINCE_EARLIER_RUN.why):
+                self._warn(f"{version.name}: {WRITTEN_SINCE_EARLIER_RUN.why}")
             return
         if isinstance(outcome, AtollError) or outcome.outcome not in ("restored", "there"):
             error = (
                 outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
             )
-            is_unfit = (
-                isinstance(outcome, EntryResult) and outcome.outcome == "left" and outcome is not OVERTAKEN
+            is_rejected = (
+                isinstance(outcome, EntryResult)
+                and outcome.outcome == "left"
+                and outcome is not WRITTEN_DURING_RUN
             )
-            self.unfit += is_unfit
-            is_told = (
-                is_unfit
-                and self.only_current
-                and (not version.found.current or version.found.record.is_marker)
+            self.rejected += is_rejected
+            was_announced = (
+                is_rejected
+                and self.has_warned_unversioned
+                and (not version.listed.current or version.listed.record.is_marker)
             )
-            if is_told or (isinstance(outcome, EntryResult) and self._is_tiring(outcome.why)):
+            if was_announced or (
+                isinstance(outcome, EntryResult) and self._exceeds_naming_limit(outcome.why)
+            ):
                 self.tally.failed += 1
             else:
-                self._fail(version.name + _which(version.found), error)
+                self._fail(version.name + _old_version_suffix(version.listed), error)
             return
         self.tally.count(version.name, None)
-        self._note(outcome.why)
+        self._add_note(outcome.why)
         if not is_restored:
             progress.unchanged()
             return
         self.on_restored(version)
-        if version.entry["area"] not in self._closed:
-            self._note_return(version.name)
-        self._note(self._if_restored)
-        self._if_restored = ""
-        if not sent:
+        if version.entry["area"] not in self._closed_buckets:
+            self._note_possibly_undeleted(version.name)
+        self._add_note(self._note_if_restored)
+        self._note_if_restored = ""
+        if not was_uploaded:
             progress.end(None, worked=True)
 
-    def _is_tiring(self, why: str) -> bool:
-        """Whether enough versions have been named that the cluster refuses for this reason."""
-        if why in self._refused or len(self._refused) < NOTES_MOST:
-            self._refused[why] += 1
-        if self._refused[why] == NAMED_MOST + 1:
-            self._say(f"atoll: more versions, which --dry-run lists: {why}")
-        return self._refused[why] > NAMED_MOST
+    def _exceeds_naming_limit(self, reason: str) -> bool:
+        """Count one more version that is rejected for this reason, and return whether enough of them have been named."""
+        if reason in self._rejections_by_reason or len(self._rejections_by_reason) < MAX_DISTINCT_NOTES:
+            self._rejections_by_reason[reason] += 1
+        if self._rejections_by_reason[reason] == MAX_NAMED + 1:
+            self._print(f"atoll: more versions, which --dry-run lists: {reason}")
+        return self._rejections_by_reason[reason] > MAX_NAMED
 
-    def _versions(self, part: Part, progress: Transfers | None) -> Iterator[list[Version]]:
-        """The bucket's versions, in batches. Those of an earlier bucket of its name are left out."""
+    def _version_batches(self, part: Part, progress: Transfers | None) -> Iterator[list[Version]]:
+        """Yield the part's versions with their destinations. Those from another bucket of the same name are left out."""
         scope = part.scope
-        for batch in _batches(self._found(self._plan.folders(scope), part)):
+        for batch in _batches(self._list_versions(self._plan.histories(scope), part)):
             versions = []
-            for found, described in self._described(batch, progress):
-                key = described.key.decode()
-                if key.startswith(scope.name) and part.takes(described):
-                    where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
-                    if found.needs_new_key and found.record.content:
-                        where["key"] = recovered_key(key, found.record.content)
-                    is_moved = (where["area"], where["key"]) != (scope.bucket, key)
-                    where["elsewhere"] = found.recovered or is_moved
-                    versions.append(Version(found, described, entry_of(described) | where))
+            for listed, description in self._read_records(batch, progress):
+                key = description.key.decode()
+                if key.startswith(scope.name) and part.includes(description):
+                    destination = {
+                        "area": scope.destination,
+                        "key": scope.destination_key(key),
+                        "current": listed.current,
+                    }
+                    if listed.needs_new_key and listed.record.content:
+                        destination["key"] = recovered_key(key, listed.record.content)
+                    is_moved = (destination["area"], destination["key"]) != (scope.bucket, key)
+                    destination["elsewhere"] = listed.recovered or is_moved  # such a version loses its ACL
+                    versions.append(Version(listed, description, entry_of(description) | destination))
                 elif progress is not None:
-                    progress.expect(-1, -size_of(found.record))
-                    if not scope.into and described.state.get("bucket_created_us", 0) > part.created_us > 0:
-                        self._doubt(
+                    progress.expect(-1, -stored_size(listed.record))
+                    if not scope.into and description.state.get("bucket_created_us", 0) > part.created_us > 0:
+                        self._warn(
                             f"{scope.bucket}/{key} is not restored: its bucket was created anew, and is not copied"
                         )
             yield versions
 
-    def _found(self, histories: Iterable[History], part: Part | None = None) -> Iterator[Found]:
+    def _list_versions(
+        self, histories: Iterable[History], part: Part | None = None
+    ) -> Iterator[ListedVersion]:
+        """Yield the planned versions of these keys, and warn of contents that have no record."""
         for history in histories:
             newest = None
             for version in self._plan.versions(history, part):
                 newest = version.record.content
                 yield version
-            if lost := unrecorded_contents(history, self._plan.at_us, self._claimed_us):
-                is_older = newest is not None and newest.name < max(lost)  # names begin with their time
-                self._doubt(
-                    f"{label_of(history.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
-                    "has lost the record, or the object was deleted while it was being copied"
+            if unrecorded := unrecorded_contents(history, self._plan.at_us, self._last_claim_us):
+                is_older = newest is not None and newest.name < max(unrecorded)  # names begin with their time
+                self._warn(
+                    f"{key_label(history.name)}: {join_names(unrecorded, 1)} has no record, and is not restored; either the "
+                    "target has lost the record, or the object was deleted while it was being copied"
                     + ("; the key gets an older version in its place" if is_older else "")
                 )
 
-    def _described(
-        self, batch: list[Found], progress: Transfers | None
-    ) -> Iterator[tuple[Found, VersionDescription]]:
-        for found, read in zip(batch, self._source.describe([one.record for one in batch]), strict=True):
-            if isinstance(read, VersionDescription):
-                yield found, read
+    def _read_records(
+        self, batch: list[ListedVersion], progress: Transfers | None
+    ) -> Iterator[tuple[ListedVersion, VersionDescription]]:
+        """Yield the versions whose records can be read, and count the others as failures."""
+        for listed, result in zip(
+            batch, self._source.describe([listed.record for listed in batch]), strict=True
+        ):
+            if isinstance(result, VersionDescription):
+                yield listed, result
                 continue
-            self._fail(label_of(found.record.folder) + _which(found), read)
+            self._fail(key_label(listed.record.folder) + _old_version_suffix(listed), result)
             if progress is not None:
-                progress.expect(-1, -size_of(found.record))
+                progress.expect(-1, -stored_size(listed.record))
 
-    def _ask(
+    def _send_entries(
         self, versions: Sequence[Version], *, step: str = "version", dry: bool = False
     ) -> list[tuple[Version, EntryResult]]:
-        """Send entries without their contents. One that the cluster refuses does not hold the others back."""
+        """Send a batch without contents. An invalid batch is bisected, so that one bad entry does not block the others."""
         try:
-            outcomes = self._step(step, [one.entry for one in versions], dry=dry) if versions else []
+            outcomes = self._step(step, [version.entry for version in versions], dry=dry) if versions else []
         except Invalid as error:
-            if error.status in (401, 403) or error.code in ("NoSuchBucket", "RestoreNotBegun", CHANGED):
+            if error.status in (401, 403) or error.code in (
+                "NoSuchBucket",
+                "RestoreNotBegun",
+                DESTINATION_CHANGED,
+            ):
                 raise
             if len(versions) == 1:
                 return [(versions[0], EntryResult("left", str(error)))]
             half = len(versions) // 2
-            return self._ask(versions[:half], step=step, dry=dry) + self._ask(
+            return self._send_entries(versions[:half], step=step, dry=dry) + self._send_entries(
                 versions[half:], step=step, dry=dry
             )
-        if self._plan.spares_newer:
-            spared = KEPT if self._plan.everything else SPARED
-            outcomes = [spared if outcome.is_older else outcome for outcome in outcomes]
+        if self._plan.keeps_newer_objects:
+            kept = WRITTEN_SINCE_EARLIER_RUN if self._plan.is_full_restore else NEWER_WHILE_HELD
+            outcomes = [kept if outcome.is_older else outcome for outcome in outcomes]
         return list(zip(versions, outcomes, strict=True))
 
-    def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[EntryResult]:
-        for pause_s in (*PAUSES_S, None):
+    def _step(self, step: str, entries: Sequence[dict[str, Any]], **options: Any) -> Sequence[EntryResult]:
+        """Send one step, with retries."""
+        for pause_s in (*RETRY_PAUSES_S, None):
             try:
-                if self._opened and step in ("version", "bucket-done"):
-                    return self._step_into(self._opened, step, entries, **more)
-                return self._client.restore_step(step, entries, **more)
+                if self._checked_bucket and step in ("version", "bucket-done"):
+                    return self._step_if_bucket_unchanged(self._checked_bucket, step, entries, **options)
+                return self._client.restore_step(step, entries, **options)
             except Unavailable:
                 if pause_s is None or self._source.stopped.wait(pause_s):
                     raise
@@ -620,86 +711,92 @@ class RestoreSender:
                 raise
         raise AssertionError("the last attempt returns or raises")
 
-    def _step_into(
-        self, opened: BucketInfo, step: str, entries: Sequence[dict[str, Any]], **more: Any
+    def _step_if_bucket_unchanged(
+        self, checked: BucketInfo, step: str, entries: Sequence[dict[str, Any]], **options: Any
     ) -> Sequence[EntryResult]:
-        """Take a step only in the bucket that was checked (CATALOG-3). For a peer before 0.18.0, look first."""
-        if destination := self._destination:
-            note = more.get("note", {}) | {"destination": destination}
+        """Raise if the bucket was recreated or given to another tenant since its readers were checked (CATALOG-3).
+
+        The cluster enforces that with the token. Peers before 0.18.0 cannot, so then this compares the bucket first."""
+        if token := self._destination_token:
+            note = options.get("note", {}) | {"destination": token}
             try:
-                return self._client.restore_step(step, entries, **(more | {"note": note}))
+                return self._client.restore_step(step, entries, **(options | {"note": note}))
             except UnknownArgument:
-                self._destination = ""
-        now = self._client.bucket(opened.name)
-        if (now.created, now.tenant) != (opened.created, opened.tenant):
-            raise destination_changed(opened.name)
-        return self._client.restore_step(step, entries, **more)
+                self._destination_token = ""
+        now = self._client.bucket(checked.name)
+        if (now.created, now.tenant) != (checked.created, checked.tenant):
+            raise destination_changed(checked.name)
+        return self._client.restore_step(step, entries, **options)
 
     def _fail(self, name: str, error: AtollError) -> None:
         self.damaged += isinstance(error, Damaged)
         if not self.tally.count(name, error):
-            raise GaveUp(str(error))
+            raise TooManyFailures(str(error))
 
-    def _doubt(self, text: str) -> None:
+    def _warn(self, text: str) -> None:
         self.caveats += 1
-        self._say(f"atoll: {text}")
+        self._print(f"atoll: {text}")
 
-    def _note_return(self, name: str) -> None:
-        """The cluster cannot tell what was removed on purpose from what an earlier run did not bring."""
-        self._returned += 1
+    def _note_possibly_undeleted(self, name: str) -> None:
+        """A repeated run cannot tell what an earlier run missed from what somebody has deleted since, so it names both."""
+        self._possibly_undeleted_count += 1
         if self.is_repeated:
-            what = name if self._returned <= NAMED_MOST else "more"
-            self._note(f"{what} is restored now; if somebody had deleted it here on purpose, delete it again")
+            label = name if self._possibly_undeleted_count <= MAX_NAMED else "more"
+            self._add_note(
+                f"{label} is restored now; if somebody had deleted it here on purpose, delete it again"
+            )
 
-    def _note(self, text: str) -> None:
-        if text and (text in self._notes or len(self._notes) < NOTES_MOST):
+    def _add_note(self, text: str) -> None:
+        if text and (text in self._notes or len(self._notes) < MAX_DISTINCT_NOTES):
             self._notes[text] += 1
 
 
-def _is_whole(scope: Scope) -> bool:
-    """Whether all of a bucket comes back with its keys, under whatever name."""
-    return not (scope.name or scope.below)
+def _is_entire_bucket(scope: Scope) -> bool:
+    """Return whether all keys of the bucket are restored unchanged. The destination may be another bucket."""
+    return not (scope.name or scope.new_name)
 
 
 def _weight(part: Part) -> int:
-    return part.amount.size + VERSION_BYTES * part.amount.versions
+    return part.amount.size + VERSION_WEIGHT_BYTES * part.amount.versions
 
 
-def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
-    batch, size, contents = list[Found](), 0, 0
-    for one in found:
-        if batch and contents + size_of(one.record) > CONTENT_BYTES:
+def _batches(versions: Iterable[ListedVersion]) -> Iterator[list[ListedVersion]]:
+    batch, record_bytes, content_bytes = list[ListedVersion](), 0, 0
+    for version in versions:
+        if batch and content_bytes + stored_size(version.record) > MAX_BATCH_CONTENT_BYTES:
             yield batch
-            batch, size, contents = [], 0, 0
-        batch.append(one)
-        contents += size_of(one.record)
-        size += one.record.sent.size
-        if len(batch) == MAX_BATCH_RECORDS or size >= BATCH_BYTES:
+            batch, record_bytes, content_bytes = [], 0, 0
+        batch.append(version)
+        content_bytes += stored_size(version.record)
+        record_bytes += version.record.sent.size
+        if len(batch) == MAX_BATCH_RECORDS or record_bytes >= MAX_BATCH_BYTES:
             yield batch
-            batch, size, contents = [], 0, 0
+            batch, record_bytes, content_bytes = [], 0, 0
     if batch:
         yield batch
 
 
-def entry_of(described: VersionDescription) -> dict[str, Any]:
-    return described._asdict() | {"key": described.key.decode(), "hash": described.hash or ""}
+def entry_of(description: VersionDescription) -> dict[str, Any]:
+    return description._asdict() | {"key": description.key.decode(), "hash": description.hash or ""}
 
 
 @contextmanager
 def content_of(
-    source: Source, record: Record, described: VersionDescription, item: Item
+    source: Source, record: Record, description: VersionDescription, item: Item
 ) -> Iterator[Callable[[], Iterator[bytes]]]:
-    """The `content` of a step, which shows its progress in `item`. The block's end closes what the attempts have opened."""
+    """Provide the `content` argument of a step: a function that each attempt calls to read the version from its start.
+
+    It shows its progress in `item`. Leaving the block closes the streams of all attempts."""
 
     def blocks() -> Iterator[bytes]:
         item.restart()
-        for block in reading.enter_context(closing(source.content(record, described))):
+        for block in streams.enter_context(closing(source.content(record, description))):
             yield block
             item.moved(len(block))
 
-    with ExitStack() as reading:
+    with ExitStack() as streams:
         yield blocks
 
 
-def _which(found: Found) -> str:
-    return "" if found.current else f" (the old version {found.record.slot})"
+def _old_version_suffix(version: ListedVersion) -> str:
+    return "" if version.current else f" (the old version {version.record.slot})"

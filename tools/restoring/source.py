@@ -1,4 +1,12 @@
-"""A backup's target for blocking callers. It has no method that writes."""
+"""Gives blocking code read-only access to a backup at its target, the folder or S3 bucket where it is stored.
+
+The code that reads targets is asynchronous. `Source` runs it on an event loop in a background thread, and turns its errors
+into those that determine the CLI's exit codes.
+
+A target has an **area** (a top-level directory) for each bucket, one for the accounts, and one for the buckets' settings.
+Each key has a folder there, with a **record** (the metadata) and a content file for each version. The target also holds
+**marks**, small files about the backup itself. Among them are the **claims** that it is complete up to a time.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +36,16 @@ from tools.restoring.caveats import Caveat
 from tools.restoring.history import History
 
 T = TypeVar("T")
-RECORDS_AT_ONCE = 16
+MAX_PARALLEL_RECORDS = 16
 DAY_US = 86_400_000_000
-SKEW_US = 300_000_000
-"""By so much the clocks of two machines may differ before a date counts as in the future."""
+MAX_CLOCK_SKEW_US = 300_000_000
+"""A date counts as in the future only if it is more than this ahead of this machine's clock."""
 FOLDERS_PER_PAGE, FILES_PER_PAGE = 100, 1000
-EARLIER = "the store keeps versions of its files, so give --target-at with a time before they were deleted or changed"
-_KINDS: dict[str, type[AtollError]] = {
+TARGET_AT_ADVICE = (
+    "the store keeps versions of its files, so give --target-at with a time before they were deleted"
+    " or changed"
+)
+_ERROR_BY_CAUSE: dict[str, type[AtollError]] = {
     **dict.fromkeys(("keys", "forbidden"), Denied),
     **dict.fromkeys(("no-bucket", "missing"), NotFound),
     **dict.fromkeys(("unreachable", "unavailable", "slow", "throttled"), Unavailable),
@@ -42,78 +53,79 @@ _KINDS: dict[str, type[AtollError]] = {
 
 
 class Damaged(Corrupt):
-    """A file of the backup is lost, or not as it was written. Another run would find the same."""
+    """A file of the backup is lost or corrupt. Trying again does not help."""
 
     code = "BackupDamaged"
 
 
 class Source:
-    """Thread-safe. The store runs on an event loop in a thread of its own."""
+    """It is thread-safe. Call `open` before reading records or contents, and `close` at the end."""
 
     def __init__(
         self, address: Address, credentials: Credentials | None, target_at_us: int | None = None
     ) -> None:
-        """`target_at_us`: show the target as it was then."""
+        """With `target_at_us` (--target-at), a versioned S3 bucket is read as it was at that time."""
         self.address, self.target_at_us = address, target_at_us
         self._credentials = credentials
         self._store = open_to_read(address, credentials, target_at_us)
         self._lister = Lister(self._store, spool_folder())
         self._cipher = PLAIN
         self.caveats: Sequence[Caveat] = ()
-        """About the choice of this target among several."""
+        """Warnings from choosing this backup among several. The code that chose it sets them."""
         self.stopped = threading.Event()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="target", daemon=True)
         self._thread.start()
 
     def open(self, identities: Cipher | None) -> marks.Marks:
-        """Read whose backup this is. Raises unless the private key is the right one."""
-        with self._hinting():
-            found = self._wait(marks.Marks.find(self._store))
-        if found is None and self._has_versions():
-            why = "was not there at that time; give a later --target-at, or one before it was deleted"
-            why = f"was deleted; {EARLIER}" if self.target_at_us is None else why
-            raise NotFound(f"the backup at {self.address} {why}", code="NoBackupThere")
-        if found is None:
-            inside = [name for name in self.subfolders("") if not name.startswith(".")][:5]
+        """Read the backup's marks. Raise if there is no backup, or if the private keys in `identities` do not fit it."""
+        with self._advising_on_damage():
+            backup = self._wait(marks.Marks.find(self._store))
+        if backup is None and self._has_versions():
+            reason = "was not there at that time; give a later --target-at, or one before it was deleted"
+            reason = f"was deleted; {TARGET_AT_ADVICE}" if self.target_at_us is None else reason
+            raise NotFound(f"the backup at {self.address} {reason}", code="NoBackupThere")
+        if backup is None:
+            subfolders = [name for name in self.subfolders("") if not name.startswith(".")][:5]
             raise NotFound(
                 f"there is no backup at {self.address}: it lacks {marks.MARKER}"
-                + (f", and has {', '.join(inside)}" if inside else "")
+                + (f", and has {', '.join(subfolders)}" if subfolders else "")
                 + "; give the address that `atoll backup add` got"
                 + (", and see that the disk is mounted" if self.address.folder else ""),
                 code="NoBackupThere",
             )
-        if found.marker.fingerprint != PLAIN.fingerprint:
+        if backup.marker.fingerprint != PLAIN.fingerprint:
             if identities is None:
                 raise Invalid(
                     "the backup is encrypted; give the file with its private key as --identity FILE"
                 )
-            if found.marker.fingerprint not in identities.openable_keys:
+            if backup.marker.fingerprint not in identities.openable_keys:
                 raise Denied(
                     "the backup is encrypted to another key than the one of --identity; give the private key whose "
                     "public key was --encrypt-to"
                 )
             self._cipher = identities
-        elif (
-            identities is not None
-        ):  # whoever can write there could have put it in place of the encrypted one
+        elif identities is not None:
+            # Anyone who can write to the target could have replaced the encrypted backup with an unencrypted one.
             raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
-        return found
+        return backup
 
-    def read(self, work: Callable[[Store], Awaitable[T]]) -> T:
-        """Run a coroutine function that reads the target."""
-        return self._wait(work(self._store))
+    def read(self, reader: Callable[[Store], Awaitable[T]]) -> T:
+        """Run a coroutine function on the target's store, and return its result."""
+        return self._wait(reader(self._store))
 
     def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
-        with self._hinting():
+        with self._advising_on_damage():
             return self._wait(marks.read_claims(self._store, at_us))
 
     def latest_claim(self) -> tuple[marks.BackupClaim | None, int]:
-        """The last claim that is not dated in the future, and the date of one that may have been written later, or 0.
-        The last serial tells which was written last, whatever the clock showed before."""
+        """Return the last claim that is not dated in the future. Also return the date of a future claim that may have been
+        written after it, or 0."""
         if (claims := self.claims(None)) is None:
             return None, 0
-        present_us, serial_us = time.time_ns() // 1000 + SKEW_US, self.read(read_serial)[1]
+        # The cluster also writes numbered marks, the serials. The date of the last one shows which claim was written last,
+        # even if a wrong clock gave an earlier claim a later date.
+        present_us, serial_us = time.time_ns() // 1000 + MAX_CLOCK_SKEW_US, self.read(read_serial)[1]
         is_misdated = serial_us and claims.last_us > min(present_us, serial_us + DAY_US)
         written_us = serial_us if is_misdated else claims.last_us
         until_us = min(written_us, present_us)
@@ -122,47 +134,52 @@ class Source:
         return past.selected if past and is_past else None, written_us if written_us > until_us else 0
 
     def cover(self) -> marks.Cover:
+        """Return up to when the backup's deletions can be trusted, and when it last had every key exactly as it was."""
         return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
 
     def interruption_at(self, at_us: int) -> Interruption | None:
         return self._wait(interruption_at(self._store, at_us))
 
-    def hint(self) -> str:
-        """What may help against lost or changed files; empty if nothing does."""
+    def damage_advice(self) -> str:
+        """Suggest --target-at against lost or changed files. Return "" if the target keeps no earlier versions."""
         if not self._has_versions():
             return ""
         return (
-            EARLIER
+            TARGET_AT_ADVICE
             if self.target_at_us is None
             else "if the damage was done by then, give an earlier --target-at"
         )
 
     def _has_versions(self) -> bool:
-        with suppress(AtollError):  # a folder has none, and a key may not be allowed to list them
-            past = open_to_read(self.address, self._credentials, 0)
+        with suppress(AtollError):  # a folder has no versions, and the credentials may not allow listing them
+            versioned = open_to_read(self.address, self._credentials, 0)
             try:
-                return self._wait(past.has_versions(marks.MARKER))
+                return self._wait(versioned.has_versions(marks.MARKER))
             finally:
-                self._wait(past.close())
+                self._wait(versioned.close())
         return False
 
     @contextmanager
-    def _hinting(self) -> Iterator[None]:
+    def _advising_on_damage(self) -> Iterator[None]:
         try:
             yield
         except AtollError as error:
             cause = error.__cause__
-            if isinstance(cause, TargetError) and cause.cause == "damaged" and (hint := self.hint()):
-                raise AtollError(f"{error}; {hint}", code=error.code, status=error.status) from cause
+            if (
+                isinstance(cause, TargetError)
+                and cause.cause == "damaged"
+                and (advice := self.damage_advice())
+            ):
+                raise AtollError(f"{error}; {advice}", code=error.code, status=error.status) from cause
             raise
 
     def pruned_us(self) -> int:
-        """`Marks.pruned_us`, as it is now."""
+        """Read the time before which old states may have been pruned. It can advance while a command runs."""
         return self._wait(marks.read_pruned_us(self._store))
 
-    def salt(self, found: marks.Marks) -> bytes:
-        """Empty if the target has lost it."""
-        return self._wait(found.read_salt(self._store, self._cipher)) or b""
+    def salt(self, backup: marks.Marks) -> bytes:
+        """Return the salt of the backup's digests, or nothing if the target has lost it."""
+        return self._wait(backup.read_salt(self._store, self._cipher)) or b""
 
     def areas(self) -> list[str]:
         return [name.removesuffix("/") for name in self.subfolders("")]
@@ -171,126 +188,129 @@ class Source:
         return self._wait(self._store.folders(prefix))
 
     def folder(self, name: str) -> Folder:
-        """All in memory: for an object, use `history`."""
+        """List a key's folder into memory. An object can have very many versions, so use `history` for those."""
         return self._wait(read_folder(self._store, name))
 
     def folders(self, prefix: str) -> Iterator[Folder]:
-        for page in self._each(_pages(folders_in(self._store, prefix), lambda folder: len(folder.entries))):
+        for page in self._iterate(
+            _pages(folders_in(self._store, prefix), lambda folder: len(folder.entries))
+        ):
             yield from page
 
     def history(self, name: str) -> History:
-        return History(self._wait(self._lister.read(name)), self._each)
+        return History(self._wait(self._lister.read(name)), self._iterate)
 
     def histories(self, prefix: str) -> Iterator[History]:
         listings = self._lister.listings_in(self._store.list(prefix))
-        for page in self._each(_pages(listings, lambda listing: listing.files)):
-            yield from (History(listing, self._each) for listing in page)
+        for page in self._iterate(_pages(listings, lambda listing: listing.files)):
+            yield from (History(listing, self._iterate) for listing in page)
 
     def check_inventory(
         self, prefixes: Sequence[str]
     ) -> tuple[InventoryCheck, Iterator[ListedFolder | Loss]]:
-        """A check that has chosen its inventory, and what it finds."""
+        """Start comparing the target with its inventory, the list of files that it should have. Iterating runs the check."""
         self._wait((check := InventoryCheck(self._store, prefixes, lister=self._lister)).open())
         pages = _pages(
-            check.run(), lambda one: len(one.folder.entries) if isinstance(one, ListedFolder) else 1
+            check.run(), lambda result: len(result.folder.entries) if isinstance(result, ListedFolder) else 1
         )
-        return check, (one for page in self._each(pages) for one in page)
+        return check, (result for page in self._iterate(pages) for result in page)
 
     def describe(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
-        """Read records, several at a time; return for each what it says, or why it cannot be read."""
-        turns = asyncio.Semaphore(RECORDS_AT_ONCE)
+        """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
+        semaphore = asyncio.Semaphore(MAX_PARALLEL_RECORDS)
 
-        async def one(record: Record) -> VersionDescription | AtollError:
+        async def read_one(record: Record) -> VersionDescription | AtollError:
             try:
-                async with turns:
+                async with semaphore:
                     return await records.read_record(self._store, self._cipher, record)
             except TargetError as error:
-                return _of_file(error)
+                return _file_error(error)
 
-        async def every() -> list[VersionDescription | AtollError]:
-            return await asyncio.gather(*map(one, wanted))
+        async def read_all() -> list[VersionDescription | AtollError]:
+            return await asyncio.gather(*map(read_one, wanted))
 
-        return self._wait(every())
+        return self._wait(read_all())
 
-    def content(self, record: Record, described: VersionDescription) -> Generator[bytes, None, None]:
-        """The plain bytes. If they are wrong, it raises before the last block."""
+    def content(self, record: Record, description: VersionDescription) -> Generator[bytes, None, None]:
+        """Yield the decrypted bytes of a version. If they are corrupt, this raises before the last block."""
         try:
-            yield from self._each(records.read_content(self._store, self._cipher, record, described))
+            yield from self._iterate(records.read_content(self._store, self._cipher, record, description))
         except AtollError as error:
             if isinstance(error.__cause__, TargetError):
-                raise _of_file(error.__cause__) from None
+                raise _file_error(error.__cause__) from None
             raise
 
     def stop(self) -> None:
-        """Make all calls raise Unavailable, also those that are waiting."""
+        """Make all calls raise Unavailable, including those that are in progress."""
         self.stopped.set()
         # The nested generators of an unfinished listing are closed all at once, which asyncio would log with tracebacks.
         self._loop.set_exception_handler(lambda loop, context: None)
-        asyncio.run_coroutine_threadsafe(_cancel_others(), self._loop).result()
+        asyncio.run_coroutine_threadsafe(_cancel_other_tasks(), self._loop).result()
 
     def close(self) -> None:
         self.stop()
-        for work in (self._loop.shutdown_asyncgens(), self._store.close()):
-            asyncio.run_coroutine_threadsafe(work, self._loop).result()
+        for cleanup in (self._loop.shutdown_asyncgens(), self._store.close()):
+            asyncio.run_coroutine_threadsafe(cleanup, self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
 
-    def _each(self, items: AsyncIterator[T]) -> Iterator[T]:
+    def _iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
         try:
             while (item := self._wait(anext(items, None))) is not None:
                 yield item
         finally:
-            with suppress(
-                AtollError, RuntimeError
-            ):  # after an interruption it is still running; `close` ends it
+            # After an interruption the generator is still running and cannot be closed here. `close` ends it.
+            with suppress(AtollError, RuntimeError):
                 self._wait(records.close_stream(items))
 
-    def _wait(self, work: Awaitable[T]) -> T:
+    def _wait(self, awaitable: Awaitable[T]) -> T:
         async def run() -> T:
-            return await work
+            return await awaitable
 
         try:
             if self.stopped.is_set():
-                getattr(work, "close", lambda: None)()
+                getattr(awaitable, "close", lambda: None)()  # avoids the warning "never awaited"
                 raise CancelledError
             return asyncio.run_coroutine_threadsafe(run(), self._loop).result()
         except CancelledError:
             raise Unavailable("interrupted") from None
         except TargetError as error:
-            raise _usual(error) from error
+            raise _cli_error(error) from error
 
 
 def spool_folder() -> Path | None:
+    """Return where listings that are too long for memory can be stored."""
     try:
         return Path(tempfile.gettempdir())
     except FileNotFoundError:  # as in a read-only container
         return None
 
 
-async def _pages(folders: AsyncIterator[T], files_of: Callable[[T], int]) -> AsyncIterator[list[T]]:
+async def _pages(folders: AsyncIterator[T], count_files: Callable[[T], int]) -> AsyncIterator[list[T]]:
+    """Batch the folders, because each item that leaves the event loop costs two thread switches."""
     page, files = [], 0
     async for folder in folders:
         page.append(folder)
-        files += files_of(folder)
+        files += count_files(folder)
         if len(page) == FOLDERS_PER_PAGE or files >= FILES_PER_PAGE:
             yield page
             page, files = [], 0
     yield page
 
 
-async def _cancel_others() -> None:
+async def _cancel_other_tasks() -> None:
     others = asyncio.all_tasks() - {asyncio.current_task()}
     for task in others:
         task.cancel()
     await asyncio.gather(*others, return_exceptions=True)
 
 
-def _usual(error: TargetError) -> AtollError:
-    """The error of the kind that decides the exit code. It has the status of the target's failures, so that no advice
-    about the cluster's keys is added."""
-    return _KINDS.get(error.cause, AtollError)(str(error), code=error.code, status=error.status)
+def _cli_error(error: TargetError) -> AtollError:
+    """Convert to the error class that gives the right exit code. The status stays that of a target's failure, so that the
+    CLI does not add advice about the cluster's access keys."""
+    return _ERROR_BY_CAUSE.get(error.cause, AtollError)(str(error), code=error.code, status=error.status)
 
 
-def _of_file(error: TargetError) -> AtollError:
-    return Damaged(str(error)) if error.cause in ("missing", "damaged") else _usual(error)
+def _file_error(error: TargetError) -> AtollError:
+    return Damaged(str(error)) if error.cause in ("missing", "damaged") else _cli_error(error)

@@ -1,4 +1,10 @@
-"""Compares a target with the snapshot that a restore has noted in the cluster. `peer.backup.takeover` decides."""
+"""Checks whether a cluster can safely **take over** a backup, which means to continue one that another cluster wrote.
+
+After a takeover, the backup records every file that the new cluster lacks as deleted. So a full restore stores a
+**snapshot** in the cluster, which is a digest of the file names at the backup's target, and a takeover is refused if the
+backup has changed since. This module gathers those facts for the CLI and formats the warnings. `peer.backup.takeover`
+decides.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +29,7 @@ from peer.errors import AtollError, NotFound
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
-from tools.restoring.formatting import at_option, listed, when
+from tools.restoring.formatting import at_option, human_time, join_names
 from tools.restoring.grants import narrow_rights, revived_access
 from tools.restoring.history import History
 from tools.restoring.plan import RestorePlan
@@ -33,109 +39,137 @@ from tools.restoring.wording import MAX_LISTED
 MAX_EXAMPLES = 3
 
 
-class Noted(NamedTuple):
-    """What a cluster knows of the backup at a target."""
+class BackupRelation(NamedTuple):
+    """How a cluster is related to a backup."""
 
-    state: RestoreState | None
+    restore: RestoreState | None
+    """The full restore that the cluster has begun or finished from this backup, if any."""
     is_writer: bool = False
+    """Whether this cluster is the one that writes the backup."""
     is_known: bool = True
-    """False for a peer before 0.25.0, which does not say."""
+    """False for a peer before 0.25.0, which does not report the other fields."""
 
 
 def check_takeover(source: Source, client: Client) -> str:
-    """Raise Conflict if the cluster must not take the opened target over. Otherwise return a warning, or "". It changes
-    nothing, and lists the whole target."""
-    noted = read_noted(source, client)
-    if noted.is_writer:  # it may have been started from a snapshot since it took the target over
-        return lacking_files(source, client)
-    if not noted.is_known:
+    """Raise Conflict if the cluster must not take over the opened backup. Otherwise return a warning, or "".
+
+    This changes nothing, but lists all files of the backup."""
+    relation = read_relation(source, client)
+    if relation.is_writer:
+        # The cluster may still lack files, if its disks were rolled back since it took the backup over.
+        return _missing_files_warning(source, client)
+    if not relation.is_known:
         return UNCERTAIN_WARNINGS[TargetChange.NOT_NOTED]
-    earlier = noted.state.snapshot if noted.state and is_restored(noted.state) else None
+    earlier = relation.restore.snapshot if relation.restore and is_restored(relation.restore) else None
     change = change_between(earlier, snapshot_of(source, earlier)) if earlier else TargetChange.NOT_NOTED
-    warning = require_takeover(noted.state, change, str(source.address))
-    return "; ".join(filter(None, (warning, _revived(source, noted.state), lacking_files(source, client))))
+    warning = require_takeover(relation.restore, change, str(source.address))
+    return "; ".join(
+        filter(
+            None,
+            (
+                warning,
+                _earlier_state_warning(source, relation.restore),
+                _missing_files_warning(source, client),
+            ),
+        )
+    )
 
 
-def _revived(source: Source, state: RestoreState | None) -> str:
-    if state is None or not state.at_us:
+def _earlier_state_warning(source: Source, restore: RestoreState | None) -> str:
+    """Warn if the cluster was restored with --at, and name the revoked access that this brought back."""
+    if restore is None or not restore.at_us:
         return ""
-    plan = RestorePlan(source, state.at_us, None)
-    plan.take_everything(lambda: None)
-    revived = listed(list(revived_access(plan)), MAX_LISTED)
-    more = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
-    return f"this cluster has the state of {when(state.at_us)}{more}"
+    plan = RestorePlan(source, restore.at_us, None)
+    plan.add_everything(lambda: None)
+    revived = join_names(list(revived_access(plan)), MAX_LISTED)
+    detail = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
+    return f"this cluster has the state of {human_time(restore.at_us)}{detail}"
 
 
 def takeover_warnings(
     client: Client,
-    old: BackupInfo | None,
-    to: str | None,
+    existing: BackupInfo | None,
+    new_address: str | None,
     open_source: Callable[[str], Source],
     *,
     has_keys: bool,
 ) -> Iterator[str]:
-    """What `backup add --confirm` gives up, by a takeover or by the end of a hold. Some may be empty."""
+    """Say what `atoll backup add --confirm` gives up. Some of the yielded texts may be empty.
 
-    unknown = (
+    That command takes over the backup at `new_address`, or resumes an `existing` one that is held (paused until an
+    operator confirms). `has_keys` says whether the user gave credentials for an S3 target."""
+
+    cannot_tell = (
         "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
         " any"
     )
-    if old and old.state == "held":
+    if existing and existing.state == "held":
         yield OLDER_ACCESS_WARNING
-    if not (place := old.to if old else to):
+    if not (address := existing.to if existing else new_address):
         return
-    if "://" in place and not has_keys:  # for a new backup, the cluster refuses that
-        yield f"{unknown} without --to-credentials-file" if old else ""
+    if "://" in address and not has_keys:
+        # A new backup needs no warning, as the cluster refuses it without credentials.
+        yield f"{cannot_tell} without --to-credentials-file" if existing else ""
         return
     try:
-        with closing(open_source(place)) as source:
-            noted = read_noted(source, client)
-            if noted.is_writer or noted.state or not noted.is_known:
-                yield lacking_files(source, client)
-            if noted.state and noted.state.at_us and not noted.is_writer:
-                yield f"this cluster has the keys, links and policies of {when(noted.state.at_us)}, also revoked ones"
+        with closing(open_source(address)) as source:
+            relation = read_relation(source, client)
+            if relation.is_writer or relation.restore or not relation.is_known:
+                yield _missing_files_warning(source, client)
+            if relation.restore and relation.restore.at_us and not relation.is_writer:
+                yield (
+                    f"this cluster has the keys, links and policies of {human_time(relation.restore.at_us)},"
+                    " also revoked ones"
+                )
     except AtollError as error:
-        # A folder that is missing here may be on the machine of the peer.
-        is_empty = error.code == "NoBackupThere" and not old and ("://" in place or os.path.isdir(place))
-        yield "" if is_empty else f"{unknown} ({error})"
+        # A folder that does not exist on this machine may exist on the peer's, so it is not known to be empty.
+        is_empty = (
+            error.code == "NoBackupThere" and not existing and ("://" in address or os.path.isdir(address))
+        )
+        yield "" if is_empty else f"{cannot_tell} ({error})"
 
 
-def lacking_files(source: Source, client: Client) -> str:
-    """The warning that a takeover would record files as deleted or replaced, or "". It reads only names (TAKEOVER-3)."""
+def _missing_files_warning(source: Source, client: Client) -> str:
+    """Warn of the files that a takeover would record as deleted or replaced, or return "" (TAKEOVER-3).
+
+    This reads only file names, so it needs no private key."""
     count, examples, newest_us = 0, list[str](), 0
     with Steps("compared") as steps:
         for page in pages(_current_objects(source, client)):
             entries = [entry for entry, _ in page]
             newest_us = max(newest_us, *(time_us for _, time_us in page))
-            # Of all dry steps, this one tells whether a key's object is a certain version, and needs no record.
+            # A dry "delete" is the one step that compares versions without their metadata. It answers "there" if it has
+            # nothing to delete, that is, if the key's object in the cluster is not this version.
             outcomes = client.restore_step("delete", entries, dry=True)
-            lacking = [
-                one for one, outcome in zip(entries, outcomes, strict=True) if outcome.outcome == "there"
+            missing = [
+                entry for entry, outcome in zip(entries, outcomes, strict=True) if outcome.outcome == "there"
             ]
-            count += len(lacking)
-            examples = [*examples, *(f"{one['area']}/{one['key']}" for one in lacking)][:MAX_EXAMPLES]
+            count += len(missing)
+            examples = [*examples, *(f"{entry['area']}/{entry['key']}" for entry in missing)][:MAX_EXAMPLES]
             steps.advance(len(entries))
-    return _lacking_text(source, count, examples, newest_us)
+    return _missing_files_text(source, count, examples, newest_us)
 
 
 def later_files_warning(source: Source, at_us: int) -> str:
-    """As `lacking_files`, for a cluster that is yet to be restored to a time."""
+    """Warn of the files that a cluster will lack once it is restored to `at_us`, or return ""."""
     count, examples, newest_us = 0, list[str](), 0
-    for area, history in _files(source):
+    for bucket, history in _object_histories(source):
         now, then = history.current(None), history.current(at_us)
         if now and (then is None or then[0].version != now[0].version):
             count, newest_us = count + 1, max(newest_us, now[0].time_us)
-            examples = [*examples, f"{area}/{key_of(history.name)[1].decode(errors='ignore')}"][:MAX_EXAMPLES]
-    return _lacking_text(source, count, examples, newest_us)
+            examples = [*examples, f"{bucket}/{key_of(history.name)[1].decode(errors='ignore')}"][
+                :MAX_EXAMPLES
+            ]
+    return _missing_files_text(source, count, examples, newest_us)
 
 
-def _files(source: Source) -> Iterator[tuple[str, History]]:
-    for area in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
-        yield from ((area, history) for history in source.histories(f"{area}/"))
+def _object_histories(source: Source) -> Iterator[tuple[str, History]]:
+    for bucket in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
+        yield from ((bucket, history) for history in source.histories(f"{bucket}/"))
 
 
-def _lacking_text(source: Source, count: int, examples: list[str], newest_us: int) -> str:
-    """`newest_us`: when the last of those files was copied. The advised time is the target's, as this clock may be fast."""
+def _missing_files_text(source: Source, count: int, examples: list[str], newest_us: int) -> str:
+    """All of the files were copied by `newest_us`. The suggested --at comes from the backup, as this clock may be fast."""
     if not count:
         return ""
     claim, _ = source.latest_claim()
@@ -149,22 +183,22 @@ def _lacking_text(source: Source, count: int, examples: list[str], newest_us: in
 
 
 def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str, Any], int]]:
-    """Each object's entry for a restore step, and the time of its record.
+    """Yield a request entry for each current object of the backup, with the time at which it was copied.
 
-    The name of a very long key holds only its beginning, and its record may be encrypted. So the cluster's keys with
-    that beginning supply the rest. If none fits, the beginning stands for the lacking file."""
-    long_keys = lru_cache(1)(partial(_long_keys, client))
-    for area, history in _files(source):
+    The folder of a very long key names only its beginning, and the metadata with the rest may be encrypted. So the key is
+    looked up among the cluster's keys with that beginning. If none fits, the beginning stands in for the missing file."""
+    long_keys = lru_cache(1)(partial(_long_keys_by_folder, client))
+    for bucket, history in _object_histories(source):
         if current := history.current(None):
-            _, beginning, is_whole = key_of(history.name)
+            _, beginning, is_complete = key_of(history.name)
             key = beginning.decode(errors="ignore")
-            if not is_whole:
-                key = long_keys(area, key).get(history.name, f"{key}...")
-            yield {"area": area, "key": key, "version": current[0].version, "state": {}}, current[0].time_us
+            if not is_complete:
+                key = long_keys(bucket, key).get(history.name, f"{key}...")
+            yield {"area": bucket, "key": key, "version": current[0].version, "state": {}}, current[0].time_us
 
 
-def _long_keys(client: Client, bucket: str, prefix: str) -> dict[str, str]:
-    """The cluster's keys with this prefix that a target shortens, by their folders there."""
+def _long_keys_by_folder(client: Client, bucket: str, prefix: str) -> dict[str, str]:
+    """Return the cluster's keys with this prefix whose folder names in a backup are shortened."""
     try:
         keys = (info.key for info in client.list(bucket, prefix) if isinstance(info, ObjectInfo))
         folders = ((folder_of(bucket, key.encode()), key) for key in keys)
@@ -173,10 +207,11 @@ def _long_keys(client: Client, bucket: str, prefix: str) -> dict[str, str]:
         return {}
 
 
-def read_noted(source: Source, client: Client) -> Noted:
+def read_relation(source: Source, client: Client) -> BackupRelation:
     marks = source.read(Marks.read)
+    # A dry "end" step returns the cluster's id, and the state of its restore from this backup.
     (outcome,) = client.restore_step("end", [], dry=True, note={"backup": marks.marker.id})
-    return Noted(
+    return BackupRelation(
         msgspec.convert(outcome.restore, RestoreState | None),
         is_writer=marks.writer is not None and marks.writer.cluster == outcome.cluster,
         is_known=bool(outcome.cluster),
@@ -188,14 +223,17 @@ def snapshot_of(source: Source, earlier: Snapshot | None = None) -> Snapshot:
 
 
 def has_all_buckets(plan: RestorePlan) -> bool:
-    """Whether the plan, which is older than the snapshot, still has each bucket with its present settings."""
+    """Return whether the plan still has every bucket of the backup, with its present settings. The plan is made before the
+    snapshot, so a change between the two would otherwise go unnoticed."""
     planned = [part.bucket for part in plan.parts if isinstance(part.bucket, VersionDescription)]
     states = {(bucket.key, bucket.state["created_us"]): bucket.state for bucket in planned}
-    records = [record for one in plan.source.folders(prefix_of(BUCKETS)) for record in one.at(plan.at_us)]
+    records = [
+        record for folder in plan.source.folders(prefix_of(BUCKETS)) for record in folder.at(plan.at_us)
+    ]
     for bucket in plan.source.describe(records):
         if isinstance(bucket, VersionDescription):
             state = states.get((bucket.key, bucket.state["created_us"]))
-            # `LateGrants` may have narrowed the planned rights.
+            # The planned rights may be narrower than the backup's, because `LateGrants` withholds recent grants.
             if not state or state != bucket.state | {
                 "rights": narrow_rights(bucket.state["rights"], state["rights"])
             }:

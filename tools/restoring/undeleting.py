@@ -1,4 +1,11 @@
-"""`atoll backup restore --undelete`: reads the deletions of a part, has `deletions` choose, and names the rest."""
+"""`atoll backup restore --undelete`: brings back the files that were deleted last.
+
+Deletions in adjacent minutes form a **group**, which usually is one accident. This module reads the deletions in the
+requested bucket or folder, lets `deletions` choose one group, and adds that to the restore's plan. For the deleted files
+that it leaves out, it produces the commands that would restore them.
+
+A bucket is identified by its creation time, because the backup may also hold earlier buckets of the same name.
+"""
 
 from __future__ import annotations
 
@@ -17,87 +24,99 @@ from tools.clikit.parallel import pages
 from tools.restoring.deletions import (
     MINUTE_US,
     Deletion,
-    Fate,
-    Group,
+    DeletionGroup,
+    KeyStatus,
     choose_group,
     choose_settings,
-    grouped,
+    group_deletions,
     is_stored_again,
     last_deletion,
     may_be_meant,
-    removed_top,
+    removal_of_newest_version,
 )
-from tools.restoring.formatting import exactly, label_of, when
+from tools.restoring.formatting import exact_time, human_time, key_label
 from tools.restoring.grants import states_to_compare
-from tools.restoring.plan import Part, RestorePlan, Scope, sibling_of
+from tools.restoring.plan import Part, RestorePlan, Scope, derived_bucket_name
 
 MAX_COMMANDS = 5
 
 
 class Undeletion:
-    """The constructor adds the latest group of deletions to the plan's only part."""
+    """Constructing it adds the chosen group to the plan, which has exactly one part."""
 
-    def __init__(self, plan: RestorePlan, now_us: int, counted: Callable[[], None]) -> None:
-        self._plan, self._counted = plan, counted
+    def __init__(self, plan: RestorePlan, now_us: int, on_progress: Callable[[], None]) -> None:
+        self._plan, self._on_progress = plan, on_progress
         self._scope = (part := plan.parts[0]).scope
-        states = plan.states_of(self._scope.bucket)
+        states = plan.bucket_states(self._scope.bucket)
         self._states = [state for state in states if plan.at_us is None or state.from_us <= plan.at_us]
-        self._bucket_us = self._states[-1].created_us if self._states else 0
-        self._name_was_reused = any(state.created_us != self._bucket_us for state in self._states)
+        self._bucket_created_us = self._states[-1].created_us if self._states else 0
+        self._name_was_reused = any(state.created_us != self._bucket_created_us for state in self._states)
         self.replaced: list[Deletion] = []
-        """The latest deleted contents whose names have another object now."""
-        groups = grouped(self._deletions())
-        self._last_us = max((group.last_us for group in groups), default=0)
-        self.group = self._choose(part, groups)
+        """The latest deletions that are not undone because their keys have other objects now."""
+        groups = group_deletions(self._classified_deletions())
+        self._last_deletion_us = max((group.last_us for group in groups), default=0)
+        self.group = self._choose_group_and_settings(part, groups)
         since_us = self.group.first_us - MINUTE_US if self.group else 0
-        self.replaced = [one for one in self.replaced if one.time_us > max(since_us, plan.first_us)]
-        self._left = [group for group in reversed(groups) if group != self.group and group.deleted]
-        self.may_be_meant = [group for group in self._left if may_be_meant(group, self.group, now_us)]
+        self.replaced = [
+            deletion for deletion in self.replaced if deletion.time_us > max(since_us, plan.first_claim_us)
+        ]
+        self._other_groups = [group for group in reversed(groups) if group != self.group and group.deleted]
+        self.may_be_meant = [group for group in self._other_groups if may_be_meant(group, self.group, now_us)]
+        """The groups that are left out, although the user may have meant them."""
         if self.group and self.group.deleted:
             self._require_tenant(self.group, part.bucket)
             part.undeleted = self.group
-            plan.count(part, counted)
+            plan.count(part, on_progress)
         if self._scope.name and not (part.amount.versions or groups):
             raise NotFound(f"the backup has no object or folder {self._scope}, of any time that it keeps")
 
-    def _choose(self, part: Part, groups: Sequence[Group]) -> Group | None:
-        """Also gives the part the settings of the group's bucket."""
-        is_used = part.amount.objects and self._states and self._states[-1].covers(self._plan.at_us)
-        used_us = self._bucket_us if is_used else 0
-        group = choose_group(groups, used_us)
+    def _choose_group_and_settings(self, part: Part, groups: Sequence[DeletionGroup]) -> DeletionGroup | None:
+        """Return the group to undo, and give the part the settings of that group's bucket."""
+        is_in_use = part.amount.objects and self._states and self._states[-1].covers(self._plan.at_us)
+        used_bucket_us = self._bucket_created_us if is_in_use else 0
+        group = choose_group(groups, used_bucket_us)
         if self._states:
-            settings = choose_settings(self._states, group, used_us)
-            part.bucket, self._bucket_us = settings.described, settings.created_us
+            settings = choose_settings(self._states, group, used_bucket_us)
+            part.bucket, self._bucket_created_us = settings.description, settings.created_us
         return group
 
-    def _deletions(self) -> Iterator[tuple[Deletion, Fate, int]]:
+    def _classified_deletions(self) -> Iterator[tuple[Deletion, KeyStatus, int]]:
+        """Yield each key's last deletion, what has happened to the key since, and the creation time of its bucket."""
         for page in pages(self._last_deletions()):
-            # Names tell most fates. Only records tell whether a new version is a copy, and whose bucket a key was in.
-            wanted = [one.record for one in page if self._name_was_reused or _has_new_version(one)]
-            wanted += [one.successor for one in page if one.successor and _has_new_version(one)]
-            read = zip(wanted, self._plan.source.describe(wanted), strict=True)
-            states = {record: one.state for record, one in read if isinstance(one, VersionDescription)}
+            # File names usually suffice. A version's record, the file with its metadata, is read only to learn whether a
+            # new version has the same content as the deleted one, or which bucket of this name the key was in.
+            records = [
+                deletion.record for deletion in page if self._name_was_reused or _has_new_version(deletion)
+            ]
+            records += [
+                deletion.successor for deletion in page if deletion.successor and _has_new_version(deletion)
+            ]
+            results = zip(records, self._plan.source.describe(records), strict=True)
+            states = {
+                record: result.state for record, result in results if isinstance(result, VersionDescription)
+            }
             for deletion in page:
-                bucket_us = states.get(deletion.record, {}).get("bucket_created_us", self._bucket_us)
-                if (fate := _fate(deletion, states)) is Fate.REPLACED:
-                    self._note_replaced(deletion)
-                yield deletion, fate, bucket_us
+                created_us = states.get(deletion.record, {}).get("bucket_created_us", self._bucket_created_us)
+                if (status := _key_status(deletion, states)) is KeyStatus.REPLACED:
+                    self._add_replaced(deletion)
+                yield deletion, status, created_us
 
-    def _note_replaced(self, deletion: Deletion) -> None:
+    def _add_replaced(self, deletion: Deletion) -> None:
+        # One more is kept than is printed, which shows whether there are further ones.
         self.replaced = heapq.nlargest(
-            MAX_COMMANDS + 1, [*self.replaced, deletion], key=lambda one: one.time_us
+            MAX_COMMANDS + 1, [*self.replaced, deletion], key=lambda replaced: replaced.time_us
         )
 
     def _last_deletions(self) -> Iterator[Deletion]:
-        for history in self._plan.folders(self._scope):
+        for history in self._plan.histories(self._scope):
             if deletion := last_deletion(history, self._plan.at_us):
                 yield deletion
-            elif removal := removed_top(history, self._plan.at_us):
-                self._note_replaced(removal)
-            self._counted()
+            elif removal := removal_of_newest_version(history, self._plan.at_us):
+                self._add_replaced(removal)
+            self._on_progress()
 
-    def _require_tenant(self, group: Group, bucket: object) -> None:
-        """CATALOG-3. Files that one tenant has deleted were never the next one's."""
+    def _require_tenant(self, group: DeletionGroup, bucket: object) -> None:
+        """Demand --tenant if the bucket changed hands since: its new tenant never had the deleted files (CATALOG-3)."""
         if self._plan.tenant or not isinstance(bucket, VersionDescription):
             return
         for other, _ in states_to_compare(self._states, bucket, group, None):
@@ -107,87 +126,107 @@ class Undeletion:
                     " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"
                 )
 
-    def count_late(self) -> int:
-        """The files whose deletion has reached the backup only since the group was chosen."""
+    def count_late_deletions(self) -> int:
+        """Count the files whose deletion reached the backup only after the group was chosen."""
         if self._plan.at_us is not None:
             return 0
-        deletions = (last_deletion(history, None) for history in self._plan.folders(self._scope))
-        return sum(one.time_us > self._last_us and not one.successor for one in deletions if one)
+        deletions = (last_deletion(history, None) for history in self._plan.histories(self._scope))
+        return sum(
+            deletion.time_us > self._last_deletion_us and not deletion.successor
+            for deletion in deletions
+            if deletion
+        )
 
-    def summary(self) -> Iterator[str]:
+    def summary_lines(self) -> Iterator[str]:
         if (group := self.group) and group.deleted:
-            again = f", and {group.restored:,} that came back since" if group.restored else ""
-            yield f"  with {count_text(group.deleted, 'file')} deleted on {when(group.last_us)}{again}"
+            restored = f", and {group.restored:,} that came back since" if group.restored else ""
+            yield f"  with {count_text(group.deleted, 'file')} deleted on {human_time(group.last_us)}{restored}"
 
-    def left_out(self, reading: Sequence[str]) -> Iterator[str]:
-        """UNDELETE-2. `reading`: the options that open the backup."""
-        others = (group for group in self._left if group not in self.may_be_meant)
+    def left_out_lines(self, from_options: Sequence[str]) -> Iterator[str]:
+        """List the deleted files that are not restored, with the commands to get them (UNDELETE-2). `from_options` are the
+        command line options that open this backup."""
+        unlikely = (group for group in self._other_groups if group not in self.may_be_meant)
         reachable = [
-            group for group in (*self.may_be_meant, *others) if self._time_for(group) >= self._plan.first_us
+            group
+            for group in (*self.may_be_meant, *unlikely)
+            if self._at_us_for(group) >= self._plan.first_claim_us
         ]
-        for group in (named := reachable[:MAX_COMMANDS]):
-            yield f"not restored: {count_text(group.deleted, 'file')} deleted on {when(group.last_us)}; for these, run:"
-            yield _restore_command(self._words_for(group), reading)
-        if more := sum(group.deleted for group in self._left) - sum(group.deleted for group in named):
-            yield f"not restored: {count_text(more, 'file')} deleted at other times; undelete them by name, from this list:"
-            yield f"  {shlex.join(['atoll', 'backup', 'ls', '-r', str(self._scope), *reading])}"
-        yield from self._replaced_since(reading)
-
-    def _replaced_since(self, reading: Sequence[str]) -> Iterator[str]:
-        for deletion in self.replaced[:MAX_COMMANDS]:
-            bucket, key, is_whole = key_of(deletion.record.folder)
-            name = key.decode(errors="ignore")
-            name = f"{bucket}/{name if is_whole else name[: name.rfind('/') + 1]}"
+        for group in (shown := reachable[:MAX_COMMANDS]):
             yield (
-                f"not restored: what {label_of(deletion.record.folder)} was until {when(deletion.time_us)}, as it has"
+                f"not restored: {count_text(group.deleted, 'file')} deleted on {human_time(group.last_us)}; for these,"
+                " run:"
+            )
+            yield _restore_command(self._arguments_for(group), from_options)
+        if rest := sum(group.deleted for group in self._other_groups) - sum(group.deleted for group in shown):
+            yield f"not restored: {count_text(rest, 'file')} deleted at other times; undelete them by name, from this list:"
+            yield f"  {shlex.join(['atoll', 'backup', 'ls', '-r', str(self._scope), *from_options])}"
+        yield from self._replaced_lines(from_options)
+
+    def _replaced_lines(self, from_options: Sequence[str]) -> Iterator[str]:
+        for deletion in self.replaced[:MAX_COMMANDS]:
+            # For a very long key, the backup's file names give only the beginning, so the command names its folder.
+            bucket, key, is_complete = key_of(deletion.record.folder)
+            name = key.decode(errors="ignore")
+            name = f"{bucket}/{name if is_complete else name[: name.rfind('/') + 1]}"
+            yield (
+                f"not restored: what {key_label(deletion.record.folder)} was until {human_time(deletion.time_us)}, as it has"
                 " another content now; for a copy, run:"
             )
-            at = exactly(max(deletion.state_us, self._plan.first_us))
+            at = exact_time(max(deletion.existed_us, self._plan.first_claim_us))
             yield _restore_command(
-                [name, "--at", at, "--into", self._spare_bucket(deletion.time_us), *self._tenant], reading
+                [name, "--at", at, "--into", self._spare_bucket(deletion.time_us), *self._tenant_option],
+                from_options,
             )
         if len(self.replaced) > MAX_COMMANDS:
-            at = exactly(self.group.first_us - 1) if self.group else "TIME"
+            at = exact_time(self.group.first_us - 1) if self.group else "TIME"
             yield f"more deleted files have another content now; to get them all, restore with --at {at} --into a new bucket"
 
     def _spare_bucket(self, time_us: int) -> str:
-        return sibling_of(self._scope.destination, "deleted-" + re.sub(r"\D", "", exactly(time_us))[:12])
+        """Return a name such as `photos-deleted-202601311830`."""
+        return derived_bucket_name(
+            self._scope.destination, "deleted-" + re.sub(r"\D", "", exact_time(time_us))[:12]
+        )
 
     @property
-    def _tenant(self) -> list[str]:
+    def _tenant_option(self) -> list[str]:
         return ["--tenant", self._plan.tenant] if self._plan.tenant else []
 
-    def _time_for(self, group: Group) -> int:
-        """The --at whose latest group this is. Deletions may be dated after the removal of their bucket."""
-        ends = [state.until_us for state in self._states if state.created_us == group.bucket_us]
+    def _at_us_for(self, group: DeletionGroup) -> int:
+        """Return an --at for which this group is the latest. It must be before the removal of the bucket, although
+        deletions may be dated after that."""
+        ends = [state.until_us for state in self._states if state.created_us == group.bucket_created_us]
         return min(group.last_us, ends[-1] - 1) if ends and ends[-1] else group.last_us
 
-    def _words_for(self, group: Group) -> list[str]:
-        """A restore of no more than the group's folder, which undoes no later change."""
-        scope, time_us = self._scope, self._time_for(group)
+    def _arguments_for(self, group: DeletionGroup) -> list[str]:
+        """Return the arguments of a restore that undoes this group, limited to the key or folder that contains it.
+
+        It goes into a spare bucket if it would undo a later change, or if the files were in another bucket of this name."""
+        scope, time_us = self._scope, self._at_us_for(group)
         name = (group.prefix or b"").decode(errors="ignore")
-        key = self._plan.source.history(folder_of(scope.bucket, name.encode()))
-        is_key = group.deleted == 1 and key.files > 0 and not name.endswith("/")
+        key_history = self._plan.source.history(folder_of(scope.bucket, name.encode()))
+        is_key = group.deleted == 1 and key_history.files > 0 and not name.endswith("/")
         name = name if is_key else max(name[: name.rfind("/") + 1], scope.name, key=len)
-        histories = self._plan.folders(Scope(scope.bucket, name, folder=not is_key))
-        into = f"{scope.destination}/{scope.key_for(name)}" if scope.below else scope.into
-        is_foreign = group.bucket_us != self._bucket_us
-        if is_foreign or any(is_stored_again(history, time_us) for history in histories):
+        histories = self._plan.histories(Scope(scope.bucket, name, folder=not is_key))
+        into = f"{scope.destination}/{scope.destination_key(name)}" if scope.new_name else scope.into
+        is_other_bucket = group.bucket_created_us != self._bucket_created_us
+        if is_other_bucket or any(is_stored_again(history, time_us) for history in histories):
             into = self._spare_bucket(time_us)
-        words = [f"{scope.bucket}/{name}", "--undelete", "--at", exactly(time_us)]
-        return [*words, *(["--into", into] if into else []), *self._tenant]
+        arguments = [f"{scope.bucket}/{name}", "--undelete", "--at", exact_time(time_us)]
+        return [*arguments, *(["--into", into] if into else []), *self._tenant_option]
 
 
-def _restore_command(words: Sequence[str], reading: Sequence[str]) -> str:
-    return "  " + shlex.join(["atoll", "backup", "restore", *words, *reading, *cluster_options()])
+def _restore_command(arguments: Sequence[str], from_options: Sequence[str]) -> str:
+    return "  " + shlex.join(["atoll", "backup", "restore", *arguments, *from_options, *cluster_options()])
 
 
 def _has_new_version(deletion: Deletion) -> bool:
     return deletion.successor is not None and deletion.successor.version != deletion.record.version
 
 
-def _fate(deletion: Deletion, states: dict[Record, dict[str, Any]]) -> Fate:
+def _key_status(deletion: Deletion, states: dict[Record, dict[str, Any]]) -> KeyStatus:
     if deletion.successor is None:
-        return Fate.DELETED
-    before, now = (states.get(record, {}).get("etag") for record in (deletion.record, deletion.successor))
-    return Fate.REPLACED if _has_new_version(deletion) and before != now else Fate.RESTORED
+        return KeyStatus.STILL_DELETED
+    old_etag, new_etag = (
+        states.get(record, {}).get("etag") for record in (deletion.record, deletion.successor)
+    )
+    return KeyStatus.REPLACED if _has_new_version(deletion) and old_etag != new_etag else KeyStatus.RESTORED

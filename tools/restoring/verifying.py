@@ -1,7 +1,10 @@
-"""Proves a backup without a cluster: `atoll backup check --from`.
+"""`atoll backup check --from`: verifies that a backup can be restored. It needs no cluster, and changes nothing.
 
-All names and sizes are held against the inventory. Then the chosen keys are read as a restore reads them, with all their
-earlier states.
+The check has two passes. The first compares the names and sizes of all files with the backup's **inventory**, the list of
+files that it should have. The second reads a random sample of the keys just as a restore would, with all their earlier
+states: it decrypts and verifies each **record** (the metadata file of a version) and each content.
+
+The cluster may be writing and pruning the backup during the check, so an apparent loss is confirmed before it is reported.
 """
 
 from __future__ import annotations
@@ -24,10 +27,10 @@ from tools.clikit.parallel import Tally, pages, run_parallel
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import note
 from tools.restoring.caveats import time_caveats
-from tools.restoring.formatting import exactly, label_of, when
+from tools.restoring.formatting import exact_time, human_time, key_label
 from tools.restoring.history import History
-from tools.restoring.lost_files import NAMED_MOST, limits_of, search, text_of
-from tools.restoring.plan import size_of, unrecorded_contents
+from tools.restoring.lost_files import MAX_NAMED, limit_notes, loss_text, run_inventory_check
+from tools.restoring.plan import stored_size, unrecorded_contents
 from tools.restoring.source import Damaged, Source
 from tools.restoring.wording import caveat_text
 
@@ -40,161 +43,202 @@ class CheckCommand:
         self._source = source
         self._pruned_us = source.open(identities).pruned_us
         self._claims = source.claims(None)
-        self._claimed_us = self._claims.last_us if self._claims else 0
-        self._latest, _ = source.latest_claim()
-        self._say = note
-        self._read_keys = self._read_bytes = self._unread = self._unrecorded = 0
-        self._begin()
+        """A claim is the cluster's statement that the backup is complete up to a time."""
+        self._last_claim_us = self._claims.last_us if self._claims else 0
+        self._latest_claim, _ = source.latest_claim()
+        self._print = note
+        self._read_keys = self._read_bytes = self._unreadable_keys = self._unrecorded_count = 0
+        self._reset_listing()
 
-    def _begin(self) -> None:
-        self._keys = self._bytes = self._found = 0
+    def _reset_listing(self) -> None:
+        self._listed_keys = self._listed_bytes = self._finding_count = 0
         self._findings: list[str] = []
         self._last_listed = ""
 
     def run(self, share: float | None) -> int:
-        """Read this share of the keys, or a sample as the cluster's check does. Return the exit code."""
+        """Check the backup, reading this fraction of the keys, or a small sample if it is None.
+
+        Return DEGRADED if anything is lost or damaged, PARTLY if not everything could be verified, and otherwise DONE."""
         with Steps("listed") as steps:
 
-            def take(found: ListedFolder | Loss) -> None:
-                if isinstance(found, Loss):
-                    self._find(text_of(found))
+            def add_result(result: ListedFolder | Loss) -> None:
+                if isinstance(result, Loss):
+                    self._add_finding(loss_text(result))
                 else:
-                    is_new = found.folder.name != self._last_listed  # a long folder comes in pieces
-                    self._last_listed = found.folder.name
-                    self._keys += is_new
-                    self._bytes += sum(entry.size for entry in found.folder.entries.values())
+                    # A key with many files is listed in pieces.
+                    is_new = result.folder.name != self._last_listed
+                    self._last_listed = result.folder.name
+                    self._listed_keys += is_new
+                    self._listed_bytes += sum(entry.size for entry in result.folder.entries.values())
                     steps.advance(is_new)
 
-            self._say = steps.say
-            check = search(self._source, (), take, self._begin)
+            self._print = steps.say
+            check = run_inventory_check(self._source, (), add_result, self._reset_listing)
         if share is None:
-            share = min(1.0, SAMPLE_KEYS / max(1, self._keys), SAMPLE_BYTES / max(1, self._bytes))
-        self._read(share)
+            share = min(
+                1.0, SAMPLE_KEYS / max(1, self._listed_keys), SAMPLE_BYTES / max(1, self._listed_bytes)
+            )
+        self._read_sample(share)
         caveats = list(map(caveat_text, [*self._source.caveats, *time_caveats(None, self._claims, 0)]))
         if check.inventory is None or check.is_stale or check.unreadable:
             caveats.append(
                 "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"
             )
-        if self._unrecorded:
-            caveats.append(f"no record describes {count_text(self._unrecorded, 'content')}, named above")
-        if self._unread:
-            caveats.append(f"{count_text(self._unread, 'key')} could not be read, for the reasons above")
-        limits = limits_of(check, max(self._claims.first_us, self._pruned_us) if self._claims else None)
+        if self._unrecorded_count:
+            caveats.append(
+                f"no record describes {count_text(self._unrecorded_count, 'content')}, named above"
+            )
+        if self._unreadable_keys:
+            caveats.append(
+                f"{count_text(self._unreadable_keys, 'key')} could not be read, for the reasons above"
+            )
+        limits = limit_notes(check, max(self._claims.first_us, self._pruned_us) if self._claims else None)
         self._report(list(limits), caveats, check.inventory and check.inventory.time_us)
-        return DEGRADED if self._found else PARTLY if caveats else DONE
+        return DEGRADED if self._finding_count else PARTLY if caveats else DONE
 
-    def _look_at(self, history: History) -> History:
-        """Note what the listing shows to be missing or cut short. It is no snapshot, so such a folder is listed again."""
-        if doubted := {record for record, span in self._needed(history) if not span.folder.is_intact(record)}:
+    def _check_listing(self, history: History) -> History:
+        """Report the key's files that are missing or truncated, and return its most recent listing.
+
+        A listing is not atomic, so a key that looks damaged is listed a second time."""
+        if suspects := {
+            record for record, span in self._needed_records(history) if not span.folder.is_intact(record)
+        }:
             history = self._source.history(history.name)
             for file, _, folder in history.spans():
-                if isinstance(file, Record) and file in doubted and not folder.is_intact(file):
-                    self._find(f"{_label(file)}: the target has lost a file of it, or a part of one")
-        for name in unrecorded_contents(history, None, self._claimed_us):
-            self._unrecorded += 1
-            self._say(clean(f"atoll: {label_of(history.name)}: {name} has no record"))
+                if isinstance(file, Record) and file in suspects and not folder.is_intact(file):
+                    self._add_finding(
+                        f"{_record_label(file)}: the target has lost a file of it, or a part of one"
+                    )
+        for name in unrecorded_contents(history, None, self._last_claim_us):
+            self._unrecorded_count += 1
+            self._print(clean(f"atoll: {key_label(history.name)}: {name} has no record"))
         return history
 
-    def _needed(self, history: History) -> Iterator[tuple[Record, Span]]:
-        """The records of all states that are kept, but for those that were written again."""
+    def _needed_records(self, history: History) -> Iterator[tuple[Record, Span]]:
+        """Yield the records that some restore may need: not those that are due for pruning, or followed by an equal copy."""
         for span in history.spans():
             is_kept = span.until_us > self._pruned_us and state_of(span.following) != state_of(span.file)
             if isinstance(span.file, Record) and (is_kept or span.following is None):
                 yield span.file, span
 
-    def _lost(self, name: str, replaced_us: dict[Record, int]) -> set[Record]:
-        """Those that were not pruned after they were listed. Pruning deletes a record before its content."""
-        listed = {span.file for span in self._source.history(name).spans() if span.file in replaced_us}
-        pruned_us = self._source.pruned_us()
-        return {record for record, time_us in replaced_us.items() if record in listed or time_us > pruned_us}
+    def _not_pruned(self, folder: str, needed_until_us: dict[Record, int]) -> set[Record]:
+        """Return those of the unreadable records that pruning does not explain.
 
-    def _read(self, share: float) -> None:
+        Pruning deletes a record before its content, so a record that is still listed has not been pruned."""
+        listed = {span.file for span in self._source.history(folder).spans() if span.file in needed_until_us}
+        pruned_us = self._source.pruned_us()
+        return {
+            record for record, time_us in needed_until_us.items() if record in listed or time_us > pruned_us
+        }
+
+    def _read_sample(self, share: float) -> None:
         with Transfers("read", "key") as progress:
-            self._say, tally = progress.say, Tally(JOBS, progress.say)
-            progress.expect(count := math.ceil(share * self._keys), round(share * self._bytes))
+            self._print, tally = progress.say, Tally(JOBS, progress.say)
+            progress.expect(count := math.ceil(share * self._listed_keys), round(share * self._listed_bytes))
             jobs = run_parallel(
-                self._drawn(count),
-                lambda one: self._verify(one, progress),
+                self._draw_sample(count),
+                lambda history: self._verify(history, progress),
                 workers=JOBS,
                 stop=self._source.stop,
             )
-            with closing(jobs) as done:
-                for key in done:
-                    if not tally.count(clean(label_of(key.job.name)), key.error):
-                        raise Unavailable(str(key.error))
-                    for finding in key.result or ():
-                        self._find(finding)
-            self._read_keys, self._read_bytes, self._unread = tally.done, progress.moved, tally.failed
+            with closing(jobs) as outcomes:
+                for outcome in outcomes:
+                    if not tally.count(clean(key_label(outcome.job.name)), outcome.error):
+                        raise Unavailable(str(outcome.error))
+                    for finding in outcome.result or ():
+                        self._add_finding(finding)
+            self._read_keys, self._read_bytes, self._unreadable_keys = (
+                tally.done,
+                progress.moved,
+                tally.failed,
+            )
 
-    def _drawn(self, count: int) -> Iterator[History]:
-        """Look at all keys, and yield so many, each with the same chance; more if keys were added meanwhile."""
-        left = self._keys
+    def _draw_sample(self, count: int) -> Iterator[History]:
+        """Check the listing of every key, and yield `count` keys, each with the same probability. If keys were added since
+        the first pass, it yields more."""
+        remaining = self._listed_keys
         for area in filter(is_area, self._source.areas()):
             for listed in self._source.histories(f"{area}/"):
-                history = self._look_at(listed)
-                if left <= 0 or random.random() * left < count:
+                history = self._check_listing(listed)
+                if remaining <= 0 or random.random() * remaining < count:
                     count -= 1
                     yield history
-                left -= 1
+                remaining -= 1
 
     def _verify(self, history: History, progress: Transfers) -> list[str]:
-        """Return what is damaged. Raises for a file that cannot be read now, unless damage was found."""
+        """Read one key's files, and describe the damaged ones. If there are none, raise any other error that occurred."""
 
-        def held() -> Iterator[tuple[Record, int]]:
-            return ((one, span.until_us) for one, span in self._needed(history) if span.folder.is_intact(one))
+        def present_records() -> Iterator[tuple[Record, int]]:
+            return (
+                (record, span.until_us)
+                for record, span in self._needed_records(history)
+                if span.folder.is_intact(record)
+            )
 
-        item = progress.begin(label_of(history.name), sum(size_of(record) for record, _ in held()))
+        item = progress.begin(
+            key_label(history.name), sum(stored_size(record) for record, _ in present_records())
+        )
         errors: list[tuple[Record, AtollError]] = []
-        damaged: dict[Record, int] = {}
-        content = None  # the last that was intact; records that share one follow each other
-        for page in map(dict, pages(held())):
-            for record, described in zip(page, self._source.describe(list(page)), strict=True):
+        damaged_until_us: dict[Record, int] = {}
+        verified_content = None  # records that share a content are adjacent, so it is read only once
+        for page in map(dict, pages(present_records())):
+            for record, description in zip(page, self._source.describe(list(page)), strict=True):
                 try:
-                    if not isinstance(described, VersionDescription):
-                        raise described
+                    if not isinstance(description, VersionDescription):
+                        raise description
                     item.moved(record.sent.size)
-                    if record.content not in (None, content):
-                        for block in self._source.content(record, described):
+                    if record.content not in (None, verified_content):
+                        for block in self._source.content(record, description):
                             item.moved(len(block))
-                        content = record.content
+                        verified_content = record.content
                 except AtollError as error:
                     errors.append((record, error))
                     if isinstance(error, Damaged):
-                        damaged[record] = page[record] or max(self._claimed_us, 1)
+                        # A current record has no end time, but it was needed at least until the last claim.
+                        damaged_until_us[record] = page[record] or max(self._last_claim_us, 1)
         item.end(worked=True)
-        lost = self._lost(history.name, damaged) if damaged else set()
-        found = [f"{_label(record)}: {error}" for record, error in errors if record in lost]
-        if not found and (others := [error for _, error in errors if not isinstance(error, Damaged)]):
-            raise others[0]
-        return found
+        lost = self._not_pruned(history.name, damaged_until_us) if damaged_until_us else set()
+        findings = [f"{_record_label(record)}: {error}" for record, error in errors if record in lost]
+        if not findings and (
+            other_errors := [error for _, error in errors if not isinstance(error, Damaged)]
+        ):
+            raise other_errors[0]
+        return findings
 
-    def _find(self, finding: str) -> None:
-        self._found += 1
-        self._say(clean(f"atoll: {finding}"))
-        if len(self._findings) < NAMED_MOST:
+    def _add_finding(self, finding: str) -> None:
+        self._finding_count += 1
+        self._print(clean(f"atoll: {finding}"))
+        if len(self._findings) < MAX_NAMED:
             self._findings.append(finding)
 
     def _report(self, limits: list[str], caveats: list[str], inventory_us: int | None) -> None:
         claims, address = self._claims, str(self._source.address)
-        complete_us = self._latest.time_us if self._latest else self._claimed_us
+        complete_us = self._latest_claim.time_us if self._latest_claim else self._last_claim_us
         left_out = list(claims.selected.left_out) if claims else []
         row = {
-            "from": address, "copied_up_to": claims and exactly(complete_us), "left_out": left_out,
-            "inventory": inventory_us and exactly(inventory_us), "keys": self._keys, "read_keys": self._read_keys,
-            "read_bytes": self._read_bytes, "unread": self._unread, "found": self._found, "findings": self._findings,
+            "from": address,
+            "copied_up_to": claims and exact_time(complete_us),
+            "left_out": left_out,
+            "inventory": inventory_us and exact_time(inventory_us),
+            "keys": self._listed_keys,
+            "read_keys": self._read_keys,
+            "read_bytes": self._read_bytes,
+            "unread": self._unreadable_keys,
+            "found": self._finding_count,
+            "findings": self._findings,
             "doubts": caveats,
-        }  # fmt: skip
-        read = f"{self._read_keys:,} read{'' if self._found else ' and verified'} ({size_text(self._read_bytes)})"
-        found = "no damaged version, but not all is proven" if caveats else "nothing wrong"
-        if self._found:
-            found = f"{count_text(self._found, 'version')} lost or damaged, named above"
-        lines = [("backup", address + (f", complete up to {when(complete_us)}" if claims else ""))]
+        }
+        read = f"{self._read_keys:,} read{'' if self._finding_count else ' and verified'} ({size_text(self._read_bytes)})"
+        result = "no damaged version, but not all is proven" if caveats else "nothing wrong"
+        if self._finding_count:
+            result = f"{count_text(self._finding_count, 'version')} lost or damaged, named above"
+        lines = [("backup", address + (f", complete up to {human_time(complete_us)}" if claims else ""))]
         if self._source.target_at_us is not None:
-            lines.append(("as it was", f"on {when(self._source.target_at_us)}"))
-        lines += [("left out", what) for what in left_out] + [("limit", text) for text in limits]
-        lines += [("checked", f"{count_text(self._keys, 'key')} listed, {read}"), ("found", found)]
+            lines.append(("as it was", f"on {human_time(self._source.target_at_us)}"))
+        lines += [("left out", omission) for omission in left_out] + [("limit", text) for text in limits]
+        lines += [("checked", f"{count_text(self._listed_keys, 'key')} listed, {read}"), ("found", result)]
         emit_one(row, address, lines + [("not proven", caveat) for caveat in caveats])
 
 
-def _label(record: Record) -> str:
-    return f"{label_of(record.folder)} (its state of {when(record.time_us)})"
+def _record_label(record: Record) -> str:
+    return f"{key_label(record.folder)} (its state of {human_time(record.time_us)})"

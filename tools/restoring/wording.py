@@ -1,4 +1,8 @@
-"""The sentences for what `doubts` and `decisions` have found."""
+"""The texts that a restore prints for its caveats, its questions and its preview.
+
+A caveat is a reason why the backup may lack something; `caveats` explains each kind. `caveat_text` fills the placeholders of
+the templates from the caveat's fields.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +12,18 @@ from collections.abc import Iterator
 from tools.clikit.output import count_text, size_text
 from tools.restoring.caveats import Caveat, CaveatKind
 from tools.restoring.decisions import MAX_NAMED, Preview, Question, Risks
-from tools.restoring.formatting import at_option, listed, when
+from tools.restoring.formatting import at_option, human_time, join_names
 
 MAX_LISTED = 100
 _STILL_COPYING = (
     "the backup was still copying changes of {names}, so files that belong together, as in a repository of restic,"
     " may not fit; "
 )
-_ANEW = (
+_RESTORE_AGAIN = (
     "restore everything from that address into empty disks (--backup for setup, else --from), which names the buckets"
     " that are then left to restore"
 )
-_DOUBTS = {
+_CAVEAT_TEMPLATES = {
     CaveatKind.NEVER_COMPLETE: "the first copy was never completed, so the backup may lack anything",
     CaveatKind.PRUNED: (
         "that time is longer ago than the backup keeps: what was replaced or deleted before {when[0]}, may be missing"
@@ -58,11 +62,11 @@ _DOUBTS = {
     CaveatKind.OTHER_HAS_SETTINGS: (
         "by the backup at {name[0]}, settings were changed later, or the bucket was removed, for {buckets}. So a policy or"
         " ACL may allow access that was revoked; check `atoll bucket policy BUCKET`. To get the later settings: "
-        + _ANEW
+        + _RESTORE_AGAIN
     ),
     CaveatKind.OTHER_HAS_ACCOUNTS: (
         "the backup at {name[0]} has later changes of accounts, so revoked keys, links and passwords may work again, and"
-        " new ones are missing. Revoke them anew, or get those accounts: " + _ANEW
+        " new ones are missing. Revoke them anew, or get those accounts: " + _RESTORE_AGAIN
     ),
     CaveatKind.OTHER_HAS_REVOKED: (
         "the backup at {name[0]} has later changes of accounts or policies than the one that is read, so more revoked"
@@ -101,7 +105,7 @@ _DOUBTS = {
         "files kept changing faster than they were copied; one that was renamed again and again since before"
         " {when[0]} may be only in an earlier state, which `atoll backup ls --at` shows"
     ),
-    CaveatKind.WRITTEN_MEANWHILE: (
+    CaveatKind.WRITTEN_DURING_RESTORE: (
         "the backup was written to during the restore, so files that were renamed meanwhile may be missing;"
         " a state that holds still is {at[0]}"
     ),
@@ -123,23 +127,24 @@ _DOUBTS = {
 
 
 def target_at_text(target_at_us: int) -> str:
-    """It names nothing, because what the store has since then may be an attacker's."""
+    """Warn of --target-at. This names no later change, because an attacker may have written the backup since that time."""
     return (
-        f"--target-at leaves out all changes after {when(target_at_us)}: later files are missing, and restored users,"
+        f"--target-at leaves out all changes after {human_time(target_at_us)}: later files are missing, and restored users,"
         " keys, links, policies and ACLs work again even if they were revoked later. Revoke those anew"
     )
 
 
 def caveat_text(caveat: Caveat) -> str:
+    # For a caveat about another backup, the first name is its address, and the rest are buckets.
     place, buckets = shlex.quote(caveat.names[0] if caveat.names else ""), list(caveat.names[1:])
-    return _DOUBTS[caveat.kind].format(
+    return _CAVEAT_TEMPLATES[caveat.kind].format(
         place=place,
-        buckets=f"{count_text(len(buckets), 'bucket')}: {listed(buckets, MAX_LISTED)}",
+        buckets=f"{count_text(len(buckets), 'bucket')}: {join_names(buckets, MAX_LISTED)}",
         reading=" ".join([f"--from {place} --identity KIT", *map(at_option, caveat.times_us)]),
-        when=list(map(when, caveat.times_us)),
+        when=list(map(human_time, caveat.times_us)),
         at=list(map(at_option, caveat.times_us)),
         name=caveat.names,
-        names=listed(list(caveat.names), MAX_LISTED),
+        names=join_names(list(caveat.names), MAX_LISTED),
         files=count_text(caveat.files, "file"),
     )
 
@@ -153,15 +158,15 @@ def question_text(question: Question, risks: Risks) -> str:
     }[question]
 
 
-def preview_lines(preview: Preview, fate: str, *, dry_run: bool) -> Iterator[str]:
-    """`fate`: what becomes of replaced objects."""
+def preview_lines(preview: Preview, consequence: str, *, dry_run: bool) -> Iterator[str]:
+    """`consequence` ends the sentence "N objects would be replaced"."""
     if dry_run or preview.replaced:
         versions = count_text(preview.restored, "version")
-        yield f"{versions} would be restored ({size_text(preview.size)}), {preview.there:,} there already"
+        yield f"{versions} would be restored ({size_text(preview.restored_bytes)}), {preview.already_there:,} there already"
     if preview.impossible and dry_run:
         yield f"{count_text(preview.impossible, 'version')} cannot be restored"
     if preview.replaced:
-        yield f"{count_text(preview.replaced, 'object')} would be replaced{fate}"
+        yield f"{count_text(preview.replaced, 'object')} would be replaced{consequence}"
     if not dry_run:
         yield from (f"  {name}" for name in preview.replaced_names)
         if preview.replaced > MAX_NAMED:
