@@ -22,7 +22,7 @@ from tools.restoring.plan import Amount, Part, RestorePlan
 from tools.restoring.source import Source
 from tools.restoring.wording import caveat_text
 
-BUCKETS_SHOWN = 20
+MAX_BUCKETS_SHOWN = 20
 
 
 class BaseCommand:
@@ -63,10 +63,10 @@ class BaseCommand:
         return max(self._claims.first_us, self._marks.pruned_us) if self._claims else self._plan.covered_us
 
     def _check_interruption(self, at_us: int) -> None:
-        if (period := self._source.interruption_at(at_us)) and Caveat(
-            CaveatKind.INTERRUPTED, period
-        ) not in self._caveats:
-            self._caveats.append(Caveat(CaveatKind.INTERRUPTED, period))
+        if period := self._source.interruption_at(at_us):
+            caveat = Caveat(CaveatKind.INTERRUPTED, period)
+            if caveat not in self._caveats:
+                self._caveats.append(caveat)
 
     def prepare(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
         """Fill the plan and print its amounts. `named` and `into` are (bucket, folder or key). Without `named`, the plan
@@ -160,12 +160,9 @@ class BaseCommand:
             total = Amount(
                 total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
             )
-            into = (
-                f", into {scope.destination}/{scope.new_name or scope.name}"
-                if scope.into or scope.new_name
-                else ""
-            )
-            if number < BUCKETS_SHOWN:
+            is_moved = scope.into or scope.new_name
+            into = f", into {scope.destination}/{scope.destination_name}" if is_moved else ""
+            if number < MAX_BUCKETS_SHOWN:
                 yield f"{scope}: {amount_text(amount)}{into}"
             yield from self._deletion_lines(part)
         if plan.is_full_restore:

@@ -21,7 +21,6 @@ from peer.backup.target.names import (
     Record,
     Removal,
     folder_of,
-    is_area,
     is_folder,
     key_of,
     prefix_of,
@@ -105,9 +104,7 @@ class ListCommand(OfflineCommand):
 
     def list_buckets(self) -> int:
         # A bucket that has files counts as damaged until its settings are found.
-        rows = {
-            name: Row(name, "damaged") for name in self._source.areas() if is_area(name) and name[0] != "."
-        }
+        rows = {name: Row(name, "damaged") for name in self._source.buckets()}
         for history in self._source.histories(prefix_of(BUCKETS)):
             rows.pop(name := key_of(history.name)[1].decode(), None)
             if history.current(self._plan.at_us):

@@ -33,7 +33,6 @@ from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
-from tools.restoring.base_command import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
 from tools.restoring.base_command import BaseCommand, print_notes
 from tools.restoring.caveats import (
     Caveat,

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import Invalid
 from tools.clikit.output import clean, count_text
@@ -53,9 +52,7 @@ def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
         for version in versions_since(history, min(plan.at_us, plan.covered_us)):
             content = version.record.content
             if content and version.current and version.has_content and (version.needs_new_key or not existed):
-                (description,) = plan.source.describe([version.record])
-                if not isinstance(description, VersionDescription):
-                    raise description
+                description = plan.source.describe_or_raise(version.record)
                 if (key := description.key.decode()).startswith(scope.name):
                     entry = entry_of(description._replace(state={}))
                     if not existed:

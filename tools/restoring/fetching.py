@@ -131,9 +131,7 @@ class GetCommand(OfflineCommand):
 
     def _read_record(self, scope: Scope, record: Record) -> VersionDescription | None:
         """Return None if the key turns out to be outside the scope, or to belong to an earlier bucket of the same name."""
-        (description,) = self._source.describe([record])
-        if not isinstance(description, VersionDescription):
-            raise description
+        description = self._source.describe_or_raise(record)
         if not description.key.startswith(scope.name.encode()):
             return None
         if self._version is None and not belongs_to(description, self._plan.parts[0].bucket):

@@ -60,43 +60,53 @@ def versions_since(history: History, covered_us: int) -> Iterator[ListedVersion]
 
     A deleted key gets its last object back. Other objects that were current in that period get new keys. Removed old
     versions come back as old versions."""
-    before, newest = _newest(history, covered_us), _newest(history, None)
+    at_covered, newest = _newest(history, covered_us), _newest(history, None)
     is_deleted = newest is None or newest.is_marker
-
-    def is_old(record: Record) -> bool:
-        if before is None or record.slot == before.slot or record.version > before.version:
-            return False
-        return newest is None or is_deleted or record.version < newest.version
-
-    current = newest
-    if is_deleted:
-        # A version that a delete marker hid at the covered time stays below that marker.
-        candidates = (
-            before if before and is_old(record) else record
-            for record, _ in _contents_since(history, covered_us)
-        )
-        current = max(candidates, key=lambda record: (record.version, record.time_us), default=newest)
-        if current and current.is_marker:
-            if newest and newest.version >= current.version:
-                current = newest
-            else:
-                yield ListedVersion(current, True, True, recovered=True)
+    current = _version_to_revive(history, covered_us, at_covered, newest) if is_deleted else newest
     if current is None:
         return
+    if current.is_marker and current != newest:  # a removed delete marker comes back with what it hid
+        yield ListedVersion(current, current=True, has_content=True, recovered=True)
+
+    # These versions still exist. Delete markers above a revived version are left out.
     for version in versions_at(history, None):
         if current == newest:
             yield version
         elif version.record.version < current.version:
             yield version._replace(current=False)
+
+    # These are recovered, unless the loop above has covered their content.
     for record, span in _contents_since(history, covered_us):
         recovered = ListedVersion(record, True, span.folder.is_content_intact(record), recovered=True)
-        if record == current != newest:
+        if record == current and current != newest:
             yield recovered
-        elif is_old(record):
-            if span.following:
+        elif _is_old_version(record, at_covered, newest):
+            if span.following:  # it was removed
                 yield recovered._replace(current=False)
         elif record.version != current.version and record.content_sent != current.content_sent:
             yield recovered._replace(needs_new_key=True)
+
+
+def _version_to_revive(
+    history: History, covered_us: int, at_covered: Record | None, newest: Record | None
+) -> Record | None:
+    """Choose the new current version of a deleted key. If the key is to stay deleted, that is a delete marker or None."""
+    # An old version stays below whatever was on top of it at the covered time, even if that is a delete marker.
+    candidates = (
+        at_covered if at_covered and _is_old_version(record, at_covered, newest) else record
+        for record, _ in _contents_since(history, covered_us)
+    )
+    best = max(candidates, key=lambda record: (record.version, record.time_us), default=newest)
+    if best and best.is_marker and newest and newest.version >= best.version:
+        return newest
+    return best
+
+
+def _is_old_version(record: Record, at_covered: Record | None, newest: Record | None) -> bool:
+    """Return whether a version was already superseded at the covered time, and is not the key's object now."""
+    if at_covered is None or record.slot == at_covered.slot or record.version > at_covered.version:
+        return False
+    return newest is None or newest.is_marker or record.version < newest.version
 
 
 def later_records(history: History, at_us: int) -> Iterator[tuple[Record, Record]]:

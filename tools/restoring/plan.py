@@ -60,6 +60,10 @@ class Scope:
     def destination(self) -> str:
         return self.into or self.bucket
 
+    @property
+    def destination_name(self) -> str:
+        return self.new_name or self.name
+
     def may_contain(self, folder: Folder | History) -> bool:
         """Return False if the folder's key is certainly outside. The folder of a very long key names only its beginning."""
         _, key, is_complete = key_of(folder.name)
@@ -251,12 +255,8 @@ class RestorePlan:
             return iter(())
         if deletion := self.undone_deletion(history, part):
             return versions_before(history, deletion)
-        if (
-            part
-            and self.is_full_restore
-            and self.at_us is None
-            and (changed_us := last_change_us(history)) > self.covered_us
-        ):
+        may_recover = self.is_full_restore and self.at_us is None
+        if part and may_recover and (changed_us := last_change_us(history)) > self.covered_us:
             self.backup_has_changed |= changed_us > part.changed_us
             if part.recovered_count:
                 return versions_since(history, self.covered_us)

@@ -114,7 +114,7 @@ def tell_readers(plan: RestorePlan, client: Client, acls: RevokedAcls) -> bool:
             with suppress(NotFound, Conflict):
                 client.bucket(part.scope.bucket)
                 readers = _query_readers(plan, part, client, part.bucket, plan.at_us)
-        destination = f"{part.scope.destination}/{part.scope.new_name or part.scope.name}"
+        destination = f"{part.scope.destination}/{part.scope.destination_name}"
         if readers and not plan.is_full_restore:
             note(clean(f"{destination} can be read by {_join_readers(readers)}"))
         if new := [
@@ -166,7 +166,7 @@ def _query_readers(
     scope = part.scope
     state = settings.state if isinstance(settings, VersionDescription) else {}
     bucket = {"area": BUCKETS, "key": scope.bucket, "state": state}
-    query = {"into": scope.into, "prefix": scope.new_name or scope.name, "source": scope.name}
+    query = {"into": scope.into, "prefix": scope.destination_name, "source": scope.name}
     query["tenant"] = plan.tenant
     try:
         (outcome,) = client.restore_step("readers", [bucket], dry=True, note=query)

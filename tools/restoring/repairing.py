@@ -13,7 +13,7 @@ from typing import Any
 from peer.backup.target.names import Record, folder_of
 from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, NotFound
+from peer.errors import Conflict, NotFound
 from tools.clikit.damaged import damaged_name, each_damaged
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text
@@ -64,6 +64,11 @@ def repair_damaged(
         output.end()
         if not dry_run and (tally.done or tally.failed):
             progress.summary(tally.failed)
+    return _conclude(tally, client, named, dry_run)
+
+
+def _conclude(tally: Tally, client: Client, named: tuple[str, str] | None, dry_run: bool) -> int:
+    """Say what is left to do, and return the exit code."""
     if tally.failed:
         note(NOT_REPAIRED.format(count=count_text(tally.failed, "object")))
     elif tally.done and not dry_run and next(_list_damaged(client, named), None):
@@ -122,7 +127,4 @@ def _find_in_backup(source: Source, version: DamagedVersion) -> tuple[Record, Ve
     record = source.history(folder_of(version["bucket"], version["key"].encode())).copy_of(version["place"])
     if record is None:
         raise NotFound("the backup does not have this version")
-    (description,) = source.describe([record])
-    if isinstance(description, AtollError):
-        raise description
-    return record, description
+    return record, source.describe_or_raise(record)

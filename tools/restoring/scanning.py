@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from peer.backup.target.folders import summand_of
 from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
-from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, is_area, key_of, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.choice import Aspect, Candidate, Subject, Summary
 from tools.restoring.deletions import newest_content
@@ -93,7 +93,8 @@ def _claim_at(
     if interruption := source.interruption_at(at_us):
         return claims.selected._replace(time_us=interruption.after_us), at_us
     is_complete = at_us <= latest.time_us and at_us - claims.selected.time_us <= MAX_CLAIM_GAP_US
-    return claims.selected._replace(time_us=at_us) if is_complete else claims.selected, at_us
+    claim = claims.selected._replace(time_us=at_us) if is_complete else claims.selected
+    return claim, at_us
 
 
 def _histories(source: Source, selection: Selection) -> Iterator[tuple[Subject, History]]:
@@ -107,8 +108,8 @@ def _histories(source: Source, selection: Selection) -> Iterator[tuple[Subject, 
     for history in settings:
         if history.files:
             yield Subject(Aspect.SETTINGS, key_of(history.name)[1].decode(errors="replace")), history
-    for bucket in source.areas() if selection.files else ():
-        if is_area(bucket) and not bucket.startswith(".") and selection.bucket in (None, bucket):
+    for bucket in source.buckets() if selection.files else ():
+        if selection.bucket in (None, bucket):
             objects = _object_histories(source, bucket, selection.name)
             yield from ((Subject(Aspect.FILES, bucket), history) for history in objects if history.files)
 

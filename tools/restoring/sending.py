@@ -200,13 +200,14 @@ class RestoreSender:
             "at_us": self._plan.at_us or 0,
             "salt": salt.hex(),
             "encrypted": encrypted,
+            "about": str(self._source.address),
         }
-        note["about"] = str(self._source.address)
         (outcome,) = self._step("begin", [], dry=True, note=note)
         self._add_note(outcome.why)
         self.is_repeated = outcome.outcome == "there"
+        has_ended = bool(outcome.why)  # the cluster adds a remark only if the earlier run has ended
         if self.is_repeated:
-            self._compare_with_earlier_run(has_ended=bool(outcome.why))
+            self._compare_with_earlier_run(has_ended=has_ended)
         elif not dry:
             self._snapshot = snapshot_of(self._source)
         if not dry and not self.is_refused:
@@ -217,7 +218,7 @@ class RestoreSender:
             self._step_with_snapshot("begin", note)
         # A resumed restore keeps what people have stored since. If the earlier run had ended, --yes means "replace",
         # unless the user needs --yes to have deleted files recovered.
-        if self.is_repeated and (not outcome.why or any(part.recovered_count for part in self._plan.parts)):
+        if self.is_repeated and (not has_ended or any(part.recovered_count for part in self._plan.parts)):
             self._plan.keeps_newer_objects = True
         if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
             self._require_accounts_accepted()
@@ -273,9 +274,8 @@ class RestoreSender:
     def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:
         """Yield what the cluster would do with each version. This changes nothing."""
         for part in () if self.is_refused else self._plan.parts:
-            if (includes_new_buckets or self._bucket_exists(part.scope.destination)) and self._prepare_bucket(
-                part, dry=True
-            ):
+            is_included = includes_new_buckets or self._bucket_exists(part.scope.destination)
+            if is_included and self._prepare_bucket(part, dry=True):
                 for batch in self._version_batches(part, None):
                     yield from self._send_entries(batch, dry=True)
 
@@ -296,14 +296,7 @@ class RestoreSender:
         for part in self._plan.parts:
             progress.expect(part.amount.versions, part.amount.size)
         self._backup_id = backup_id
-        entire_buckets = [
-            part.scope.destination for part in self._plan.parts if _is_entire_bucket(part.scope)
-        ]
-        if self._can_close and (entire_buckets or self._plan.is_full_restore):
-            self._step("running", [])  # before any bucket is closed, so that the peers monitor the restore
-            self._heartbeat.start()
-        elif not all(map(self._bucket_exists, entire_buckets)):
-            self._print(CANNOT_CLOSE_WARNING)
+        self._start_heartbeat()
         try:
             if self._plan.is_full_restore and not self._restore_accounts_and_create_buckets():
                 return
@@ -311,13 +304,8 @@ class RestoreSender:
                 done_weight = self._done_weight + _weight(part)
                 self._restore_bucket(part, progress, may_replace)
                 self._done_weight = done_weight
-            if self._plan.is_full_restore and not self._can_close:
-                self._send_accounts(AFTER_BUCKETS)
-            if self._plan.is_full_restore and not self.tally.failed:
-                self._step_with_snapshot("end", {"backup": backup_id})
-                self._check_backup_unchanged()
-            elif self._plan.is_full_restore and self._can_close and not self._transient_failures:
-                self._step("stopped", [], note={"everything": True, "percent": 100})
+            if self._plan.is_full_restore:
+                self._end_full_restore()
         finally:
             self._heartbeat.stop()
             if self._closed_buckets:
@@ -325,6 +313,24 @@ class RestoreSender:
                     f"closed to clients until completely restored: {join_names(sorted(self._closed_buckets))};"
                     " to use a bucket as it is: atoll bucket set NAME --open"
                 )
+
+    def _start_heartbeat(self) -> None:
+        """Start it if this run may close buckets. If the cluster is too old to close them, warn instead."""
+        buckets = [part.scope.destination for part in self._plan.parts if _is_entire_bucket(part.scope)]
+        if self._can_close and (buckets or self._plan.is_full_restore):
+            self._step("running", [])  # before any bucket is closed, so that the peers monitor the restore
+            self._heartbeat.start()
+        elif not all(map(self._bucket_exists, buckets)):
+            self._print(CANNOT_CLOSE_WARNING)
+
+    def _end_full_restore(self) -> None:
+        if not self._can_close:
+            self._send_accounts(AFTER_BUCKETS)
+        if not self.tally.failed:
+            self._step_with_snapshot("end", {"backup": self._backup_id})
+            self._check_backup_unchanged()
+        elif self._can_close and not self._transient_failures:  # another run could not bring more
+            self._step("stopped", [], note={"everything": True, "percent": 100})
 
     def _restore_accounts_and_create_buckets(self) -> bool:
         """Do what precedes the objects in a full restore. Return False if the run must stop, because buckets would lose
@@ -428,9 +434,8 @@ class RestoreSender:
             )
             self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {advice}"))
             return False
-        if (tenant := self._client.bucket(part.scope.destination).tenant) != (
-            self._plan.tenant or "operators"
-        ):
+        tenant = self._client.bucket(part.scope.destination).tenant
+        if tenant != (self._plan.tenant or "operators"):
             advice = (
                 f"its objects may not be those of the tenant {tenant!r}, who has the name now; use --into"
             )
@@ -470,7 +475,7 @@ class RestoreSender:
         scope = part.scope
         note = {
             "into": scope.into,
-            "prefix": scope.new_name or scope.name,
+            "prefix": scope.destination_name,
             "everything": self._plan.is_full_restore,
         }
         if self._plan.tenant:  # older peers refuse the field
@@ -565,44 +570,40 @@ class RestoreSender:
         # The bar's totals assumed that every version is uploaded, with its size in the backup. Correct them.
         uploaded_bytes = version.size if is_restored and was_uploaded else 0
         progress.expect(is_restored - 1, uploaded_bytes - stored_size(version.listed.record))
-        if outcome is WRITTEN_SINCE_EARLIER_RUN:
-            if not self._exceeds_naming_limit(WRITTEN_SINCE_EARLIER_RUN.why):
-                self._warn(f"{version.name}: {WRITTEN_SINCE_EARLIER_RUN.why}")
-            return
-        if isinstance(outcome, AtollError) or outcome.outcome not in ("restored", "there"):
-            error = (
-                outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
-            )
-            is_rejected = (
-                isinstance(outcome, EntryResult)
-                and outcome.outcome == "left"
-                and outcome is not WRITTEN_DURING_RUN
-            )
-            self.rejected += is_rejected
-            was_announced = (
-                is_rejected
-                and self.has_warned_unversioned
-                and (not version.listed.current or version.listed.record.is_marker)
-            )
-            if was_announced or (
-                isinstance(outcome, EntryResult) and self._exceeds_naming_limit(outcome.why)
-            ):
-                self.tally.failed += 1
+        if isinstance(outcome, AtollError):
+            self._fail(version.name + _old_version_suffix(version.listed), outcome)
+        elif outcome is WRITTEN_SINCE_EARLIER_RUN:
+            if not self._exceeds_naming_limit(outcome.why):
+                self._warn(f"{version.name}: {outcome.why}")
+        elif outcome.outcome not in ("restored", "there"):
+            self._count_not_restored(version, outcome)
+        else:
+            self.tally.count(version.name, None)
+            self._add_note(outcome.why)
+            if is_restored:
+                self._report_restored(version)
+                if not was_uploaded:  # an upload advances the bar itself
+                    progress.end(None, worked=True)
             else:
-                self._fail(version.name + _old_version_suffix(version.listed), error)
-            return
-        self.tally.count(version.name, None)
-        self._add_note(outcome.why)
-        if not is_restored:
-            progress.unchanged()
-            return
+                progress.unchanged()
+
+    def _count_not_restored(self, version: Version, outcome: EntryResult) -> None:
+        is_rejected = outcome.outcome == "left" and outcome is not WRITTEN_DURING_RUN
+        self.rejected += is_rejected
+        needs_versioning = not version.listed.current or version.listed.record.is_marker
+        was_announced = is_rejected and needs_versioning and self.has_warned_unversioned
+        if was_announced or self._exceeds_naming_limit(outcome.why):
+            self.tally.failed += 1  # without a message
+        else:
+            error = Conflict(outcome.why or "it is still missing")
+            self._fail(version.name + _old_version_suffix(version.listed), error)
+
+    def _report_restored(self, version: Version) -> None:
         self.on_restored(version)
         if version.entry["area"] not in self._closed_buckets:
             self._note_possibly_undeleted(version.name)
         self._add_note(self._note_if_restored)
         self._note_if_restored = ""
-        if not was_uploaded:
-            progress.end(None, worked=True)
 
     def _exceeds_naming_limit(self, reason: str) -> bool:
         """Count one more version that is rejected for this reason, and return whether enough of them have been named."""
@@ -620,16 +621,9 @@ class RestoreSender:
             for listed, description in self._read_records(batch, progress):
                 key = description.key.decode()
                 if key.startswith(scope.name) and part.includes(description):
-                    destination = {
-                        "area": scope.destination,
-                        "key": scope.destination_key(key),
-                        "current": listed.current,
-                    }
-                    if listed.needs_new_key and listed.record.content:
-                        destination["key"] = recovered_key(key, listed.record.content)
-                    is_moved = (destination["area"], destination["key"]) != (scope.bucket, key)
-                    destination["elsewhere"] = listed.recovered or is_moved  # such a version loses its ACL
-                    versions.append(Version(listed, description, entry_of(description) | destination))
+                    versions.append(
+                        Version(listed, description, _entry_at_destination(listed, description, scope))
+                    )
                 elif progress is not None:
                     progress.expect(-1, -stored_size(listed.record))
                     if not scope.into and description.state.get("bucket_created_us", 0) > part.created_us > 0:
@@ -778,6 +772,18 @@ def _batches(versions: Iterable[ListedVersion]) -> Iterator[list[ListedVersion]]
 
 def entry_of(description: VersionDescription) -> dict[str, Any]:
     return description._asdict() | {"key": description.key.decode(), "hash": description.hash or ""}
+
+
+def _entry_at_destination(
+    listed: ListedVersion, description: VersionDescription, scope: Scope
+) -> dict[str, Any]:
+    key = description.key.decode()
+    new_key = scope.destination_key(key)
+    if listed.needs_new_key and listed.record.content:
+        new_key = recovered_key(key, listed.record.content)
+    is_moved = (scope.destination, new_key) != (scope.bucket, key)
+    entry = entry_of(description) | {"area": scope.destination, "key": new_key, "current": listed.current}
+    return entry | {"elsewhere": listed.recovered or is_moved}  # such a version loses its ACL
 
 
 @contextmanager

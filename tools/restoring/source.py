@@ -26,7 +26,7 @@ from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
 from peer.backup.target.listings import Lister
-from peer.backup.target.names import Record
+from peer.backup.target.names import Record, is_area
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import read_serial
@@ -131,7 +131,9 @@ class Source:
         until_us = min(written_us, present_us)
         past = claims if claims.last_us <= until_us else self.claims(until_us)
         is_past = past is not None and past.selected.time_us <= until_us
-        return past.selected if past and is_past else None, written_us if written_us > until_us else 0
+        latest = past.selected if past and is_past else None
+        future_us = written_us if written_us > until_us else 0
+        return latest, future_us
 
     def cover(self) -> marks.Cover:
         """Return up to when the backup's deletions can be trusted, and when it last had every key exactly as it was."""
@@ -184,6 +186,10 @@ class Source:
     def areas(self) -> list[str]:
         return [name.removesuffix("/") for name in self.subfolders("")]
 
+    def buckets(self) -> list[str]:
+        """Return the buckets that have files in the backup."""
+        return [name for name in self.areas() if is_area(name) and not name.startswith(".")]
+
     def subfolders(self, prefix: str) -> list[str]:
         return self._wait(self._store.folders(prefix))
 
@@ -230,6 +236,12 @@ class Source:
             return await asyncio.gather(*map(read_one, wanted))
 
         return self._wait(read_all())
+
+    def describe_or_raise(self, record: Record) -> VersionDescription:
+        (result,) = self.describe([record])
+        if not isinstance(result, VersionDescription):
+            raise result
+        return result
 
     def content(self, record: Record, description: VersionDescription) -> Generator[bytes, None, None]:
         """Yield the decrypted bytes of a version. If they are corrupt, this raises before the last block."""

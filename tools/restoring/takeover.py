@@ -19,7 +19,7 @@ import msgspec
 from peer.backup.takeover import RestoreState, TargetChange, change_between, is_restored
 from peer.backup.takeover_text import OLDER_ACCESS_WARNING, UNCERTAIN_WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import BUCKETS, folder_of, is_area, key_of, prefix_of
+from peer.backup.target.names import BUCKETS, folder_of, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.client.methods.backups import BackupInfo
@@ -164,7 +164,7 @@ def later_files_warning(source: Source, at_us: int) -> str:
 
 
 def _object_histories(source: Source) -> Iterator[tuple[str, History]]:
-    for bucket in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
+    for bucket in source.buckets():
         yield from ((bucket, history) for history in source.histories(f"{bucket}/"))
 
 
@@ -233,9 +233,10 @@ def has_all_buckets(plan: RestorePlan) -> bool:
     for bucket in plan.source.describe(records):
         if isinstance(bucket, VersionDescription):
             state = states.get((bucket.key, bucket.state["created_us"]))
+            if not state:
+                return False
             # The planned rights may be narrower than the backup's, because `LateGrants` withholds recent grants.
-            if not state or state != bucket.state | {
-                "rights": narrow_rights(bucket.state["rights"], state["rights"])
-            }:
+            rights = narrow_rights(bucket.state["rights"], state["rights"])
+            if state != bucket.state | {"rights": rights}:
                 return False
     return True

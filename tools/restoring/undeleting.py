@@ -53,9 +53,12 @@ class Undeletion:
         self._name_was_reused = any(state.created_us != self._bucket_created_us for state in self._states)
         self.replaced: list[Deletion] = []
         """The latest deletions that are not undone because their keys have other objects now."""
+
         groups = group_deletions(self._classified_deletions())
         self._last_deletion_us = max((group.last_us for group in groups), default=0)
         self.group = self._choose_group_and_settings(part, groups)
+
+        # Note what is left out. Keys that were deleted well before the group, and then reused, are not worth naming.
         since_us = self.group.first_us - MINUTE_US if self.group else 0
         self.replaced = [
             deletion for deletion in self.replaced if deletion.time_us > max(since_us, plan.first_claim_us)
@@ -63,6 +66,7 @@ class Undeletion:
         self._other_groups = [group for group in reversed(groups) if group != self.group and group.deleted]
         self.may_be_meant = [group for group in self._other_groups if may_be_meant(group, self.group, now_us)]
         """The groups that are left out, although the user may have meant them."""
+
         if self.group and self.group.deleted:
             self._require_tenant(self.group, part.bucket)
             part.undeleted = self.group

@@ -94,7 +94,9 @@ class CheckCommand:
             )
         limits = limit_notes(check, max(self._claims.first_us, self._pruned_us) if self._claims else None)
         self._report(list(limits), caveats, check.inventory and check.inventory.time_us)
-        return DEGRADED if self._finding_count else PARTLY if caveats else DONE
+        if self._finding_count:
+            return DEGRADED
+        return PARTLY if caveats else DONE
 
     def _check_listing(self, history: History) -> History:
         """Report the key's files that are missing or truncated, and return its most recent listing.
