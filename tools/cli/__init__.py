@@ -4,7 +4,10 @@
 answers in under 150 ms. Commands reach a cluster through `peer.client`. A few also use `peer.runtime` and `peer.recovery`,
 for peers and disks on this machine.
 
-The commands are in `data`, `backup`, `admin`, `apply`, `cluster` and `machine`; what they share is in `tools.clikit`.
+The commands are in the packages `setup`, `data`, `backup`, `admin`, `apply`, `cluster` and `machine`, and in
+env_command.py (`atoll env`), profile_commands.py (`atoll profile`) and misc.py (`atoll version`, `atoll completion`).
+completing.py implements shell completion. Some commands, such as `atoll dev`, are in other packages of `tools`. What
+commands share is in `tools.clikit`.
 """
 
 from __future__ import annotations

@@ -1,34 +1,40 @@
-"""`atoll setup`: from mounted disks to a running service.
+"""`atoll setup`: turns a machine with mounted disks into a running Atoll service.
 
-command    options; start reading here
-questions  asks for what they leave open
+Setup observes the machine, computes a plan in pure functions, checks it, and only then applies it. It can create a
+cluster, join one, start old disks on a reinstalled system, restore a backup, or update the machine.
+
+A *recovery kit* is a text file with a cluster's keys and the locations of its backups. An *invitation* has the same
+format, and lets a further machine join. A *drill* is a restored cluster that only reads the backup and sends no alerts.
+
+command    the command and its flags; start reading here
+questions  asks for the answers that no flag gave
 run        runs setup: plan, confirm, apply, verify
 
 Observe:
-host       what this machine has: options, keys, disks
-facts      the host, kits, files, date and fresh keys, and what the cluster says
-state      what setup remembers between its runs
-kit        the recovery kit and the invitation, as text
-unwrap     repairs a kit that mail has wrapped or quoted
-options    the options of `atoll serve`, as atoll.toml spells them
+host       reads this machine's options, keys and disks
+facts      collects the inputs of a plan: host, kits, date, fresh keys, and what the cluster reports
+state      setup.json, in which setup keeps its progress between runs
+kit        reads and writes recovery kits and invitations
+unwrap     repairs a kit that a mail program has wrapped or quoted
+options    reads, converts and edits the options of `atoll serve` in atoll.toml
 
 Decide, without I/O:
-rules      the task, address and zone, the drill, the keys, and what --backup does
-kit_rules  whether and where a kit is written, and which kits the owner keeps
-plan       applies the rules, and computes the options and the kit
+rules      decides the task, address, zone, drill phase and keys, and what --backup does
+kit_rules  decides whether and where a kit is written, and which old kits the user must keep
+plan       applies the rules to compute the options, secrets and kit that the machine should have
 
-Report and execute:
-messages   the sentences for the rules' decisions
-checks     preflight checks, and the ring that a plan leads to
-firewall   the ports that ufw or firewalld blocks
-steps      carries a plan out
-verify     tries the result
-system     the user, the unit and systemd
+Report and apply:
+messages   the error messages and advice for the rules' decisions
+checks     preflight checks, and a prediction of the resulting ring
+firewall   finds the ports that ufw or firewalld blocks
+steps      the steps that change the machine and the cluster
+verify     tests the result
+system     the service's user, files and systemd unit
 
-SETUP-1  Nothing changes until all answers and checks are good.
-SETUP-2  A kit is written and read back before any of its keys is used. No kit is overwritten, and no key replaced.
-SETUP-3  Each step can be repeated. What a run intends is stored before its first change, and the next run finishes it.
-SETUP-4  Only the kit has the private key of a backup.
-SETUP-5  Paths and commands that a disk remembers are used with the rights of its owner, never with those of root.
-SETUP-6  The owner is told to give up a kit only if a new one, which was tried, opens all that it opens.
+SETUP-1  Nothing changes until all answers are valid and all checks have passed.
+SETUP-2  A kit is written and read back before any of its keys is used. No kit is overwritten, and no key is replaced.
+SETUP-3  Each step can be repeated. A run stores its intent before its first change, so the next run can finish it.
+SETUP-4  The private key of a backup is stored only in the kit.
+SETUP-5  Paths and commands that are stored on a data disk are used with the rights of the disk's owner, never root's.
+SETUP-6  The user is advised to delete a kit only if a new, tested kit gives access to everything that the old one does.
 """

@@ -1,4 +1,9 @@
-"""What speaks against a plan (SETUP-1), and the ring that it leads to."""
+"""The preflight checks of `atoll setup`, which run before it changes anything (SETUP-1).
+
+They cover the machine, its disks and options, the backup's location, and the path of the recovery kit (the file with
+the cluster's keys). This module also predicts the ring that will result, so that setup can show its capacity and fault
+tolerance in advance.
+"""
 
 from __future__ import annotations
 
@@ -44,25 +49,29 @@ from tools.cli.setup.options import SMTP_PASSWORD
 from tools.cli.setup.plan import SetupPlan
 from tools.cli.setup.state import Task
 
-EARLIEST_S = 1_767_225_600
-"""2026-01-01: a clock before that is not set."""
-MAX_STEPS = 16
-SOME_UID = 1
-"""Stands for the user of the service until that exists."""
-RESERVED = 0.05
-"""The part that ext4 keeps for root."""
-_MOUNT_IT = "mount a disk there; setup formats and mounts nothing"
-_SECOND = (
+MIN_CLOCK_S = 1_767_225_600
+"""2026-01-01. A clock that shows an earlier time has not been set."""
+MAX_REBALANCE_STEPS = 16
+PLACEHOLDER_UID = 1
+"""Used to test chown while the service's user does not exist yet."""
+RESERVED_FRACTION = 0.05
+"""The share of a disk that ext4 reserves for root."""
+_MOUNT_ADVICE = "mount a disk there; setup formats and mounts nothing"
+_TWO_MACHINES_WARNING = (
     "with two machines both are needed: if one stops, storage can go offline. Add a third one soon;"
     " otherwise a backup is the better use for this machine"
 )
 
 
 class Preflight:
-    """Raises for what must not be, and adds the rest to the plan's warnings."""
+    """Checks a plan against this machine. A fatal problem raises, and any other is added to the plan's warnings.
+
+    The constructor checks the machine, the disks and the options. The caller runs the public checks later, once the
+    plan has decided on backups and the kit.
+    """
 
     def __init__(self, plan: SetupPlan, ring: Epoch | None) -> None:
-        """`ring`: that of this machine, if it runs."""
+        """`ring` is the current ring if this machine's service is running."""
         self._plan, self._warn, self.ring = plan, plan.warnings.append, ring
         self.is_running = system.is_running()
         self._check_machine()
@@ -72,12 +81,12 @@ class Preflight:
             raise Conflict(
                 "the cluster's format is newer than this version of Atoll; install the others' version"
             )
-        survey = self._survey()
-        self.directories = [disk.path for disk in survey.disks if disk.peer]
-        self.new_peers = [disk.peer for disk in survey.disks if disk.peer and disk.state == "new"]
-        self._peer = survey.peer
+        disk_plan = self._check_disks()
+        self.directories = [disk.path for disk in disk_plan.disks if disk.peer]
+        self.new_peers = [disk.peer for disk in disk_plan.disks if disk.peer and disk.state == "new"]
+        self._peer = disk_plan.peer
         self._check_options()
-        self.planned_ring = self._afterwards(survey.machine.code)
+        self.planned_ring = self._predict_ring(disk_plan.machine.code)
         plan.warnings += firewall.warnings(plan.host, self._peer, has_other_machines=self._has_other_machines)
 
     @property
@@ -88,7 +97,7 @@ class Preflight:
 
     def _check_machine(self) -> None:
         plan, service = self._plan, system.unit_status()
-        if time.time() < EARLIEST_S:
+        if time.time() < MIN_CLOCK_S:
             raise Invalid(
                 f"the clock shows {time.strftime('%Y-%m-%d')}; set it, as with `timedatectl set-ntp true`"
             )
@@ -107,35 +116,37 @@ class Preflight:
         plan.warnings.extend(Budget(memory_bytes(), len(plan.host.disks)).warnings())
 
     def _ring_to_join(self) -> Epoch:
+        """Fetch the ring of the cluster that this machine is to join, which also shows that it is reachable."""
         plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
-        twin = None if plan.may_share_zone else plan.base_kit.machines.get(plan.host.name)
-        if twin and not self.is_running and fetch_ring([twin], keys):
+        namesake_address = None if plan.may_share_zone else plan.base_kit.machines.get(plan.host.name)
+        if namesake_address and not self.is_running and fetch_ring([namesake_address], keys):
             raise Conflict(
                 f"the cluster has a machine named {plan.host.name} already;"
                 " rename this one: hostnamectl set-hostname NAME"
             )
-        if not (ring := fetch_ring(places := plan.options.get("join", ()), keys)):
+        if not (ring := fetch_ring(seeds := plan.options.get("join", ()), keys)):
             raise Unavailable(
-                f"the cluster does not answer at {', '.join(places)}; open its ports from 7402 on, TCP and UDP,"
+                f"the cluster does not answer at {', '.join(seeds)}; open its ports from 7402 on, TCP and UDP,"
                 " or make a new invitation"
             )
         if len(zones := {member.zone for member in ring.members}) == 1 and plan.host.name not in zones:
-            self._warn(_SECOND)
+            self._warn(_TWO_MACHINES_WARNING)
         return ring
 
-    def _survey(self) -> disks.MachinePlan:
+    def _check_disks(self) -> disks.MachinePlan:
+        """Plan the disks as `atoll serve` will at its start, and refuse or warn about those with problems."""
         plan, host = self._plan, self._plan.host
-        stated = {
+        configured = {
             name: value for name, value in (host.configured | plan.changes).items() if value is not None
         }
-        given = options.peer_config_fields(stated)
-        join = (options.as_text(stated["join"]),) if "join" in stated else ()
+        peer_fields = options.peer_config_fields(configured)
+        join = (options.as_text(configured["join"]),) if "join" in configured else ()
         machine = MachineConfig(
             paths=tuple(host.disks),
-            given=given,
-            join=machines_in(join, given.get("peer_port", network_identity.FIRST_PEER_PORT)),
-            trial=bool(stated.get("trial")),
-            code=parse_code(stated.get("code")),
+            given=peer_fields,
+            join=machines_in(join, peer_fields.get("peer_port", network_identity.FIRST_PEER_PORT)),
+            trial=bool(configured.get("trial")),
+            code=parse_code(configured.get("code")),
             state=system.STATE,
             forces_zone=plan.may_share_zone,
         )
@@ -143,67 +154,71 @@ class Preflight:
         for path in added:
             if host.disks[path].location:
                 self._check_mount(
-                    path, must=len(host.disks) > 1 and not (machine.trial or host.disks[path].member)
+                    path,
+                    needs_own_disk=len(host.disks) > 1 and not (machine.trial or host.disks[path].member),
                 )
-        looks = {
-            path: replace(seen, in_use="") if self.is_running else seen for path, seen in host.disks.items()
+        scans = {
+            path: replace(scan, in_use="") if self.is_running else scan for path, scan in host.disks.items()
         }
         try:
-            survey = disks.make_plan(machine, network_identity.find_identity(machine), looks, {})
+            disk_plan = disks.make_plan(machine, network_identity.find_identity(machine), scans, {})
         except (Invalid, StartupError) as error:
             raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.config_file}")) from None
-        for disk in survey.disks:
-            if looks[disk.path].in_use or (
+        for disk in disk_plan.disks:
+            if scans[disk.path].in_use or (
                 disk.problem and disk.path in added and plan.task is not Task.REINSTALL
             ):
                 raise Invalid(disk.message)
             if disk.problem or disk.shares:
                 self._warn(disk.message or disk.warning)
-        return survey
+        return disk_plan
 
-    def _check_mount(self, path: Path, *, must: bool) -> None:
-        """`must`: the system's disk will not do."""
+    def _check_mount(self, path: Path, *, needs_own_disk: bool) -> None:
+        """Check that `path` is on a disk that will be mounted again after a reboot."""
         system.refuse_hidden(path, "mount the disk below /mnt")
-        place = location_of(path)
-        in_fstab = str(place.mount).replace(" ", r"\040")
-        if place.mount == Path("/"):
-            is_mount_point = place.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
+        location = location_of(path)
+        in_fstab = str(location.mount).replace(" ", r"\040")
+        if location.mount == Path("/"):
+            is_mount_point = location.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
             if (
-                (must or is_mount_point)
+                (needs_own_disk or is_mount_point)
                 and self._plan.task is not Task.REINSTALL
                 and not self._plan.options.get("trial")
             ):
-                why = (
+                problem = (
                     "is on the system's disk"
                     if path.exists()
                     else "does not exist, and would be on the system's disk"
                 )
-                raise Invalid(f"{path} {why}; {_MOUNT_IT}")
-            keyed = ", beside the master key" * (MASTER in self._plan.kit.secrets)
-            self._warn(f"{path} is on the system's disk{keyed}, and would not survive a reinstallation")
-        elif Path(place.listed_mount) == place.mount:
-            line = rf"(?m)^\s*[^#\s]+\s+{re.escape(in_fstab)}/?\s+\S+\s+(\S+)"
-            flags = ",".join(re.findall(line, system.read_if_exists(FSTAB) or "")).split(",")
-            if "x-systemd.automount" not in flags and ("noauto" in flags or "nofail" not in flags):
+                raise Invalid(f"{path} {problem}; {_MOUNT_ADVICE}")
+            key_note = ", beside the master key" * (MASTER in self._plan.kit.secrets)
+            self._warn(f"{path} is on the system's disk{key_note}, and would not survive a reinstallation")
+        elif Path(location.listed_mount) == location.mount:
+            entry_pattern = rf"(?m)^\s*[^#\s]+\s+{re.escape(in_fstab)}/?\s+\S+\s+(\S+)"
+            mount_options = ",".join(re.findall(entry_pattern, system.read_if_exists(FSTAB) or "")).split(",")
+            if "x-systemd.automount" not in mount_options and (
+                "noauto" in mount_options or "nofail" not in mount_options
+            ):
                 self._warn(
-                    f"give {place.mount} the options defaults,nofail in {FSTAB}, so that each reboot works"
+                    f"give {location.mount} the options defaults,nofail in {FSTAB}, so that each reboot works"
                 )
         elif not (
-            place.pool.startswith("zfs") or system.unit_status(system.mount_unit(place.mount))["FragmentPath"]
+            location.pool.startswith("zfs")
+            or system.unit_status(system.mount_unit(location.mount))["FragmentPath"]
         ):
             self._warn(
-                f"{place.mount} will be missing after a reboot; add {in_fstab} to {FSTAB}, with defaults,nofail"
+                f"{location.mount} will be missing after a reboot; add {in_fstab} to {FSTAB}, with defaults,nofail"
             )
 
-    def _with_secrets(self) -> PeerConfig:
-        """Their files do not exist yet."""
-        texts = {} if self._plan.state.drill else self._plan.kit.secrets
-        password = texts.get(SMTP_PASSWORD, "")
-        return replace(self._peer, alert=texts.get("alert", ""), smtp_password=password, access_log="")
+    def _config_with_secrets(self) -> PeerConfig:
+        """The peer's configuration with the alert secrets inline, because their files do not exist yet."""
+        secret_texts = {} if self._plan.state.drill else self._plan.kit.secrets
+        password = secret_texts.get(SMTP_PASSWORD, "")
+        return replace(self._peer, alert=secret_texts.get("alert", ""), smtp_password=password, access_log="")
 
     def _check_options(self) -> None:
         plan = self._plan
-        preflight.refuse_options(self._with_secrets())
+        preflight.refuse_options(self._config_with_secrets())
         if plan.work.operator:
             check_name(plan.work.operator)
         if not self.is_running:
@@ -232,10 +247,11 @@ class Preflight:
             if name and "://" not in name and not covers(names_in(leaf), self._peer.public_url):
                 raise Invalid(f"the certificate is for {', '.join(names_in(leaf))}, not for {name}")
 
-    def _afterwards(self, code: str) -> Epoch | None:
-        seen = self._plan.host.disks
+    def _predict_ring(self, code: str) -> Epoch | None:
+        """Return the ring after the new disks have joined and all data has moved. None if that cannot be predicted."""
+        scans = self._plan.host.disks
         members = [
-            member_of(peer, secrets.token_hex(8), seen[peer.data].known_location.total_bytes)
+            member_of(peer, secrets.token_hex(8), scans[peer.data].known_location.total_bytes)
             for peer in self.new_peers
         ]
         if self.ring is None:
@@ -246,31 +262,34 @@ class Preflight:
             )
         ring = balanced_ring(self.ring)
         if self._plan.changes_zone:
-            own, zone = {one.member for one in seen.values()}, self._plan.host.name
-            moved = (replace(one, zone=zone) if one.id in own else one for one in ring.members)
+            own_ids, zone = {scan.member for scan in scans.values()}, self._plan.host.name
+            moved = (
+                replace(member, zone=zone) if member.id in own_ids else member for member in ring.members
+            )
             ring = balanced_ring(replace(ring, members=tuple(moved)))
-        coming = plan_arrivals(
+        joining = plan_arrivals(
             [Arrival(member) for member in members], ring, guess_replacements=True, has_unique_zone=True
         )
-        return balanced_ring(admitted(ring, coming)) if coming else ring
+        return balanced_ring(admitted(ring, joining)) if joining else ring
 
     def check_folder(self, folder: Path) -> None:
-        """For a backup that this machine is to write."""
-        self._check_mount(folder, must=False)
+        """Check a folder to which this machine will write a backup."""
+        self._check_mount(folder, needs_own_disk=False)
         if shares_disk(folder, self.directories) and not self._plan.options.get("trial"):
             problem = f"{folder} is on one of Atoll's disks, and would be lost with it"
             if self.new_peers or not (folder.is_dir() and any(folder.iterdir())):
                 raise Invalid(f"{problem}; choose another disk")
-            self._warn(f"{problem}; add a backup on another disk")  # both are in use already
+            self._warn(f"{problem}; add a backup on another disk")  # both are in use, so only warn
         if not folder.parent.is_dir():
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
 
     def check_replaceable(self, used_folders: Collection[str]) -> None:
-        """Refuse a new place on a disk that the unit would pin. One that is in use only gets a warning."""
+        """Refuse a new directory on a disk that could not be replaced while the service runs (see `system.is_pinned`).
+        If the disk is already in use, only warn."""
         plan, host = self._plan, self._plan.host
         in_use = {
-            path: bool(seen.member) or (host.is_installed and path in host.configured_dirs)
-            for path, seen in host.disks.items()
+            path: bool(scan.member) or (host.is_installed and path in host.configured_dirs)
+            for path, scan in host.disks.items()
         }
         if rows := plan.options.get("rows"):
             in_use[Path(rows)] = bool(host.member_dir)
@@ -287,6 +306,7 @@ class Preflight:
             self._warn(messages.pinned_mount_text(mount, is_in_use=True))
 
     def check_kit(self) -> None:
+        """Check that the kit can be written, is private, and is not stored with the data that its keys protect."""
         path = Path(self._plan.work.kit)
         folders = (*self._plan.host.disks, *map(Path, self._plan.state.folders))
         if any(path.resolve().is_relative_to(folder.resolve()) for folder in folders):
@@ -300,18 +320,17 @@ class Preflight:
             raise Invalid(f"{path} cannot be written: {error.strerror}; give another --kit") from None
 
     async def send_test_alert(self) -> None:
-        """Sends a message."""
         message = Message(
             "Trial: setup reaches you", ["Atoll is being set up. The service sends a second trial."]
         )
-        config = self._with_secrets()
+        config = self._config_with_secrets()
         for receiver in receivers_of(config, None) if config.smtp != SMTP_LOG else ():
             if problem := await receiver.send(message, time.time_ns() // 1000):
                 raise Unavailable(f"a trial alert has not reached {receiver.name}: {problem}")
 
 
 async def probe_target(target: KitTarget) -> None:
-    """Raise unless a new backup can go there. It writes and removes a file."""
+    """Raise unless a new backup can be stored at `target`. The probe writes a file there and removes it."""
     address = Address.parse(target.place)
     credentials = Credentials(**target.credentials) if target.credentials else None
     if address.folder and credentials:
@@ -332,19 +351,19 @@ async def probe_target(target: KitTarget) -> None:
                 await target_checks.check_round_trip(store, address, None)
         finally:
             await store.close()
-    await marks.require_not_nested(address, lambda above: guarded_store(above, credentials, target.local))
+    await marks.require_not_nested(address, lambda parent: guarded_store(parent, credentials, target.local))
     if address.folder:
-        await _try_folder(Path(address.folder))
+        await _probe_folder(Path(address.folder))
 
 
-async def _try_folder(folder: Path) -> None:
-    """Root must be able to write there, and to give the folder to the service."""
+async def _probe_folder(folder: Path) -> None:
+    """Check that root can write to the folder, and can hand it over to the service's user."""
     uid = system.user_id()
     try:
         with tempfile.TemporaryDirectory(dir=folder if os.path.exists(folder) else folder.parent) as scratch:
             await guarded_store(Address(folder=scratch), None, False).probe()
             if os.stat(scratch).st_uid != uid:
-                os.chown(scratch, SOME_UID if uid is None else uid, -1)
+                os.chown(scratch, PLACEHOLDER_UID if uid is None else uid, -1)
     except PermissionError:
         raise Invalid(
             f"root may not give {folder} to the user {system.USER}. Export an NFS folder with no_root_squash, and"
@@ -352,13 +371,15 @@ async def _try_folder(folder: Path) -> None:
         ) from None
 
 
-def refuse_if_old_cluster_runs(plan: SetupPlan, drill: bool | None) -> None:
-    """For a kit whose cluster is to be restored, or to lose its backup."""
+def refuse_if_old_cluster_runs(plan: SetupPlan, drill_flag: bool | None) -> None:
+    """Refuse to restore a kit's cluster, or take over its backup, while that cluster still answers. With --drill, which
+    only reads the backup, it may keep running."""
     kit = plan.base_kit
     keys = kit.keys(CLUSTER) + [key.partition("=")[2] for key in kit.earlier_keys if key.startswith(CLUSTER)]
-    for place in () if drill else plan.state.former:
-        if (ring := fetch_ring([place], keys)) and ring.cluster_id != plan.host.cluster:
-            invite = messages.INVITE_COMMAND.format(place.rpartition(":")[0])
+    # `state.former` has the addresses of the old cluster's machines.
+    for address in () if drill_flag else plan.state.former:
+        if (ring := fetch_ring([address], keys)) and ring.cluster_id != plan.host.cluster:
+            invite = messages.INVITE_COMMAND.format(address.rpartition(":")[0])
             raise Conflict(
                 f"the cluster of this kit still runs. To add this machine to it: {invite}"
                 "\nTo try a restore beside it, give --drill. To replace it, stop all its machines first"
@@ -366,17 +387,18 @@ def refuse_if_old_cluster_runs(plan: SetupPlan, drill: bool | None) -> None:
 
 
 def usable_capacity(ring: Epoch) -> int:
-    """For large objects, in empty disks."""
+    """The bytes of large objects that fit into the ring if its disks are empty."""
     free = {
-        member.id: int(member.weight * (1 - RESERVED)) - floor_bytes(member.weight) for member in ring.members
+        member.id: int(member.weight * (1 - RESERVED_FRACTION)) - floor_bytes(member.weight)
+        for member in ring.members
     }
     return usable_bytes(ring, free)
 
 
 def balanced_ring(ring: Epoch) -> Epoch:
-    """The ring when all data has moved."""
+    """Return the ring as it will be when all data has moved."""
     ring = completed(ring) if ring.kind == "joint" else ring
-    for _ in range(MAX_STEPS):
+    for _ in range(MAX_REBALANCE_STEPS):
         if ring is (ring := rebalanced(ring)):
             break
     return ring

@@ -1,4 +1,9 @@
-"""The options of `atoll setup`."""
+"""The command `atoll setup`: its flags, and the sequence of plan, questions, confirmation and changes.
+
+--from names a *kit*, a text file with a cluster's keys. That is either a recovery kit, to reinstall a machine or
+restore a backup, or an invitation, which --invite prints so that a further machine can join. A *drill* is a trial
+restore that leaves the backup and alerts to the old cluster.
+"""
 
 from __future__ import annotations
 
@@ -105,7 +110,7 @@ def setup(
     """
     if os.geteuid():
         raise Denied("setup needs root; run it with sudo")
-    return _invite() if invite else _set_up(directories, source, _answers(**flags), dry_run)
+    return _invite() if invite else _set_up(directories, source, _answers_from_flags(**flags), dry_run)
 
 
 def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers, dry_run: bool) -> int:
@@ -116,29 +121,34 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
             )
         system.refuse_hidden_program()
     os.umask(0o022)
-    given = None if source is None else kits.read(source)
+    given_kit = None if source is None else kits.read(source)
     with nullcontext() if dry_run else system.lock():
-        begin = partial(_begin, directories, source, given)
-        plan = begin(answers)
+        start_plan = partial(_start_plan, directories, source, given_kit)
+        plan = start_plan(answers)
         if source == "-" and can_ask():
-            termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an Enter after the paste is no answer
-        asks = can_ask() and not (current().yes or plan.is_repeated)
-        if asks and plan.task is Task.RESTORE and answers.drill is None:
+            termios.tcflush(
+                sys.stdin, termios.TCIFLUSH
+            )  # an extra Enter after the pasted kit must not answer a question
+        is_interactive = can_ask() and not (current().yes or plan.is_repeated)
+        if is_interactive and plan.task is Task.RESTORE and answers.drill is None:
             question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
             answers.drill = not click.confirm(question, err=True)
-        if asks and plan.task is Task.CREATE:
-            run = _interview(begin, answers, plan.facts.user, dry_run)
+        if is_interactive and plan.task is Task.CREATE:
+            run = _interview(start_plan, answers, plan.facts.user, dry_run)
         else:
             run = _prepare(plan, answers, dry_run)
         with run:
-            return 0 if dry_run else _carry_out(run)
+            return 0 if dry_run else _apply(run)
 
 
-def _interview(begin: Callable[[Answers], SetupPlan], flags: Answers, user: str, dry_run: bool) -> SetupRun:
-    """Ask and prepare until all is well, or the user gives up."""
+def _interview(
+    start_plan: Callable[[Answers], SetupPlan], flags: Answers, user: str, dry_run: bool
+) -> SetupRun:
+    """Ask the questions for a new cluster, and repeat them until the plan is valid and confirmed, or the user gives
+    up."""
 
     def check(answers: Answers) -> None:
-        (plan := begin(answers)).apply_answers(answers)
+        (plan := start_plan(answers)).apply_answers(answers)
         with SetupRun(plan) as run:
             run.check()
 
@@ -146,18 +156,18 @@ def _interview(begin: Callable[[Answers], SetupPlan], flags: Answers, user: str,
     while True:
         answers = questions.ask()
         try:
-            return _prepare(begin(answers), answers, dry_run)
-        except UnsafeRefusal:
+            return _prepare(start_plan(answers), answers, dry_run)
+        except UnsafeRefusal:  # the user did not confirm the plan
             if not click.confirm("Change an answer?", err=True):
                 raise
-        except (AtollError, OSError) as error:  # such as a wrong password, which only a trial shows
+        except (AtollError, OSError) as error:  # such as a wrong password, which only a live check reveals
             if not click.confirm(clean_lines(f"{sentence(error)}\nTry again?"), default=True, err=True):
                 raise
         note(RETRY_HINT)
 
 
 def _prepare(plan: SetupPlan, answers: Answers, dry_run: bool) -> SetupRun:
-    """Check the plan, show it, and have it confirmed. The caller closes the run."""
+    """Check the plan, show it, and ask for confirmation. The caller must close the returned run."""
     plan.apply_answers(answers)
     with ExitStack() as on_failure:
         run = on_failure.enter_context(SetupRun(plan))
@@ -170,7 +180,7 @@ def _prepare(plan: SetupPlan, answers: Answers, dry_run: bool) -> SetupRun:
     return run
 
 
-def _carry_out(run: SetupRun) -> int:
+def _apply(run: SetupRun) -> int:
     try:
         return run.apply()
     except (AtollError, OSError, KeyboardInterrupt) as error:
@@ -179,19 +189,22 @@ def _carry_out(run: SetupRun) -> int:
         raise
 
 
-def _begin(
-    directories: tuple[Path, ...], source: str | None, given: Kit | None, answers: Answers
+def _start_plan(
+    directories: tuple[Path, ...], source: str | None, given_kit: Kit | None, answers: Answers
 ) -> SetupPlan:
-    """All that comes before the questions."""
+    """Observe the machine, choose the task, and run the checks that come before any question."""
     state = SetupState.read()
-    plan = SetupPlan(observe(observe_host(directories), state, given, answers.kit, answers.advertise), state)
+    plan = SetupPlan(
+        observe(observe_host(directories), state, given_kit, answers.kit, answers.advertise), state
+    )
     if source and os.path.isfile(source):
         _remember_kit(plan, Path(source).resolve())
-    is_undecided = plan.task is Task.RESTORE and not plan.is_repeated
-    if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
+    # Two clusters must not write one backup. So the old cluster has to be down for a real restore, or to end a drill.
+    starts_restore = plan.task is Task.RESTORE and not plan.is_repeated
+    if starts_restore or plan.work.resumes or (plan.state.drill and answers.drill is False):
         checks.refuse_if_old_cluster_runs(plan, answers.drill)
-    ends_reinstalled = answers.drill is False and plan.state.drill and not plan.state.former
-    if plan.base_kit.drill and (is_undecided or ends_reinstalled):
+    ends_reinstalled_drill = answers.drill is False and plan.state.drill and not plan.state.former
+    if plan.base_kit.drill and (starts_restore or ends_reinstalled_drill):
         plan.warnings.append(
             "this is the kit of a drill, so setup cannot see whether the real cluster still runs, or has a newer backup"
             " elsewhere; the real kit names all its backups"
@@ -200,26 +213,27 @@ def _begin(
 
 
 def _remember_kit(plan: SetupPlan, path: Path) -> None:
+    """Record the kit's path, so that setup can later remind the user to move it off this machine."""
     plan.state.kits = list(dict.fromkeys((*plan.state.kits, str(path))))
     if path.stat().st_mode & 0o044:
         plan.warnings.append(f"others may be able to read the keys in {path}; run `chmod 600` on it")
 
 
-def _answers(
+def _answers_from_flags(
     tls_cert: str | None,
     tls_key: str | None,
     alert: str | None,
     smtp_password_file: str | None,
     backup_credentials_file: Path | None,
     backup_ca_file: str | None,
-    **others: Any,
+    **other_flags: Any,
 ) -> Answers:
-    if "" in (tls_cert, tls_key, alert, smtp_password_file, *others.values()):
+    if "" in (tls_cert, tls_key, alert, smtp_password_file, *other_flags.values()):
         raise click.UsageError("an option is empty; give a value, or leave it out")
     files = {"tls-cert": tls_cert, "tls-key": tls_key, SMTP_PASSWORD: smtp_password_file}
     secrets = {name: read_input(file).strip() for name, file in files.items() if file}
     answers = Answers(
-        secrets, credentials=store_credentials(backup_credentials_file, backup_ca_file), **others
+        secrets, credentials=store_credentials(backup_credentials_file, backup_ca_file), **other_flags
     )
     answers.kit = answers.kit and answers.kit.expanduser().absolute()
     if alert:
@@ -231,6 +245,7 @@ def _answers(
 
 
 def _invite() -> int:
+    """Print an invitation: the addresses, shared options and secrets that a further machine needs to join."""
     host = observe_host()
     if not host.ring():
         raise Conflict(
@@ -248,11 +263,12 @@ def _invite() -> int:
         )
     if stat.S_ISREG(os.fstat(1).st_mode):
         os.fchmod(1, 0o600)
-    private = (ROOT, MASTER) if KEY_COMMAND in host.options else (ROOT,)
+    # If a command supplies the master key, the new machine gets that command instead of the key.
+    withheld = (ROOT, MASTER) if KEY_COMMAND in host.options else (ROOT,)
     with host.client() as client:
         invitation = Kit(INVITATION, str(date.today()), host.cluster, machine_addresses(client))
     invitation.options = {name: value for name, value in host.options.items() if name in SHARED}
-    invitation.secrets = {name: text for name, text in host.secrets.items() if name not in private}
+    invitation.secrets = {name: text for name, text in host.secrets.items() if name not in withheld}
     for warning in firewall.warnings(host, host.first_peer, has_other_machines=True):
         note(f"warning: {warning}")
     click.echo(invitation.text(), nl=False)

@@ -1,4 +1,8 @@
-"""All that a plan depends on, as immutable values, and the functions that observe them."""
+"""Collects the inputs of `atoll setup`'s plan as immutable values, so that the planning itself needs no I/O.
+
+A kit is a text file with a cluster's keys and the locations of its backups: either a recovery kit, or an invitation for
+a further machine. A backup's *place* is its folder or S3 URL.
+"""
 
 from __future__ import annotations
 
@@ -34,49 +38,53 @@ from tools.cli.setup.options import SECRET_FILES
 from tools.cli.setup.state import SetupState
 from tools.clikit.local_peer import local_client
 
-LOOK_S = 30.0
+PROBE_TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class Facts:
     host: Host
     given_kit: Kit | None
-    """What --from names."""
+    """The kit that --from names."""
     unfinished_kit: Kit | None
-    """The kit that an unfinished run has written."""
+    """The kit that an interrupted run has written."""
     today: str
     user: str
+    """The default name of the first operator: the user who ran sudo, or "admin"."""
     home: str
     fresh_keys: Mapping[str, str]
-    """Random cluster, master and root keys, in case the plan needs them."""
+    """Newly generated cluster, master and root keys, in case the plan needs them."""
     fresh_backup_key: tuple[str, str]
-    """Private and public."""
+    """A newly generated (private, public) key pair, in case the plan adds a backup."""
     existing_files: frozenset[str] = frozenset()
-    """Those that exist, of the paths that options name and that a new kit could get."""
+    """Which of the relevant paths exist: the master key's file, files that the kits' options name, and names for a new
+    kit."""
     own_addresses: frozenset[str] = frozenset()
-    """The addresses in the kits that lead to this machine."""
+    """The peer addresses in the kits that point to this machine."""
     addresses: frozenset[str] = frozenset()
-    """Those that it has now, of --advertise and of the address that it has advertised so far."""
+    """Which of two IP addresses this machine has now: that of --advertise, and the one that it has advertised so
+    far."""
     hostname: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
-    """What a running cluster says about itself."""
+    """What the running cluster reports about itself."""
 
     backups: Mapping[str, KitTarget]
-    """Without credentials."""
+    """The backups by name, without credentials."""
     machines: Mapping[str, str]
+    """One peer address for each zone."""
     master: str | None
     """The fingerprint of the master key in use."""
     keep_s: Mapping[str, int]
-    """By backup."""
+    """The retention period of each backup, by name."""
     shared_zones: frozenset[str] = frozenset()
-    """Those of several machines."""
+    """The zones that contain more than one machine."""
 
 
 class PlaceStatus(Enum):
-    """What is at the place that --backup names, unless that is a backup."""
+    """The result of probing the place that --backup names, if no backup was found there."""
 
     UNKNOWN = auto()
     NO_BACKUP = auto()
@@ -85,27 +93,33 @@ class PlaceStatus(Enum):
 
 @dataclass(frozen=True, slots=True)
 class BackupAtPlace:
+    """The result of that probe if a backup was found."""
+
     fingerprint: str
-    """Of the key that it is encrypted to."""
+    """Identifies the key with which the backup is encrypted."""
 
 
 def observe(
-    host: Host, state: SetupState, given: Kit | None, new_kit: Path | None, advertise: str | None = None
+    host: Host,
+    state: SetupState,
+    given_kit: Kit | None,
+    new_kit_path: Path | None,
+    advertise: str | None = None,
 ) -> Facts:
-    begun = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
-    known = [kit for kit in (given, begun) if kit]
+    unfinished_kit = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
+    known_kits = [kit for kit in (given_kit, unfinished_kit) if kit]
     home, user = (
         os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}"),
         os.environ.get("SUDO_USER", "root"),
     )
     paths = [host.options.get(SECRET_FILES[MASTER][0], ""), system.ETC / SECRET_FILES[MASTER][1]]
-    paths += [kit.options.get(name, "") for kit in known for name in ("apply", "rows")]
-    paths += glob.glob(glob.escape(str(new_kit or f"{home}/atoll-kit")) + "*")
+    paths += [kit.options.get(name, "") for kit in known_kits for name in ("apply", "rows")]
+    paths += glob.glob(glob.escape(str(new_kit_path or f"{home}/atoll-kit")) + "*")
     identity = pyrage.x25519.Identity.generate()
     return Facts(
         host,
-        given,
-        begun,
+        given_kit,
+        unfinished_kit,
         today=str(date.today()),
         user="admin" if user == "root" else user,
         home=home,
@@ -116,8 +130,12 @@ def observe(
         },
         fresh_backup_key=(str(identity), str(identity.to_public())),
         existing_files=frozenset(filter(os.path.lexists, map(str, paths))),
-        own_addresses=frozenset(place for kit in known for place in kit.machines.values() if _is_here(place)),
-        addresses=frozenset(one for one in (advertise, host.options.get("advertise")) if one and is_own(one)),
+        own_addresses=frozenset(
+            place for kit in known_kits for place in kit.machines.values() if _is_own_address(place)
+        ),
+        addresses=frozenset(
+            address for address in (advertise, host.options.get("advertise")) if address and is_own(address)
+        ),
         hostname=socket.gethostname(),
     )
 
@@ -137,30 +155,31 @@ def observe_cluster(host: Host, patience_s: float) -> ClusterFacts:
 
 
 def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPlace:
-    """Only reads."""
+    """Probe a backup's place without writing to it. `is_trial` is the option `trial`, which permits a backup on the
+    system's disk."""
     address = Address.parse(target.place)
 
-    async def find() -> Marks | None:
+    async def read_marks() -> Marks | None:
         credentials = Credentials(**target.credentials) if target.credentials else None
         store = guarded_store(address, credentials, target.local)
         try:
-            return await asyncio.wait_for(Marks.find(store), LOOK_S)
+            return await asyncio.wait_for(Marks.find(store), PROBE_TIMEOUT_S)
         finally:
             await store.close()
 
     if not (address.folder or "access_key" in (target.credentials or ())):
         return PlaceStatus.UNKNOWN
     try:
-        if not (address.folder and _is_missing(address.folder)) and (marks := asyncio.run(find())):
+        if not (address.folder and _is_missing(address.folder)) and (marks := asyncio.run(read_marks())):
             return BackupAtPlace(marks.marker.fingerprint)
-        is_there = not address.folder or _is_mounted(Path(address.folder), is_trial)
+        is_available = not address.folder or _is_mounted(Path(address.folder), is_trial)
     except (AtollError, OSError):
         return PlaceStatus.UNKNOWN
-    return PlaceStatus.NO_BACKUP if is_there else PlaceStatus.NOT_MOUNTED
+    return PlaceStatus.NO_BACKUP if is_available else PlaceStatus.NOT_MOUNTED
 
 
 def _is_missing(folder: str) -> bool:
-    """Raises for a disk that fails, which must not count as empty."""
+    """Unlike `os.path.exists`, this raises for an I/O error, because a failing disk must not count as empty."""
     try:
         os.stat(folder)
     except FileNotFoundError:
@@ -169,25 +188,27 @@ def _is_missing(folder: str) -> bool:
 
 
 def _is_mounted(folder: Path, is_trial: bool) -> bool:
-    """An empty mount point looks like an empty disk, but lies on the file system above it."""
-    place = location_of(folder)
-    if not folder.parent.is_dir() or len(Path(place.listed_mount).parts) > len(place.mount.parts):
+    """Whether the backup's disk is mounted. An unmounted mount point looks like an empty disk, but is on the parent
+    file system."""
+    location = location_of(folder)
+    if not folder.parent.is_dir() or len(Path(location.listed_mount).parts) > len(location.mount.parts):
         return False
-    may_share = is_trial and not re.match("/(mnt|media)/", str(place.real))
-    return may_share or not shares_disk(folder, [Path("/")])
+    may_use_system_disk = is_trial and not re.match("/(mnt|media)/", str(location.real))
+    return may_use_system_disk or not shares_disk(folder, [Path("/")])
 
 
 def observe_kits(state: SetupState) -> dict[str, Kit | None]:
-    """The kits that setup has read or written, and that are still here. None for a damaged one."""
-    found: dict[str, Kit | None] = dict.fromkeys(state.kits_on_disk)
-    for path in found:
+    """Return the kits that setup has read or written and that still exist, by path. The value is None for a damaged
+    kit."""
+    kit_by_path: dict[str, Kit | None] = dict.fromkeys(state.kits_on_disk)
+    for path in kit_by_path:
         with suppress(Invalid):
-            found[path] = kits.read(path)
-    return found
+            kit_by_path[path] = kits.read(path)
+    return kit_by_path
 
 
-def _is_here(place: str) -> bool:
+def _is_own_address(address: str) -> bool:
     with suppress(Invalid):
-        host, _ = parse_address(place)
+        host, _ = parse_address(address)
         return source_towards(host) == host
     return False

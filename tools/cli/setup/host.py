@@ -1,4 +1,9 @@
-"""What this machine has: options, keys and disks, whoever has set them up. Only reads."""
+"""Reads this machine's options, keys and disks for `atoll setup`, whether setup or a person configured them.
+
+Each data directory is on a disk of its own and is run by one peer. A directory is a *member* once it belongs to a
+cluster. A member stores the options that its peer last ran with, so they survive a reinstallation of the system.
+Nothing here changes the machine.
+"""
 
 from __future__ import annotations
 
@@ -40,24 +45,31 @@ PATIENCE_S = 60.0
 
 @dataclass(frozen=True)
 class Host:
+    """A snapshot of this machine."""
+
     name: str
-    """Its zone."""
+    """The machine's zone, which by default is its host name."""
     disks: Mapping[Path, DiskScan]
+    """What was found in each data directory."""
     configured_dirs: Sequence[Path] = ()
-    """The directories in atoll.toml."""
+    """The data directories that the service is configured with."""
     member_dir: Path | None = None
-    """The member that knows most."""
+    """The member whose stored options and keys setup relies on. None if no directory is a member."""
     cluster: str = ""
+    """The id of that member's cluster."""
     has_served: bool = False
+    """Whether the service has run on this installation of the system."""
     is_installed: bool = False
+    """Whether the service has run here, or is configured with a member."""
     variables: Options = field(default_factory=dict)
+    """The options in the service's environment file."""
     configured: Options = field(default_factory=dict)
-    """The options in atoll.toml and in `variables`."""
+    """The options in atoll.toml, overridden by `variables`."""
     options: Options = field(default_factory=dict)
-    """These, and what the member remembers."""
+    """The effective options: those stored in `member_dir`, overridden by `configured`."""
     secrets: Mapping[str, str] = field(default_factory=dict)
     unreadable: frozenset[str] = frozenset()
-    """The secrets that its options name in vain."""
+    """The names of the secrets that should be there but cannot be read."""
 
     @property
     def config_file(self) -> Path:
@@ -65,7 +77,7 @@ class Host:
 
     @property
     def peer(self) -> settings.PeerConfig:
-        """The options with which the member was started last."""
+        """The configuration that the peer of `member_dir` last ran with."""
         assert self.member_dir is not None
         return settings.PeerConfig(
             data=self.member_dir, **settings.merged({}, self.disks[self.member_dir].options)
@@ -73,35 +85,37 @@ class Host:
 
     @property
     def first_peer(self) -> settings.PeerConfig:
-        """`peer`, with the machine's first port for peers."""
-        ports = (seen.options.get("peer_port", self.peer.peer_port) for seen in self.disks.values())
+        """Like `peer`, but with the lowest peer port of this machine."""
+        ports = (disk.options.get("peer_port", self.peer.peer_port) for disk in self.disks.values())
         return replace(self.peer, peer_port=min(ports))
 
     def has_lost_address(self, address: str) -> bool:
-        """Whether the disks remember this as the machine's own address, and it has another one now."""
-        return any(seen.own_address == address != "" for seen in self.disks.values()) and not is_own(address)
+        """Whether the disks recorded `address` as this machine's own, but the machine no longer has it."""
+        return any(disk.own_address == address != "" for disk in self.disks.values()) and not is_own(address)
 
     def lan_address(self, peer: settings.PeerConfig) -> str:
-        """Where people reach it. That is what it advertises, unless this is on a VPN, or lost."""
+        """The address at which users reach this machine: the advertised one, unless that is on a VPN or has been
+        lost."""
         advertised = peer.advertised_host
-        is_elsewhere = vpn_of(advertised) or (
+        needs_lan_address = vpn_of(advertised) or (
             settings.is_wildcard(peer.host) and self.has_lost_address(advertised)
         )
-        return next(iter(lan_addresses(ipv6=":" in advertised) if is_elsewhere else []), advertised)
+        return next(iter(lan_addresses(ipv6=":" in advertised) if needs_lan_address else []), advertised)
 
     def url_for_users(self, url: str) -> str:
+        """Replace the advertised address in `url` with `lan_address`, unless a public URL is configured."""
         peer = self.peer
-        before, after = (
+        advertised, on_lan = (
             address_text(host, peer.api_port) for host in (peer.advertised_host, self.lan_address(peer))
         )
-        return url if peer.public_url else url.replace(f"//{before}", f"//{after}", 1)
+        return url if peer.public_url else url.replace(f"//{advertised}", f"//{on_lan}", 1)
 
     def client(self) -> Client:
-        """It works for an hour."""
+        """Connect to the local peer with root's rights. The credentials expire after an hour."""
         return local_client(self.peer, PATIENCE_S)
 
     def ring(self) -> Epoch | None:
-        """None unless the member answers."""
+        """Ask the local peer for the ring. None if it is not running or does not answer."""
         if self.member_dir is None or not self.disks[self.member_dir].in_use:
             return None
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.peer.host, self.peer.host)
@@ -109,27 +123,46 @@ class Host:
 
 
 def observe_host(directories: Sequence[Path] = ()) -> Host:
-    """`directories` are added to those of atoll.toml, or replace them while none of these was ever used."""
+    """Read the machine. `directories`, from the command line, are added to the configured ones. If the service is not
+    installed yet, they replace them."""
     variables = options.from_environment(system.read_if_exists(system.ETC / "environment") or "")
-    written = options.from_file(system.ETC / "atoll.toml") | variables
-    listed = _expanded(map(Path, written.get("data", ())))
+    configured = options.from_file(system.ETC / "atoll.toml") | variables
+    configured_dirs = _expand_paths(map(Path, configured.get("data", ())))
     has_served = (system.STATE / "disks.json").exists()
-    seen = _looks([*listed, *_expanded(directories)])
-    is_installed = has_served or any(seen[path].member for path in listed)
+    disks = _scan_disks([*configured_dirs, *_expand_paths(directories)])
+    is_installed = has_served or any(disks[path].member for path in configured_dirs)
     if directories and not is_installed:
-        seen = {path: seen[path] for path in _expanded(directories)}
+        disks = {path: disks[path] for path in _expand_paths(directories)}
 
     def rank(path: Path) -> tuple[object, ...]:
-        return bool(seen[path].in_use), path in listed, not seen[path].damage, seen[path].known.order
+        # Prefer a running member, then a configured one, then an undamaged one, then the one with the newest ring.
+        return (
+            bool(disks[path].in_use),
+            path in configured_dirs,
+            not disks[path].damage,
+            disks[path].known.order,
+        )
 
-    disk = max((path for path in seen if seen[path].member), key=rank, default=None)
-    member = seen[disk] if disk else DiskScan()
-    merged = options.overlay(options.from_disk(member.options), written)
+    member_dir = max((path for path in disks if disks[path].member), key=rank, default=None)
+    member = disks[member_dir] if member_dir else DiskScan()
+    merged = options.overlay(options.from_disk(member.options), configured)
     name, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
-    if (chosen := SetupState.read().zone) and chosen == written.get("zone"):  # the ring may not have it yet
-        name = chosen
+    # A zone that was chosen with --zone counts even before the ring has it.
+    if (chosen_zone := SetupState.read().zone) and chosen_zone == configured.get("zone"):
+        name = chosen_zone
     return _with_secrets(
-        Host(name, seen, listed, disk, cluster, has_served, is_installed, variables, written, merged)
+        Host(
+            name,
+            disks,
+            configured_dirs,
+            member_dir,
+            cluster,
+            has_served,
+            is_installed,
+            variables,
+            configured,
+            merged,
+        )
     )
 
 
@@ -148,33 +181,45 @@ def _with_secrets(host: Host) -> Host:
 
 
 def _read_secret(host: Host, name: str) -> str:
-    option, usual = SECRET_FILES[name]
+    """Return the text of one of the SECRET_FILES, or "" if the machine does not use that secret."""
+    option, default_file = SECRET_FILES[name]
     value = options.as_text(host.options.get(option, ""))
     if name == CLUSTER:
-        file = host.member_dir / KEY_FILE if host.member_dir else Path(value or system.ETC / usual)
+        file = host.member_dir / KEY_FILE if host.member_dir else Path(value or system.ETC / default_file)
         return "\n".join(key.hex() for key in read_cluster_keys(file))
     if name == MASTER:
         if KEY_COMMAND in host.options:
-            text = _output(host, *shlex.split(host.options[KEY_COMMAND]))
+            text = _run_as_disk_owner(host, *shlex.split(host.options[KEY_COMMAND]))
         elif value:
-            text = _content(host, value)
+            text = _read_secret_file(host, value)
         elif not (
-            text := host.variables.get("encryption-key") or system.read_if_exists(system.ETC / usual) or ""
+            text := host.variables.get("encryption-key")
+            or system.read_if_exists(system.ETC / default_file)
+            or ""
         ):
             return ""
         return "\n".join(key.hex() for key in masters_in(text.removeprefix("\ufeff"), option))
     if name == "alert":
-        return ",".join(addresses_in(_content(host, value) if value[:1] == "/" else value, mails=True))
-    return str(host.variables.get(name, "")) * (name == SMTP_PASSWORD) or (value and _content(host, value))
+        return ",".join(
+            addresses_in(_read_secret_file(host, value) if value[:1] == "/" else value, mails=True)
+        )
+    return str(host.variables.get(name, "")) * (name == SMTP_PASSWORD) or (
+        value and _read_secret_file(host, value)
+    )
 
 
-def _content(host: Host, file: str) -> str:
-    text = Path(file).read_text() if Path(file).parent == system.ETC else _output(host, "cat", "--", file)
+def _read_secret_file(host: Host, file: str) -> str:
+    """Read files in /etc/atoll directly, and any other file as the owner of the data disk."""
+    text = (
+        Path(file).read_text()
+        if Path(file).parent == system.ETC
+        else _run_as_disk_owner(host, "cat", "--", file)
+    )
     return text.removeprefix("\ufeff").strip()
 
 
-def _output(host: Host, *command: str) -> str:
-    """SETUP-5"""
+def _run_as_disk_owner(host: Host, *command: str) -> str:
+    """Paths and commands may come from a data disk, whose owner must not gain root's rights through them (SETUP-5)."""
     if host.member_dir is None:
         return system.run(*command)
     return system.run_as(
@@ -183,13 +228,13 @@ def _output(host: Host, *command: str) -> str:
 
 
 def machine_addresses(client: Client) -> dict[str, str]:
-    """For each machine, the address of its first peer that lives."""
+    """Return one peer address for each zone: the lowest, preferring peers that are alive."""
     nodes = sorted(client.nodes(), key=lambda node: (node.state != "alive", node.raw["peer_address"]))
     return dict(sorted({node.raw["zone"]: node.raw["peer_address"] for node in reversed(nodes)}.items()))
 
 
 def fetch_ring(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
-    """None unless a member answers to one of the keys."""
+    """Ask the peers at `addresses` for the ring. None if no peer accepts one of the cluster `keys`."""
     secrets = list(map(bytes.fromhex, keys))
     return (
         asyncio.run(newest_ring_at(list(map(settings.parse_address, addresses)), secrets))
@@ -198,20 +243,22 @@ def fetch_ring(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
     )
 
 
-def _expanded(paths: Iterable[Path]) -> list[Path]:
+def _expand_paths(paths: Iterable[Path]) -> list[Path]:
     return [path.absolute() for pattern in paths for path in braces.paths(pattern)]
 
 
-def _looks(paths: Sequence[Path]) -> dict[Path, DiskScan]:
-    seen = {path: DiskScan(damage=f"{path} does not answer") for path in paths}
+def _scan_disks(paths: Sequence[Path]) -> dict[Path, DiskScan]:
+    """Scan all directories in parallel. A failing disk can block forever, so after a deadline it is reported as
+    damaged."""
+    disks = {path: DiskScan(damage=f"{path} does not answer") for path in paths}
 
-    def look_at(path: Path) -> None:
-        seen[path] = scan_disk(path, MachineConfig(paths=tuple(paths)))
+    def scan_one(path: Path) -> None:
+        disks[path] = scan_disk(path, MachineConfig(paths=tuple(paths)))
 
-    threads = [threading.Thread(target=look_at, args=(path,), daemon=True) for path in seen]
+    threads = [threading.Thread(target=scan_one, args=(path,), daemon=True) for path in disks]
     for thread in threads:
         thread.start()
-    until_s = time.monotonic() + SCAN_TIMEOUT_S
+    deadline_s = time.monotonic() + SCAN_TIMEOUT_S
     for thread in threads:
-        thread.join(max(0, until_s - time.monotonic()))
-    return dict(seen)
+        thread.join(max(0, deadline_s - time.monotonic()))
+    return dict(disks)

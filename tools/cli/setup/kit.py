@@ -1,4 +1,11 @@
-"""The recovery kit and the invitation, as text (docs/internals/formats.md). No error quotes from either."""
+"""Reads and writes recovery kits and invitations.
+
+A recovery kit is a TOML file with everything that is needed to get a cluster's data back: its keys, its options, and
+the locations and private keys of its backups. An invitation has the same format, and holds what a further machine needs
+to join. docs/internals/formats.md specifies both.
+
+Both contain secrets, so no error message quotes from them.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +31,7 @@ FORMAT: Final = 1
 CLUSTER, MASTER, ROOT = KEYS = "cluster-key", "master-key", "root-key"
 CERTIFICATE: Final = "tls-cert", "tls-key"
 RENEW_ADVICE: Final = "if you keep a recovery kit, renew it now on a server: sudo atoll setup --from OLD-KIT"
-_HOW: Final = {
+_INSTRUCTIONS: Final = {
     KIT: """\
 # Whoever has this file can read all your data. Keep it away from the server, as in a password manager.
 # Install Atoll, and mount the disks, and the backup's disk if there is one. Then:
@@ -34,15 +41,18 @@ _HOW: Final = {
 """,
     INVITATION: "# Secret. On the new machine: sudo atoll setup DISK... --from THIS-FILE\n",
 }
-_DRILL: Final = "# This is the kit of a drill. It has your real keys, too, but cannot replace the real kit, so keep that.\n"
-_TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
+_DRILL_NOTICE: Final = "# This is the kit of a drill. It has your real keys, too, but cannot replace the real kit, so keep that.\n"
+_UNDO_TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
+"""Editors turn quotes into curly ones, and spaces into non-breaking ones."""
 
 
 class KitTarget(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fields=True):
-    """A backup, with the arguments of `Client.set_backup`."""
+    """One backup as a kit records it. The fields are arguments of `Client.set_backup`."""
 
     to: str
+    """MACHINE:/FOLDER, or the URL of an S3 bucket."""
     encrypt_to: str | None = None
+    """The public key with which the backup is encrypted."""
     credentials: dict[str, str] | None = None
     buckets: list[str] = []
     bytes_per_s: int = 0
@@ -50,42 +60,51 @@ class KitTarget(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unkno
 
     @property
     def machine(self) -> str:
-        """The machine that has the folder; "" for a store."""
+        """The machine that has the folder, or "" for an S3 bucket."""
         return match[1] if (match := re.match(r"([^/]+):/(?!/)", self.to)) else ""
 
     @property
     def place(self) -> str:
+        """The folder or URL, without the machine."""
         return self.to.removeprefix(f"{self.machine}:")
 
 
 class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fields=True):
+    """A recovery kit or an invitation. The field names are those of the file."""
+
     atoll: Literal["recovery kit", "invitation"]
+    """Which of the two this is."""
     written: str = ""
+    """The date on which it was written."""
     cluster: str = ""
-    """Its id, which is added once it is founded."""
+    """The cluster's id. The first kit is written before the cluster exists, and gets the id afterwards."""
     machines: dict[str, str] = {}
-    """HOST:PEERPORT by name."""
+    """HOST:PEERPORT by machine name."""
     options: dict[str, str | bool | list[str]] = {}
     secrets: dict[str, str] = {}
-    """Cluster and master keys are one on a line, the newest first. The root key is ACCESS:SECRET."""
+    """The cluster key and the master key can have several versions, one per line, the newest first. The root key is
+    ACCESS:SECRET."""
     backups: dict[str, KitTarget] = {}
     backup_keys: list[str] = []
+    """The private keys of the backups."""
     earlier_keys: list[str] = []
-    """NAME=KEY"""
+    """Keys that have been replaced, as NAME=KEY."""
     drill: bool = False
-    """Written as a comment, because 0.24.0 refuses unknown fields."""
+    """Whether this is the kit of a drill, a trial restore. It is written as a comment, because version 0.24.0 rejects
+    unknown fields."""
 
     def keys(self, name: str) -> list[str]:
         return self.secrets.get(name, "").splitlines()
 
     @property
     def checksum(self) -> str:
-        """Shows a mistyped key. As the last line, it also shows that the text is complete."""
+        """Detects a mistyped key. It is written as the last line, so it also detects a truncated kit."""
         return _digest([*map(self.keys, KEYS), self.backup_keys])
 
     @property
     def edition(self) -> str:
-        """Changes with what outdates a kit. A server can compute it."""
+        """A hash of the current keys and the backups, which changes when a kit becomes outdated. It leaves out the
+        backups' private keys, so a server can compute it."""
         backups = sorted((target.place, target.encrypt_to or "") for target in self.backups.values())
         return _digest([*(self.keys(name)[:1] for name in KEYS), backups])
 
@@ -93,12 +112,14 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         """The private key of an encrypted backup, if this kit has it."""
         from peer.backup.target.ciphers import for_identities, for_recipient
 
-        wanted = target.encrypt_to and for_recipient(target.encrypt_to).fingerprint
-        return next((key for key in self.backup_keys if wanted in for_identities(key).openable_keys), None)
+        fingerprint = target.encrypt_to and for_recipient(target.encrypt_to).fingerprint
+        return next(
+            (key for key in self.backup_keys if fingerprint in for_identities(key).openable_keys), None
+        )
 
     def text(self) -> str:
         fields = msgspec.to_builtins(self) | {"format": FORMAT, "check": self.checksum}
-        lines = [_DRILL if fields.pop("drill", False) else "", _HOW[self.atoll]]
+        lines = [_DRILL_NOTICE if fields.pop("drill", False) else "", _INSTRUCTIONS[self.atoll]]
         for name, value in fields.items():
             if isinstance(value, dict):
                 lines += [f"{name}.{toml_assignment(*entry)}\n" for entry in value.items()]
@@ -108,7 +129,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
 
 
 def toml_assignment(name: str, value: Any) -> str:
-    """A line of TOML, all in ASCII."""
+    """Format `name = value` as one line of TOML, in ASCII only."""
     name = name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else json.dumps(name, ensure_ascii=False)
     if isinstance(value, dict):
         return f"{name} = {{{', '.join(toml_assignment(*entry) for entry in value.items())}}}"
@@ -117,62 +138,64 @@ def toml_assignment(name: str, value: Any) -> str:
 
 
 def is_kit(text: str) -> bool:
-    """Also true for an invitation, and for a damaged kit."""
-    return bool(re.search(r'atoll="|secrets\.cluster-key=', _squeezed(text)))
+    """Whether the text looks like a recovery kit or an invitation, even a damaged one."""
+    return bool(re.search(r'atoll="|secrets\.cluster-key=', _without_filler(text)))
 
 
-def _squeezed(text: str) -> str:
-    return re.sub(r"[\s>]", "", text.translate(_TYPOGRAPHY))
+def _without_filler(text: str) -> str:
+    return re.sub(r"[\s>]", "", text.translate(_UNDO_TYPOGRAPHY))
 
 
 def parse(text: str, name: str) -> Kit:
-    """Raises Invalid."""
-    return _readings(text, name)[0]
+    """`name` is what error messages call the text. Raises Invalid if it is not an intact kit."""
+    return _possible_kits(text, name)[0]
 
 
-def _readings(text: str, name: str) -> list[Kit]:
-    """The kits that the text may have been. The checksum covers only keys, so those whose folders exist come first."""
+def _possible_kits(text: str, name: str) -> list[Kit]:
+    """Parse the text, and repair it if it was reformatted. Return all plausible results, the most likely first."""
     if not text.strip():
         raise Invalid(f"{name} is empty; if it comes from `atoll setup --invite`, see that command's error")
     if not is_kit(text):
         raise Invalid(f"{name} is neither a recovery kit nor an invitation; `atoll setup` writes these")
-    text = text.translate(_TYPOGRAPHY)
+    text = text.translate(_UNDO_TYPOGRAPHY)
     try:
-        found = [_decoded(text, name)]
-    except Invalid as unrepaired:
-        found, errors = [], []
+        kits = [_decode(text, name)]
+    except Invalid as original_error:
+        kits, errors = [], []
         for repaired in unwrap.readings(text):
             try:
-                found.append(_decoded(repaired, name))
+                kits.append(_decode(repaired, name))
             except Invalid as error:
                 errors.append(error)
-        if not found:  # a line's number means something only in the text as it was given
-            raise next((error for error in errors if " in line " not in str(error)), unrepaired) from None
-    for kit in found:
-        kit.drill = "kitofadrill" in _squeezed(text)
-    return sorted(found, key=lambda kit: -sum(os.path.isdir(one.place) for one in kit.backups.values()))
+        if not kits:  # line numbers of a repaired text would mislead the user
+            raise next((error for error in errors if " in line " not in str(error)), original_error) from None
+    for kit in kits:
+        kit.drill = "kitofadrill" in _without_filler(text)  # from _DRILL_NOTICE
+    # The checksum covers only the keys. So among valid results, prefer those whose backup folders exist.
+    return sorted(kits, key=lambda kit: -sum(os.path.isdir(target.place) for target in kit.backups.values()))
 
 
-def _decoded(text: str, name: str) -> Kit:
+def _decode(text: str, name: str) -> Kit:
     damaged = f"{name} is incomplete or changed"
     try:
         fields = tomllib.loads(text)
         if fields.pop("format", FORMAT) != FORMAT:
             raise Invalid(f"{name} is from a newer version of Atoll; install that one")
-        check, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
+        checksum, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         line = f" in {match[0]}" if (match := re.search(r"line \d+", str(error))) else ""
         raise Invalid(
             f'{damaged}{line}; give one whole kit, from `atoll = "..."` to `check = "..."`'
         ) from None
-    if check != kit.checksum:
-        why = "a key has a wrong letter" if check else "its last line, `check = ...`, is missing"
-        raise Invalid(f"{damaged}: {why}; copy all of it again")
+    if checksum != kit.checksum:
+        reason = "a key has a wrong letter" if checksum else "its last line, `check = ...`, is missing"
+        raise Invalid(f"{damaged}: {reason}; copy all of it again")
     return kit
 
 
 def read_input(name: str) -> str:
-    """The text of a file, or of standard input for `-`. Questions then go to the terminal, if there is one."""
+    """Read a file, or standard input if `name` is `-`. In that case stdin is then reopened on the terminal, if there is
+    one, so that later prompts work."""
     if "\n" in name or "AGE-SECRET-KEY-" in name.upper():
         raise Invalid("give the name of a file with the private key or the kit, not the key itself")
     if name != "-":
@@ -190,11 +213,12 @@ def read_input(name: str) -> str:
 
 
 def read(name: str) -> Kit:
-    shown = "standard input" if name == "-" else name
-    kit, *others = _readings(read_input(name), shown)
-    if others:
+    """Read and parse the kit in a file, or on standard input if `name` is `-`."""
+    display_name = "standard input" if name == "-" else name
+    kit, *alternatives = _possible_kits(read_input(name), display_name)
+    if alternatives:
         print(
-            f"warning: {shown} has a line break within a folder, option or password, which may or may not have been a"
+            f"warning: {display_name} has a line break within a folder, option or password, which may or may not have been a"
             " space. If one of these does not work, join that line by hand",
             file=sys.stderr,
         )

@@ -1,4 +1,10 @@
-"""Whether and where a recovery kit is written, and which kits the owner keeps. Pure functions."""
+"""Decides whether and where `atoll setup` writes a recovery kit, and which old kits the user must keep. All functions
+are pure.
+
+A recovery kit is a text file with a cluster's keys and the locations and private keys of its backups. The cluster does
+not store those private keys, so a new kit can be complete only if setup is given the old one. An invitation is a
+similar file that lets a further machine join.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +27,18 @@ class SecretKind(Enum):
 
 
 class MissingSecret(NamedTuple):
-    """Why a kit would not open everything."""
+    """A secret that a kit would need to give access to all data, but lacks."""
 
-    missing: SecretKind
+    kind: SecretKind
     backup: str = ""
+    """The name of the backup that the secret is for, if any."""
 
 
-def find_missing_secret(kit: Kit, master: str | None) -> MissingSecret | None:
-    """`master`: the fingerprint of the key that the cluster uses."""
-    if master and master not in (fingerprint_of(bytes.fromhex(key)).hex() for key in kit.keys(MASTER)):
+def find_missing_secret(kit: Kit, master_fingerprint: str | None) -> MissingSecret | None:
+    """`master_fingerprint` identifies the master key that the cluster uses, if any."""
+    if master_fingerprint and master_fingerprint not in (
+        fingerprint_of(bytes.fromhex(key)).hex() for key in kit.keys(MASTER)
+    ):
         return MissingSecret(SecretKind.MASTER_KEY)
     for name, target in kit.backups.items():
         if target.encrypt_to and not kit.private_key_for(target):
@@ -39,25 +48,27 @@ def find_missing_secret(kit: Kit, master: str | None) -> MissingSecret | None:
     return None
 
 
-def earlier_keys(new: Kit, base: Kit) -> list[str]:
-    """A new kit keeps the keys of the one that it comes from."""
-    dropped = (f"{name}={key}" for name in KEYS for key in base.keys(name) if key not in new.keys(name))
-    return list(dict.fromkeys((*base.earlier_keys, *dropped))) if base.atoll == KIT else []
+def earlier_keys(new: Kit, old: Kit) -> list[str]:
+    """Return the replaced keys, as NAME=KEY, that a new kit must carry over from the old one so that no key is lost."""
+    dropped = (f"{name}={key}" for name in KEYS for key in old.keys(name) if key not in new.keys(name))
+    return list(dict.fromkeys((*old.earlier_keys, *dropped))) if old.atoll == KIT else []
 
 
 class KitRequest(NamedTuple):
-    """Why a run may write a kit."""
+    """The reasons that a run has to write a kit."""
 
     is_needed: bool
-    """The run must not go on without a complete kit."""
+    """The run must not continue without a complete kit."""
     is_asked: bool
-    """--kit wants a file, even if an equal kit exists."""
+    """--kit asks for a file, even if an identical kit exists."""
     adds_identity: bool
+    """--identity adds the private key of a backup."""
 
 
 def make_request(
     path: str | None, adds_identity: bool, is_repeated: bool, facts: Facts, state: SetupState
 ) -> KitRequest:
+    """`path` is the value of --kit. `is_repeated` is true if this run continues an interrupted one."""
     is_new_path = path is not None and path not in state.kits
     was_deleted = path is not None and not is_repeated and path not in facts.existing_files
     work = state.work
@@ -71,27 +82,30 @@ def make_request(
 class KitAction(Enum):
     WRITE = auto()
     NONE = auto()
-    """The owner's kit is up to date."""
+    """The user's kit is up to date."""
     POSTPONE = auto()
-    """The kit is outdated, but the owner of a reinstalled machine may have a newer one."""
+    """The kit given for a reinstallation is outdated, but the user may have a newer one."""
     ASK_FOR_OLD_KIT = auto()
-    """Something has changed, and only the old kit has the private keys of the backups."""
+    """Keys or backups have changed, and only the old kit has the backups' private keys."""
     SKIP_INCOMPLETE = auto()
+    """The kit would lack a secret. Warn, and continue without writing it."""
     REFUSE_INCOMPLETE = auto()
+    """The kit would lack a secret, and the run cannot do without it."""
 
 
 def choose_action(
-    new: Kit, own: Kit | None, state: SetupState, request: KitRequest, gap: MissingSecret | None
+    new: Kit, current: Kit | None, state: SetupState, request: KitRequest, missing: MissingSecret | None
 ) -> KitAction:
-    """`own`: the kit or invitation of this cluster that the run has read."""
+    """`new` is the kit that would be written. `current` is this cluster's kit or invitation, if the run has read
+    one."""
     if not request.is_asked:
-        if _is_up_to_date(new, own, state, request):
+        if _is_up_to_date(new, current, state, request):
             return KitAction.NONE
-        if own and state.work.task is Task.REINSTALL:
+        if current and state.work.task is Task.REINSTALL:
             return KitAction.POSTPONE
-        if state.edition and not (own or request.is_needed or request.adds_identity):
+        if state.edition and not (current or request.is_needed or request.adds_identity):
             return KitAction.ASK_FOR_OLD_KIT
-    if gap:
+    if missing:
         return (
             KitAction.REFUSE_INCOMPLETE
             if request.is_needed or request.adds_identity
@@ -100,32 +114,39 @@ def choose_action(
     return KitAction.WRITE
 
 
-def _is_up_to_date(new: Kit, own: Kit | None, state: SetupState, request: KitRequest) -> bool:
-    if own is None:
+def _is_up_to_date(new: Kit, current: Kit | None, state: SetupState, request: KitRequest) -> bool:
+    if current is None:
         return state.edition == new.edition and not request.is_needed
-    if own.atoll == INVITATION:
+    if current.atoll == INVITATION:
         return not request.is_needed
-    if own.drill != new.drill or (own.cluster not in ("", new.cluster)):
+    if current.drill != new.drill or (current.cluster not in ("", new.cluster)):
         return False
-    if state.work.task is not Task.REINSTALL and (own.secrets, own.options) != (new.secrets, new.options):
+    if state.work.task is not Task.REINSTALL and (current.secrets, current.options) != (
+        new.secrets,
+        new.options,
+    ):
         return False
-    credentials = [{name: target.credentials for name, target in kit.backups.items()} for kit in (own, new)]
-    return (own.edition, own.checksum, credentials[0]) == (new.edition, new.checksum, credentials[1])
+    credentials = [
+        {name: target.credentials for name, target in kit.backups.items()} for kit in (current, new)
+    ]
+    return (current.edition, current.checksum, credentials[0]) == (new.edition, new.checksum, credentials[1])
 
 
-def choose_path(wanted: str | None, facts: Facts, drill: bool, used: Collection[str]) -> str:
-    """SETUP-2. A path in `used` gets no other kit, as the owner may keep copies by name."""
-    names = numbered_names(wanted or f"{facts.home}/atoll-kit{'-drill' if drill else ''}")
-    return next(name for name in names if name not in facts.existing_files and name not in used)
+def choose_path(requested: str | None, facts: Facts, is_drill: bool, used_paths: Collection[str]) -> str:
+    """Return a path that overwrites no file (SETUP-2). Paths of earlier kits are avoided even if the files are gone,
+    because the user may keep copies under the same names."""
+    names = numbered_names(requested or f"{facts.home}/atoll-kit{'-drill' if is_drill else ''}")
+    return next(name for name in names if name not in facts.existing_files and name not in used_paths)
 
 
 class KitAdvice(Enum):
-    """What the owner is told to do with a kit. None stays on the machine, and only the last two are given up."""
+    """What the user is advised to do with a kit. No kit should stay on the machine, but only REPLACED and INVITATION
+    may be discarded."""
 
     NEW = auto()
     NEW_OF_DRILL = auto()
     OF_REAL_CLUSTER = auto()
-    """This cluster is only a drill."""
+    """Keep it: this cluster is only a drill (a trial restore), and the kit belongs to the real one."""
     NAMES_OTHER_BACKUP = auto()
     KEEP = auto()
     REPLACED = auto()
@@ -133,7 +154,10 @@ class KitAdvice(Enum):
 
 
 def choose_advice(old: Kit | None, new: Kit | None, host: Host, is_drill: bool) -> KitAdvice:
-    """SETUP-6. `old` is None if it is damaged. `new` is None unless this run has written and tried a kit."""
+    """Advise deleting the `old` kit only if the `new` one has all its keys and backups (SETUP-6).
+
+    `old` is None if it is damaged. `new` is None unless this run has written and tested a kit.
+    """
     if old is None:
         return KitAdvice.KEEP
     if old.atoll == INVITATION:
@@ -142,7 +166,7 @@ def choose_advice(old: Kit | None, new: Kit | None, host: Host, is_drill: bool) 
         return KitAdvice.OF_REAL_CLUSTER
     if new is None or not _all_keys(old) <= _all_keys(new):
         return KitAdvice.KEEP
-    if not all(_is_named(target, new.backups) for target in old.backups.values()):
+    if not all(_is_listed(target, new.backups) for target in old.backups.values()):
         return KitAdvice.NAMES_OTHER_BACKUP
     return KitAdvice.REPLACED
 
@@ -155,7 +179,7 @@ def _all_keys(kit: Kit) -> set[str]:
     }
 
 
-def _is_named(target: KitTarget, backups: Mapping[str, KitTarget]) -> bool:
+def _is_listed(target: KitTarget, backups: Mapping[str, KitTarget]) -> bool:
     return any(
         (other.place, other.encrypt_to) == (target.place, target.encrypt_to) for other in backups.values()
     )

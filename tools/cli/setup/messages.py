@@ -1,4 +1,9 @@
-"""The sentences for what `rules` and `kit_rules` decide."""
+"""The error messages, warnings and advice of `atoll setup`.
+
+`rules` and `kit_rules` return their decisions as enums, and this module turns them into text. In these texts, a kit is
+the recovery kit, the file with a cluster's keys. A drill is a restored cluster that only reads the backup; with
+--no-drill it takes over writing it.
+"""
 
 from __future__ import annotations
 
@@ -33,17 +38,17 @@ INCOMPLETE = (
 )
 MIRROR = "1 disk; if the machine starts without it, Atoll waits for a command that `atoll status` prints"
 RESTORE_REFUSED = "RestoreRefused"
-"""The code of an error that no repetition removes."""
+"""The code of an error that running setup again cannot fix."""
 PASTED = "-"
-"""In place of the path of a kit that is in no file."""
-_START_ANEW = f"If all its disks are lost for good, put its files aside first: {MOVE_FILES_ASIDE}"
+"""Used as the path of a kit that was read from standard input."""
+_START_OVER = f"If all its disks are lost for good, put its files aside first: {MOVE_FILES_ASIDE}"
 _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISK_OF_OTHER_CLUSTER: (
         Conflict,
         "{disk} belongs to another cluster than this {given}; give that cluster's, or use empty disks. A drill"
         " has a kit of its own",
     ),
-    Refusal.KEYS_OF_OTHER_CLUSTER: (Conflict, "{etc} has the keys of another cluster. " + _START_ANEW),
+    Refusal.KEYS_OF_OTHER_CLUSTER: (Conflict, "{etc} has the keys of another cluster. " + _START_OVER),
     Refusal.NO_DISKS_GIVEN: (
         Invalid,
         "give a directory on each disk, as in: sudo atoll setup /mnt/disk1 /mnt/disk2",
@@ -51,7 +56,7 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISKS_MISSING: (
         Conflict,
         "this machine belongs to a cluster, but none of its disks is there. Mount them, or join with new"
-        f" ones: {INVITE_COMMAND.format('OTHER-MACHINE')}\n{_START_ANEW}",
+        f" ones: {INVITE_COMMAND.format('OTHER-MACHINE')}\n{_START_OVER}",
     ),
     Refusal.UNFINISHED_KIT_MISSING: (
         Invalid,
@@ -157,13 +162,17 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
 
 
 def refusal_error(refusal: Refusal, facts: Facts, state: SetupState, place: str = "") -> AtollError:
-    kind, text = _REFUSALS[refusal]
-    time, given = state.at or state.target_at or "the newest time", facts.given_kit and facts.given_kit.atoll
-    return kind(
-        text.format(
+    """`place` is the address, zone or backup location that the refusal is about."""
+    error_type, template = _REFUSALS[refusal]
+    time, kit_kind = (
+        state.at or state.target_at or "the newest time",
+        facts.given_kit and facts.given_kit.atoll,
+    )
+    return error_type(
+        template.format(
             place=place,
             disk=facts.host.member_dir,
-            given=given,
+            given=kit_kind,
             etc=system.ETC,
             kit=state.work.kit,
             time=time,
@@ -178,29 +187,30 @@ def shared_folder_warning(name: str, zone: str) -> str:
     )
 
 
-def restore_refused_error(why: str) -> AtollError:
+def restore_refused_error(reason: str) -> AtollError:
     return Conflict(
-        f"{why}.\nThis setup cannot be finished. Copy out what you have stored here since, and run: {MOVE_FILES_ASIDE}\nThen"
+        f"{reason}.\nThis setup cannot be finished. Copy out what you have stored here since, and run: {MOVE_FILES_ASIDE}\nThen"
         " repeat the command with empty disks",
         code=RESTORE_REFUSED,
     )
 
 
 def pinned_mount_text(mount: Path, *, is_in_use: bool) -> str:
-    better = Path("/mnt", "disk" if mount == Path("/mnt") else mount.name)
+    """Explain why a disk should not be mounted directly below /, and how to move it."""
+    suggested = Path("/mnt", "disk" if mount == Path("/mnt") else mount.name)
     problem = (
         f"the disk at {mount} is mounted directly below /, where the service does not notice that it is replaced, and"
         " may not start once it has failed"
     )
     if not is_in_use:
-        return f"{problem}; mount it at {better}, and give that path"
-    if better.is_relative_to(mount):  # no link can take its place
+        return f"{problem}; mount it at {suggested}, and give that path"
+    if suggested.is_relative_to(mount):  # the mount is /mnt itself, which a symlink cannot replace
         return (
             f"{problem}; run `systemctl stop atoll` before you unmount it, and start the service afterwards"
         )
     return (
-        f"{problem}. To move it: run `systemctl stop atoll`, mount it at {better}, also in /etc/fstab, and run"
-        f" `rmdir {shlex.quote(str(mount))} && ln -s {shlex.join([str(better), str(mount)])} && atoll setup`"
+        f"{problem}. To move it: run `systemctl stop atoll`, mount it at {suggested}, also in /etc/fstab, and run"
+        f" `rmdir {shlex.quote(str(mount))} && ln -s {shlex.join([str(suggested), str(mount)])} && atoll setup`"
     )
 
 
@@ -212,31 +222,33 @@ def newer_backup_error(place: str) -> AtollError:
     )
 
 
-def takeover_error(why: AtollError, place: str, state: SetupState) -> AtollError:
-    """Adds the commands for the ways that `why` names."""
-    again = ["sudo", "atoll", "backup", "restore", "--from", place, "--identity", "KIT"]
-    again += ["--at", state.at.isoformat()] if state.at else []
-    anew = f"For a new cluster on this machine: {MOVE_FILES_ASIDE}; then, with empty disks: {RESTORE_COMMAND}"
-    ways = {
-        "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(again)}; then run this command again.\n{anew}",
-        "OtherBackupIsNewer": anew,
-    }.get(why.code, "If the backup has moved, add --backup PLACE.")
-    text = f"this remains a drill: {why}\n{ways}\nTo keep this cluster without that backup, add --backup NEW-PLACE."
-    return Conflict(text) if isinstance(why, Conflict) else Invalid(text)
+def takeover_error(cause: AtollError, place: str, state: SetupState) -> AtollError:
+    """Explain that the drill cannot take over the backup at `place`, and add the commands that fit the `cause`."""
+    restore_command = ["sudo", "atoll", "backup", "restore", "--from", place, "--identity", "KIT"]
+    restore_command += ["--at", state.at.isoformat()] if state.at else []
+    start_over = (
+        f"For a new cluster on this machine: {MOVE_FILES_ASIDE}; then, with empty disks: {RESTORE_COMMAND}"
+    )
+    remedies = {
+        "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(restore_command)}; then run this command again.\n{start_over}",
+        "OtherBackupIsNewer": start_over,
+    }.get(cause.code, "If the backup has moved, add --backup PLACE.")
+    text = f"this remains a drill: {cause}\n{remedies}\nTo keep this cluster without that backup, add --backup NEW-PLACE."
+    return Conflict(text) if isinstance(cause, Conflict) else Invalid(text)
 
 
-def missing_secret_text(gap: MissingSecret, kit: Kit) -> str:
-    match gap.missing:
+def missing_secret_text(missing: MissingSecret, kit: Kit) -> str:
+    match missing.kind:
         case SecretKind.MASTER_KEY:
             return "needs the master key, which this machine lacks; run this on another one"
         case SecretKind.PRIVATE_KEY:
-            return f"needs the private key of the backup {gap.backup}; give --from OLD-KIT or --identity backup.key"
+            return f"needs the private key of the backup {missing.backup}; give --from OLD-KIT or --identity backup.key"
         case SecretKind.CREDENTIALS:
-            to = kit.backups[gap.backup].to
+            to = kit.backups[missing.backup].to
             return f"needs the credentials for {to}; give it as --backup, with --backup-credentials-file"
 
 
-_FATES: Mapping[KitAdvice, str] = {
+_ADVICE: Mapping[KitAdvice, str] = {
     KitAdvice.NEW: "\nThe recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
     "\nPut it into a password manager, and then delete it from this machine.",
     KitAdvice.NEW_OF_DRILL: "\nThe kit of this drill is {}. It replaces no other kit, but has your real keys, too."
@@ -249,9 +261,9 @@ _FATES: Mapping[KitAdvice, str] = {
 }
 
 
-def advice_lines(fates: Mapping[str, KitAdvice]) -> Iterator[str]:
-    for fate, text in _FATES.items():
-        if paths := [path for path in fates if fates[path] is fate]:
+def advice_lines(advice_by_path: Mapping[str, KitAdvice]) -> Iterator[str]:
+    for advice, text in _ADVICE.items():
+        if paths := [path for path in advice_by_path if advice_by_path[path] is advice]:
             yield text.format(
                 ", ".join("the kit that you gave" if path == PASTED else path for path in paths)
             )

@@ -1,4 +1,9 @@
-"""The options of `atoll serve`, as atoll.toml spells them."""
+"""Reads, converts and edits the options of `atoll serve`, for `atoll setup`.
+
+Options come from atoll.toml, from the service's environment file, and from the data disks, where each peer stores the
+options that it last ran with. This module converts all of them to one form, `Options`: a dict with the names that
+atoll.toml uses, such as `public-url`.
+"""
 
 from __future__ import annotations
 
@@ -27,15 +32,19 @@ SECRET_FILES = {
     "alert": ("alert", "alert"),
     SMTP_PASSWORD: ("smtp-password-file", "smtp-password"),
 }
-"""For each secret, its option and its file in /etc/atoll."""
+"""For each secret: the option that names its file, and the default name of that file in /etc/atoll."""
 PER_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
-"""A kit has them, for a reinstalled system only."""
+"""Options that a recovery kit records only to reinstall the same machine. No other machine gets them."""
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
-_NAMES = {field: option.flag.partition("/")[0][2:] for field, option in OPTIONS.items() if option.flag}
-REMEMBERED = {name for field, name in _NAMES.items() if OPTIONS[field].remembered}
+"""Options that send messages. A drill, which is a trial restore next to the real cluster, runs without them."""
+_NAME_BY_FIELD = {
+    field: option.flag.partition("/")[0][2:] for field, option in OPTIONS.items() if option.flag
+}
+REMEMBERED = {name for field, name in _NAME_BY_FIELD.items() if OPTIONS[field].remembered}
+"""Options that a peer stores on its disk, and uses again at its next start."""
 SHARED = {*REMEMBERED, "port", "replicas", "chunk-size", "partition-power"}
 SHARED -= {"host", "advertise", "zone", "name", "capacity", *(option for option, _ in SECRET_FILES.values())}
-"""What all machines have alike, apart from secrets."""
+"""Options that are the same on all machines of a cluster, except for secrets."""
 NEW_FILE = (
     "# The options of `atoll serve` (docs/settings.md). After a change: systemctl restart atoll\n[serve]\n"
 )
@@ -47,7 +56,7 @@ def from_file(path: Path) -> Options:
 
 
 def from_environment(text: str) -> Options:
-    """The ATOLL_* variables in an environment file of systemd."""
+    """Parse the ATOLL_* variables in the text of a systemd environment file."""
     options: Options = {}
     for variable, value in re.findall(r"""(?m)^\s*ATOLL_(\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)""", text):
         name = variable.lower().replace("_", "-")
@@ -58,40 +67,49 @@ def from_environment(text: str) -> Options:
 
 
 def from_disk(remembered: Mapping[str, Any]) -> Options:
-    """Those that a disk remembers, unless they are defaults or its own."""
+    """Convert the PeerConfig fields that a disk has stored. Defaults, and values specific to that disk, are left
+    out."""
     options: Options = {}
     for field in fields(PeerConfig):
         value = remembered.get(field.name, field.default)
         if value != field.default and field.name not in ("name", "peer_port", "capacity_bytes"):
             unit = "s" * (OPTIONS[field.name].unit == "s")
-            options[_NAMES[field.name]] = value if isinstance(value, bool) else f"{value}{unit}"
+            options[_NAME_BY_FIELD[field.name]] = value if isinstance(value, bool) else f"{value}{unit}"
     return options
 
 
-def overlay(below: Options, above: Options) -> Options:
-    """Both together. As in `atoll serve`, one kind of TLS or of master key displaces the other."""
-    rivals = ({"tls", "tls-cert", "tls-key"}, {"encryption-key-file", KEY_COMMAND})
-    displaced = {name for group in rivals if not group.isdisjoint(above) for name in group}
-    return {name: value for name, value in below.items() if name not in displaced} | above
+def overlay(base: Options, overrides: Options) -> Options:
+    """Merge two sets of options. As in `atoll serve`, overriding one way to configure TLS or the master key drops the
+    other ways."""
+    exclusive_groups = ({"tls", "tls-cert", "tls-key"}, {"encryption-key-file", KEY_COMMAND})
+    displaced = {name for group in exclusive_groups if not group.isdisjoint(overrides) for name in group}
+    return {name: value for name, value in base.items() if name not in displaced} | overrides
 
 
 def peer_config_fields(options: Options) -> dict[str, Any]:
-    """The fields of PeerConfig, but for lists of places, and secrets."""
-    given: dict[str, Any] = {}
-    for field, name in (("s3_port", "port"), ("api_port", "port"), ("peer_port", "port"), *_NAMES.items()):
+    """Convert options to keyword arguments of PeerConfig. Directories, seed addresses, secrets and one-time options are
+    left out."""
+    config_fields: dict[str, Any] = {}
+    for field, name in (
+        ("s3_port", "port"),
+        ("api_port", "port"),
+        ("peer_port", "port"),
+        *_NAME_BY_FIELD.items(),
+    ):
         option, value = OPTIONS[field], options.get(name)
         if value is None or name in ("data", "join") or re.match("root-|first-user|found|replace", name):
             continue
         try:
             if name == "port":
-                given[field] = int(value) + len(given)
+                # The three port fields come first, and get port, port + 1 and port + 2.
+                config_fields[field] = int(value) + len(config_fields)
             elif option.kind is bool:
-                given[field] = str(value).lower() in ("true", "yes", "on", "1")
+                config_fields[field] = str(value).lower() in ("true", "yes", "on", "1")
             else:
-                given[field] = option.value(value) if option.unit else option.kind(as_text(value))
+                config_fields[field] = option.value(value) if option.unit else option.kind(as_text(value))
         except ValueError:
             raise Invalid(f"the option {name} must be a number; correct it in atoll.toml") from None
-    return given
+    return config_fields
 
 
 def as_text(value: str | list[str]) -> str:
@@ -99,19 +117,22 @@ def as_text(value: str | list[str]) -> str:
 
 
 def edit_toml(text: str, changes: Options) -> str:
-    """atoll.toml with these options; None removes one. Its comments and other lines stay."""
-    wanted = tomllib.loads(text)
-    table = "peer" if "peer" in wanted and "serve" not in wanted else "serve"
-    if changes and table not in wanted:
-        text, wanted[table] = f"{text}\n[{table}]\n", {}
+    """Apply `changes` to the text of atoll.toml, keeping its comments and other lines. A value of None removes an
+    option."""
+    # tomllib cannot write, so we edit the text with regular expressions. The same changes are made to the parsed
+    # document, and the edit is accepted only if both agree.
+    expected = tomllib.loads(text)
+    table = "peer" if "peer" in expected and "serve" not in expected else "serve"
+    if changes and table not in expected:
+        text, expected[table] = f"{text}\n[{table}]\n", {}
     for name, value in reversed(changes.items()):
-        for spelling in {name, name.replace("-", "_")} & wanted[table].keys():
-            del wanted[table][spelling]
+        for spelling in {name, name.replace("-", "_")} & expected[table].keys():
+            del expected[table][spelling]
             text = re.sub(rf'(?m)^[ \t]*{spelling}\s*=\s*(\[("[^"]*"|[^\]"])*\])?.*\n?', "", text)
         if value is not None and (header := re.search(rf"(?m)^\s*\[\s*{table}\s*\].*", text)):
             text = f"{text[: header.end()]}\n{toml_assignment(name, value)}{text[header.end() :]}"
-        wanted[table] |= {} if value is None else {name: value}
+        expected[table] |= {} if value is None else {name: value}
     with suppress(tomllib.TOMLDecodeError):
-        if tomllib.loads(text) == wanted:
+        if tomllib.loads(text) == expected:
             return text
     raise Invalid(f"atoll.toml cannot be edited safely; put each option on a line of its own below [{table}]")

@@ -1,4 +1,11 @@
-"""What a run does: its task, address, zone, drill, keys and --backup. Pure functions; `words` has the sentences."""
+"""The decisions of `atoll setup`: its task, address, zone, drill phase and keys, and what --backup does.
+
+All functions are pure. Most return either a decision or a `Refusal`, which `messages` turns into an error.
+
+A *kit* is a text file with a cluster's keys and backups: a recovery kit, or an invitation for a further machine. A
+*drill* is a restored cluster that only reads the old cluster's backup. With --no-drill it *takes over* that backup,
+which means that it begins to write it. A backup's *place* is its folder or S3 URL.
+"""
 
 from __future__ import annotations
 
@@ -57,17 +64,22 @@ class Refusal(Enum):
 
 
 def belongs_to(host: Host, kit: Kit) -> bool:
-    """The kit's checksum does not cover the cluster's id, so a mistyped id must not make a good kit useless."""
-    shared = {
+    """Whether the kit is for this machine's cluster.
+
+    The kit's checksum does not cover the cluster id, and a typo there must not make a good kit useless. So matching
+    keys, or a very similar id, are enough.
+    """
+    shared_keys = {
         name for name in (CLUSTER, ROOT) if set(kit.keys(name)) & set(host.secrets.get(name, "").split())
     }
     if not (host.cluster and kit.cluster):
-        return CLUSTER in shared
-    return shared == {CLUSTER, ROOT} or SequenceMatcher(None, host.cluster, kit.cluster).ratio() > 0.75
+        return CLUSTER in shared_keys
+    return shared_keys == {CLUSTER, ROOT} or SequenceMatcher(None, host.cluster, kit.cluster).ratio() > 0.75
 
 
 def state_applies(facts: Facts, state: SetupState) -> bool:
-    """False if earlier runs have put no key to use, and this one does not continue them: they are then forgotten."""
+    """Whether the state saved by earlier runs still counts. It is discarded if those runs put no key to use and this
+    run does not continue them."""
     if facts.host.member_dir or CLUSTER in facts.host.secrets:
         return True
     if facts.unfinished_kit is None:
@@ -78,154 +90,169 @@ def state_applies(facts: Facts, state: SetupState) -> bool:
     )
 
 
-def choose_task(host: Host, state: SetupState, given: Kit | None) -> Task | Refusal:
-    if given and not belongs_to(host, given) and given.checksum != state.source:
+def choose_task(host: Host, state: SetupState, given_kit: Kit | None) -> Task | Refusal:
+    if given_kit and not belongs_to(host, given_kit) and given_kit.checksum != state.source:
         if host.member_dir:
             return Refusal.DISK_OF_OTHER_CLUSTER
         if host.secrets.keys() & KEYS:
             return Refusal.KEYS_OF_OTHER_CLUSTER
     if state.work.task is not Task.UPDATE:
-        return state.work.task  # SETUP-3
+        return state.work.task  # finish the interrupted run (SETUP-3)
     if not host.disks:
         return Refusal.NO_DISKS_GIVEN
     if host.member_dir:
         return Task.UPDATE if host.is_installed else Task.REINSTALL
-    if given and given.atoll == INVITATION:
+    if given_kit and given_kit.atoll == INVITATION:
         return Task.JOIN
-    if host.has_served or "join" in host.configured or (given and CLUSTER in host.secrets):
+    # The disks look empty. If the machine was in a cluster before, they are probably just not mounted.
+    if host.has_served or "join" in host.configured or (given_kit and CLUSTER in host.secrets):
         return Refusal.DISKS_MISSING
-    return Task.RESTORE if given else Task.CREATE
+    return Task.RESTORE if given_kit else Task.CREATE
 
 
 # --- --advertise and --zone
 
 
-def choose_address(facts: Facts, task: Task, wanted: str | None, listening: str) -> Options | Refusal:
-    """The options for --advertise. `listening` is the service's --host."""
+def choose_address(facts: Facts, task: Task, requested: str | None, listen_host: str) -> Options | Refusal:
+    """Return the options to set for --advertise, whose value is `requested`. `listen_host` is the service's --host."""
     host = facts.host
-    if wanted is None:
+    if requested is None:
         needs_vpn = task is Task.REINSTALL and host.member_dir and host.disks[host.member_dir].own_vpn
         return Refusal.VPN_MISSING if needs_vpn and not facts.addresses else {}
-    if not is_address(wanted):
+    if not is_address(requested):
         return Refusal.NOT_AN_ADDRESS
-    if is_loopback(wanted) or is_wildcard(wanted):
+    if is_loopback(requested) or is_wildcard(requested):
         return Refusal.ADDRESS_UNREACHABLE
-    if wanted not in facts.addresses:
+    if requested not in facts.addresses:
         return Refusal.ADDRESS_MISSING
-    if listening not in (wanted, "::" if ":" in wanted else "0.0.0.0"):
+    if listen_host not in (requested, "::" if ":" in requested else "0.0.0.0"):
         return Refusal.ADDRESS_NOT_SERVED
-    return {"advertise": wanted}
+    return {"advertise": requested}
 
 
-def choose_zone(facts: Facts, task: Task, wanted: str | None) -> Options | Refusal:
-    """The options for --zone. Disks are named after the host, so that the machines of a zone can be told apart.
+def choose_zone(facts: Facts, task: Task, zone: str | None) -> Options | Refusal:
+    """Return the options to set for --zone. They also name the disks after the host, to tell the machines of one zone
+    apart.
 
-    Disks do not remember that their zone was chosen, and machines that merely have one name are given separate zones.
-    So a reinstalled system states its zone again, unless that is its host name.
+    Disks do not record whether their zone was chosen explicitly, and machines that merely share a name are put into
+    separate zones. So a reinstalled system sets its zone explicitly again, unless the zone is just its host name.
     """
     host = facts.host
-    if wanted is not None and not re.fullmatch(r"\w[\w.-]{0,62}", wanted, re.ASCII):
+    if zone is not None and not re.fullmatch(r"\w[\w.-]{0,62}", zone, re.ASCII):
         return Refusal.NOT_A_ZONE
-    is_one_zone = {seen.zone for seen in host.disks.values() if seen.member} == {host.name}
+    is_one_zone = {disk.zone for disk in host.disks.values() if disk.member} == {host.name}
     if (
         task is Task.REINSTALL
         and is_one_zone
         and host.name != facts.hostname
         and "zone" not in host.configured
     ):
-        wanted = wanted or host.name
+        zone = zone or host.name
     name = host.configured.get("name", facts.hostname.partition(".")[0])
-    return {"zone": wanted, "name": name} if wanted else {}
+    return {"zone": zone, "name": name} if zone else {}
 
 
-def check_rezoning(before: str, after: str, cluster: ClusterFacts | None) -> Refusal | None:
-    """A backup to a folder is written by any machine of the zone that it names."""
+def check_rezoning(old_zone: str, new_zone: str, cluster: ClusterFacts | None) -> Refusal | None:
+    """Refuse to change zones if either has a backup folder, because any machine of the named zone may write that
+    backup."""
     if cluster is None:
         return Refusal.ZONE_NEEDS_CLUSTER
-    writers = {target.machine for target in cluster.backups.values()}
-    return Refusal.ZONE_HAS_BACKUP if writers & {before, after} else None
+    writer_zones = {target.machine for target in cluster.backups.values()}
+    return Refusal.ZONE_HAS_BACKUP if writer_zones & {old_zone, new_zone} else None
 
 
 # --- the drill
 
 
-def next_drill_phase(now: DrillPhase, wish: bool | None, base: Kit) -> DrillPhase | Refusal:
-    """`wish` is --drill or --no-drill. Every restore begins as a drill, and no drill begins again once it ends."""
-    if wish is True and now is not DrillPhase.RUNNING:
+def next_drill_phase(phase: DrillPhase, drill_flag: bool | None, kit: Kit) -> DrillPhase | Refusal:
+    """`drill_flag` is True for --drill and False for --no-drill. Every restore starts as a drill, and a drill that has
+    ended cannot start again."""
+    if drill_flag is True and phase is not DrillPhase.RUNNING:
         return Refusal.TOO_LATE_FOR_DRILL
-    if wish is False and now is DrillPhase.RUNNING:
-        return DrillPhase.ENDING if base.secrets else Refusal.DRILL_NEEDS_KIT
-    return now
+    if drill_flag is False and phase is DrillPhase.RUNNING:
+        return DrillPhase.ENDING if kit.secrets else Refusal.DRILL_NEEDS_KIT
+    return phase
 
 
 def is_reinstalled_drill(host: Host, kit: Kit) -> bool:
-    """After a reinstallation only the kit says so. Disks that remember alerts show that the drill has ended since."""
+    """After a reinstallation, only the kit shows that the cluster is a drill. But if the disks have stored options that
+    send alerts or mail, the drill has ended since the kit was written."""
     return kit.drill and host.options.keys().isdisjoint(NOT_IN_A_DRILL)
 
 
-def concerns_restore(state: SetupState, given: Kit | None, wish: bool | None) -> bool:
-    """Whether a run restores, ends a drill, or repeats such a command. `wish` is --drill or --no-drill."""
-    has_old_kit = given is not None and given.checksum == state.source
-    return has_old_kit or wish is not None or state.work.resumes
+def concerns_restore(state: SetupState, given_kit: Kit | None, drill_flag: bool | None) -> bool:
+    """Whether this run restores, ends a drill, or repeats a command that did. `drill_flag` is --drill or --no-drill."""
+    has_old_kit = given_kit is not None and given_kit.checksum == state.source
+    return has_old_kit or drill_flag is not None or state.work.resumes
 
 
 class TakeoverCheck(Enum):
-    """What a run must find out about the restored backup before it changes anything."""
+    """Whether a run must check, before any change, that the cluster may take over the restored backup."""
 
     NONE = auto()
     REQUIRED = auto()
-    """The run is refused unless the cluster may take the backup over."""
+    """If the check fails, the run is refused."""
     OPTIONAL = auto()
-    """If it may not, the new backup of this run takes its place."""
+    """If the check fails, the run continues with only the new backup that it adds."""
 
 
 def choose_takeover_check(
-    state: SetupState, kit: Kit, existing: Collection[str] | None, was_ending: bool
+    state: SetupState, kit: Kit, cluster_backups: Collection[str] | None, was_ending: bool
 ) -> TakeoverCheck | Refusal:
-    """`existing`: the cluster's backups, if it answers. `was_ending`: an earlier run began to end the drill."""
+    """`cluster_backups` is None if the cluster does not answer. `was_ending` is true if an earlier run began to end the
+    drill."""
+    # `state.inherits` is the name of the restored backup, until it has been taken over.
     if state.drill_phase is not DrillPhase.ENDING or not state.inherits or state.work.task is Task.RESTORE:
         return TakeoverCheck.NONE
-    if existing is None:
+    if cluster_backups is None:
         return TakeoverCheck.NONE if was_ending else Refusal.DRILL_NOT_ANSWERING
-    if state.inherits in existing:
+    if state.inherits in cluster_backups:
         return TakeoverCheck.NONE
     if state.inherits not in kit.backups:
         return Refusal.DRILL_NEEDS_KIT
     return TakeoverCheck.OPTIONAL if state.work.backup else TakeoverCheck.REQUIRED
 
 
-_OF_THE_CHOICE = (CaveatKind.OTHER_IN_FUTURE, CaveatKind.OTHER_WRITER, CaveatKind.OTHERS_UNNAMED)
+_FIRST_COMPARISON_ONLY = (CaveatKind.OTHER_IN_FUTURE, CaveatKind.OTHER_WRITER, CaveatKind.OTHERS_UNNAMED)
 
 
 def topic_of(caveat: Caveat) -> str:
-    """Usually the place of another backup. "" for what only the first comparison finds."""
-    return "" if caveat.kind in _OF_THE_CHOICE else caveat.names[0]
+    """The key under which a warning about missing data is stored, usually the place of the other backup that has the
+    data. It is "" for warnings that only the comparison at restore time can produce."""
+    return "" if caveat.kind in _FIRST_COMPARISON_ONLY else caveat.names[0]
 
 
 def topics_to_keep(verdict: Verdict) -> set[str]:
-    """What an earlier comparison has found stays, unless this one could look at it again."""
-    unread = (CaveatKind.OTHER_UNREADABLE, CaveatKind.OTHER_UNKNOWN)
-    return {"", *(topic_of(caveat) for caveat in verdict.caveats + verdict.notes if caveat.kind in unread)}
+    """The topics whose stored warnings remain valid, because the new comparison of the backups could not re-examine
+    them."""
+    unreadable_kinds = (CaveatKind.OTHER_UNREADABLE, CaveatKind.OTHER_UNKNOWN)
+    return {
+        "",
+        *(topic_of(caveat) for caveat in verdict.caveats + verdict.notes if caveat.kind in unreadable_kinds),
+    }
 
 
 # --- the keys (SETUP-2)
 
 
 def choose_keys(
-    facts: Facts, work: PendingWork, own: Kit, base: Kit, encrypt: bool | None
+    facts: Facts, work: PendingWork, own_kit: Kit, base_kit: Kit, encrypt: bool | None
 ) -> dict[str, str] | Refusal:
-    """The machine's secrets, with the keys that it is to have. `own` has this cluster's keys, or is empty. `base` may
-    be the kit of the cluster that is restored, whose keys are never used again."""
+    """Return the machine's secrets, including the cluster, master and root keys that it should have.
+
+    `own_kit` has this cluster's keys, or is empty. `base_kit` may be the kit of a cluster that is being restored. Its
+    keys are never reused; it only decides whether encryption is on by default.
+    """
     host = facts.host
     if _has_broken_master_key(facts, work.task):
         return Refusal.MASTER_KEY_UNREADABLE
-    keys = {**host.secrets, MASTER: "\n".join(_master_keys(host, work.task, own))}
-    keys[CLUSTER] = "\n".join(_cluster_keys(host, own)) or facts.fresh_keys[CLUSTER]
+    keys = {**host.secrets, MASTER: "\n".join(_master_keys(host, work.task, own_kit))}
+    keys[CLUSTER] = "\n".join(_cluster_keys(host, own_kit)) or facts.fresh_keys[CLUSTER]
     if work.task.creates_cluster and not work.has_root_key:
-        keys[ROOT] = own.secrets.get(ROOT) or facts.fresh_keys[ROOT]
-    may_choose = work.task is Task.RESTORE or (work.task is Task.CREATE and not host.member_dir)
-    by_default = MASTER in base.secrets or not base.secrets
-    if may_choose and not keys[MASTER] and (by_default if encrypt is None else encrypt):
+        keys[ROOT] = own_kit.secrets.get(ROOT) or facts.fresh_keys[ROOT]
+    may_choose_encryption = work.task is Task.RESTORE or (work.task is Task.CREATE and not host.member_dir)
+    encrypts_by_default = MASTER in base_kit.secrets or not base_kit.secrets
+    if may_choose_encryption and not keys[MASTER] and (encrypts_by_default if encrypt is None else encrypt):
         keys[MASTER] = facts.fresh_keys[MASTER]
     if MASTER in host.unreadable and not keys[MASTER]:
         return Refusal.MASTER_KEY_MISSING
@@ -235,28 +262,31 @@ def choose_keys(
 
 
 def _has_broken_master_key(facts: Facts, task: Task) -> bool:
-    """A file that is there but unreadable may hold a key that no kit has, so it must not be replaced."""
-    host, (option, usual) = facts.host, SECRET_FILES[MASTER]
-    is_named = KEY_COMMAND in host.options or host.options.get(option) in facts.existing_files
-    is_there = (is_named and task is Task.UPDATE) or str(system.ETC / usual) in facts.existing_files
-    return MASTER in host.unreadable and is_there
+    """A key file that exists but is unreadable may hold a key that no kit has, so it must not be replaced."""
+    host, (option, default_file) = facts.host, SECRET_FILES[MASTER]
+    is_configured = KEY_COMMAND in host.options or host.options.get(option) in facts.existing_files
+    exists = (is_configured and task is Task.UPDATE) or str(system.ETC / default_file) in facts.existing_files
+    return MASTER in host.unreadable and exists
 
 
-def _master_keys(host: Host, task: Task, own: Kit) -> list[str]:
-    """The newest first. A running machine takes none from a kit, which may be outdated."""
-    held = host.secrets.get(MASTER, "").splitlines()
-    if task is Task.REINSTALL:  # an outdated kit may have been tried just before
-        held = [key for key in held if f"{MASTER}={key}" not in own.earlier_keys]
-    more = [key for key in own.keys(MASTER) if key not in held]
+def _master_keys(host: Host, task: Task, own_kit: Kit) -> list[str]:
+    """Return the master keys, the newest first. A running machine normally accepts none from a recovery kit, which may
+    be outdated."""
+    on_host = host.secrets.get(MASTER, "").splitlines()
+    if task is Task.REINSTALL:  # an earlier attempt may have installed keys from an outdated kit
+        on_host = [key for key in on_host if f"{MASTER}={key}" not in own_kit.earlier_keys]
+    only_in_kit = [key for key in own_kit.keys(MASTER) if key not in on_host]
     if task is not Task.UPDATE:
-        return more + held
-    return held + more if MASTER in host.unreadable or own.atoll == INVITATION else held
+        return only_in_kit + on_host
+    return on_host + only_in_kit if MASTER in host.unreadable or own_kit.atoll == INVITATION else on_host
 
 
-def _cluster_keys(host: Host, own: Kit) -> list[str]:
-    held = host.secrets.get(CLUSTER, "")
-    was_replaced_meanwhile = f"{CLUSTER}={held}" in own.earlier_keys
-    return own.keys(CLUSTER) + held.splitlines() if was_replaced_meanwhile or not held else held.splitlines()
+def _cluster_keys(host: Host, own_kit: Kit) -> list[str]:
+    on_host = host.secrets.get(CLUSTER, "")
+    was_replaced = f"{CLUSTER}={on_host}" in own_kit.earlier_keys
+    return (
+        own_kit.keys(CLUSTER) + on_host.splitlines() if was_replaced or not on_host else on_host.splitlines()
+    )
 
 
 # --- --backup
@@ -264,13 +294,14 @@ def _cluster_keys(host: Host, own: Kit) -> list[str]:
 
 class BackupChange(Enum):
     KEEP = auto()
-    """The kit has this place already."""
+    """The kit already has a backup at this place."""
     MOVE = auto()
-    """A backup that the cluster does not write yet gets this place, and keeps its key."""
+    """A backup that the cluster does not write yet is pointed to this place, and keeps its key."""
     ADD = auto()
-    """A new backup, with a new key."""
+    """A new backup is added, with a new key."""
     RESTART = auto()
-    """The place of a backup is empty, so that begins anew. It keeps its name and key, and so the kit stays valid."""
+    """The place of an existing backup is empty, so the backup starts over. It keeps its name and key, so the kit stays
+    valid."""
 
 
 class BackupChoice(NamedTuple):
@@ -279,33 +310,38 @@ class BackupChoice(NamedTuple):
 
 
 def choose_backup(
-    wanted: KitTarget,
-    found: PlaceStatus | BackupAtPlace,
+    requested: KitTarget,
+    at_place: PlaceStatus | BackupAtPlace,
     state: SetupState,
     backups: Mapping[str, KitTarget],
-    existing: Collection[str],
+    cluster_backups: Collection[str],
 ) -> BackupChoice | Refusal:
-    """Which of the kit's `backups` --backup means. The cluster writes those in `existing`."""
-    work, inherited = state.work, backups.get(state.inherits)
+    """Decide which backup --backup refers to, and what happens to it.
+
+    `at_place` is what a probe found at the requested place. `backups` are those in the kit, and `cluster_backups` names
+    the ones that the cluster already writes.
+    """
+    work, restored = state.work, backups.get(state.inherits)
     for name, target in backups.items():
-        if name in existing and target.to == wanted.to:
-            return _choose_for_existing(name, target, found)
-        if name not in existing and target.place == wanted.place:
+        if name in cluster_backups and target.to == requested.to:
+            return _choose_for_existing(name, target, at_place)
+        if name not in cluster_backups and target.place == requested.place:
             return BackupChoice(BackupChange.KEEP, name)
-    if state.inherits and not inherited:
+    if state.inherits and not restored:
         return Refusal.DRILL_NEEDS_KIT
     if (
-        inherited
+        restored
         and state.drill_phase is DrillPhase.ENDING
-        and state.inherits not in existing
-        and _holds(found, inherited)
+        and state.inherits not in cluster_backups
+        and _is_same_backup(at_place, restored)
     ):
         return BackupChoice(BackupChange.MOVE, state.inherits)
-    if work.backup and work.backup not in existing:
+    # An interrupted run began with this backup, and the user now gives another place for it.
+    if work.backup and work.backup not in cluster_backups:
         return BackupChoice(BackupChange.MOVE, work.backup)
-    if work.task is Task.RESTORE and backups:  # prefer a folder for a folder, and a store for a store
+    if work.task is Task.RESTORE and backups:  # the backup has moved; match folder to folder, and URL to URL
         return BackupChoice(
-            BackupChange.MOVE, max(backups, key=lambda name: backups[name].place[0] == wanted.place[0])
+            BackupChange.MOVE, max(backups, key=lambda name: backups[name].place[0] == requested.place[0])
         )
     if work.task not in (Task.UPDATE, Task.CREATE):
         return Refusal.BACKUP_NOT_IN_KIT
@@ -315,28 +351,30 @@ def choose_backup(
 
 
 def _choose_for_existing(
-    name: str, target: KitTarget, found: PlaceStatus | BackupAtPlace
+    name: str, target: KitTarget, at_place: PlaceStatus | BackupAtPlace
 ) -> BackupChoice | Refusal:
-    if found is PlaceStatus.NO_BACKUP:
+    if at_place is PlaceStatus.NO_BACKUP:
         return BackupChoice(BackupChange.RESTART, name)
-    if found is PlaceStatus.NOT_MOUNTED:
+    if at_place is PlaceStatus.NOT_MOUNTED:
         return Refusal.BACKUP_NOT_MOUNTED
-    if found is PlaceStatus.UNKNOWN or _holds(found, target):
+    if at_place is PlaceStatus.UNKNOWN or _is_same_backup(at_place, target):
         return BackupChoice(BackupChange.KEEP, name)
     return Refusal.OTHER_BACKUP_THERE
 
 
-def _holds(found: PlaceStatus | BackupAtPlace, target: KitTarget) -> bool:
-    return found == BackupAtPlace(
+def _is_same_backup(at_place: PlaceStatus | BackupAtPlace, target: KitTarget) -> bool:
+    return at_place == BackupAtPlace(
         (for_recipient(target.encrypt_to) if target.encrypt_to else PLAIN).fingerprint
     )
 
 
 def choose_store(backups: Mapping[str, KitTarget]) -> BackupChoice | Refusal:
-    """For credentials without --backup."""
+    """Decide which backup is meant by credentials that come without --backup. The kit must have exactly one in an S3
+    store."""
     stores = [name for name, target in backups.items() if not target.machine]
     return BackupChoice(BackupChange.KEEP, stores[0]) if len(stores) == 1 else Refusal.STORE_UNCLEAR
 
 
 def numbered_names(name: str) -> Iterator[str]:
+    """Yield name, name-2, name-3, and so on."""
     return itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))

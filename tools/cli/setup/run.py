@@ -1,4 +1,9 @@
-"""One run of setup, from its plan to its last words."""
+"""Runs `atoll setup` for one plan: checks it, describes it to the user, applies it, and verifies the result.
+
+The *kit* is the recovery kit, a file with a cluster's keys and backups. A restore builds a new cluster from one of the
+old cluster's backups. The new cluster starts as a *drill*, which only reads that backup. With --no-drill it *takes
+over* the backup, and writes it from then on.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +45,8 @@ from tools.restoring.scanning import Selection
 from tools.restoring.takeover import check_takeover, later_files_warning
 from tools.restoring.wording import caveat_text, target_at_text
 
-JOBS = 8
-ASK_S = 10.0
+RESTORE_JOBS = 8
+QUERY_TIMEOUT_S = 10.0
 _TITLES = {
     Task.UPDATE: "Run Atoll {version} on {name}",
     Task.CREATE: "Create a new cluster on {name}",
@@ -49,18 +54,24 @@ _TITLES = {
     Task.REINSTALL: "Start {name} as it was",
     Task.RESTORE: "Restore the backup into a new cluster on {name}",
 }
-_NEW_BACKUP = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
-_RENEWAL = """\
+_ADD_BACKUP_ADVICE = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
+_RENEWAL_ADVICE = """\
 Atoll uses a copy of your certificate, so renewing the original is not enough. After each renewal, run as root:
   install -C -o {user} -m 600 NEW-CERTIFICATE {certificate}
   install -C -o {user} -m 600 NEW-KEY {key}
 No restart is needed. Status and --alert warn you two weeks before it expires. docs/security.md automates this."""
-_OWN_CERTIFICATE = """\
+_OWN_CERTIFICATE_NOTICE = """\
 Your browser warns, because the certificate is Atoll's own. It warns again when that is renewed, once a year; Chrome
 does so every week. A free public certificate avoids this, and most phone apps need one: see docs/security.md."""
 
 
 class SetupRun(ExitStack):
+    """Call `check`, show `summary_lines`, and after confirmation call `run_live_checks` and `apply`.
+
+    Only `apply` changes the machine. The run is a context manager, because a restore keeps its backup open from `check`
+    on.
+    """
+
     def __init__(self, plan: SetupPlan) -> None:
         super().__init__()
         self._plan, self._state, self._work = plan, plan.state, plan.work
@@ -70,34 +81,40 @@ class SetupRun(ExitStack):
     # --- before any change
 
     def check(self) -> None:
+        """Complete the plan with what the cluster and the backups report, and run the preflight checks."""
         plan = self._plan
         self._ring = plan.host.ring()
-        self._checked = checks.Preflight(plan, self._ring)
+        self._preflight = checks.Preflight(plan, self._ring)
         if self._ring:
             with suppress(AtollError):
-                plan.apply_cluster(observe_cluster(plan.host, ASK_S))
+                plan.apply_cluster(observe_cluster(plan.host, QUERY_TIMEOUT_S))
         plan.check_zone()
-        wanted = plan.requested_backup if plan.cluster else None
+        requested = plan.requested_backup if plan.cluster else None
         plan.apply_backup_option(
-            observe_place(wanted, bool(plan.options.get("trial"))) if wanted else PlaceStatus.UNKNOWN
+            observe_place(requested, bool(plan.options.get("trial"))) if requested else PlaceStatus.UNKNOWN
         )
         if plan.task is Task.RESTORE:
             self._open_backup()
-        self._check_inheritance()
+        self._check_takeover()
         if concerns_restore(self._state, plan.facts.given_kit, plan.answers.drill):
             self._warn_of_restored_state()
         used_folders = set(self._state.folders)
         for folder in plan.assign_folders():
-            self._checked.check_folder(folder)
-        self._checked.check_replaceable(used_folders)
+            self._preflight.check_folder(folder)
+        self._preflight.check_replaceable(used_folders)
         if plan.knows_backups:
             self._decide_kit()
 
-    def _check_inheritance(self) -> None:
-        """A takeover records as deleted whatever the real cluster has stored since the drill began."""
+    def _check_takeover(self) -> None:
+        """Check that a drill that ends may take over its backup.
+
+        The real cluster may have written to the backup since the drill began, and a takeover would record all of that
+        as deleted.
+        """
         plan = self._plan
-        if (inheritance := plan.takeover_check()) is TakeoverCheck.NONE:
+        if (takeover_check := plan.takeover_check()) is TakeoverCheck.NONE:
             return
+        # `state.inherits` is the name of the restored backup, until it has been taken over.
         target = plan.kit.backups[self._state.inherits]
         try:
             with (
@@ -105,16 +122,18 @@ class SetupRun(ExitStack):
                 local_client(plan.host.peer, PATIENCE_S) as client,
             ):
                 source.open(identities)
-                verdict, better = compare(source, plan.old_backups, open_source, None, self._wanted)
-                if better:
-                    raise messages.newer_backup_error(better)
+                verdict, better_place = compare(
+                    source, plan.old_backups, open_source, None, self._restore_scope
+                )
+                if better_place:
+                    raise messages.newer_backup_error(better_place)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
                 limits = coverage_caveats(
-                    source, self._wanted.at_us, may_have_others=plan.may_have_unnamed_backups
+                    source, self._restore_scope.at_us, may_have_others=plan.may_have_unnamed_backups
                 )
-                self._take_verdict(verdict._replace(caveats=verdict.caveats + limits))
+                self._record_comparison(verdict._replace(caveats=verdict.caveats + limits))
         except AtollError as error:
-            if inheritance is TakeoverCheck.REQUIRED:
+            if takeover_check is TakeoverCheck.REQUIRED:
                 raise messages.takeover_error(error, target.place, self._state) from None
             plan.warnings.append(
                 f"the backup at {target.place} is not taken over, and stays as it is: {error}"
@@ -123,13 +142,16 @@ class SetupRun(ExitStack):
             self._state.is_incomplete = True
 
     @property
-    def _wanted(self) -> Selection:
+    def _restore_scope(self) -> Selection:
         return Selection(at_us=datetime_to_us(self._state.at) if self._state.at else None)
 
-    def _take_verdict(self, verdict: Verdict) -> None:
-        """CHOICE-1. The comparison at the end of a drill replaces what its restore has found."""
-        state, lasting = self._state, topics_to_keep(verdict)
-        state.left_out = {topic: texts for topic, texts in state.left_out.items() if topic in lasting}
+    def _record_comparison(self, verdict: Verdict) -> None:
+        """Store what the restored backup lacks compared with the old cluster's other backups (CHOICE-1).
+
+        The comparison is repeated when a drill ends, and its findings then replace those of the restore.
+        """
+        state, kept_topics = self._state, topics_to_keep(verdict)
+        state.left_out = {topic: texts for topic, texts in state.left_out.items() if topic in kept_topics}
         for caveat in verdict.caveats:
             if (text := caveat_text(caveat)) not in (
                 texts := state.left_out.setdefault(topic_of(caveat), [])
@@ -146,14 +168,16 @@ class SetupRun(ExitStack):
         plan.warnings += [text for texts in state.left_out.values() for text in texts]
         if state.is_incomplete:
             plan.warnings.append(messages.INCOMPLETE)
-        elif work.resumes and not (state.inherits or self._restore):
+        elif work.resumes and not (state.inherits or self._restore):  # a drill ends without a takeover
             plan.warnings.append(messages.NOT_COMPARED)
         has_backup = plan.existing_backups or (work.backup and not self._restore)
         if not (state.drill or self._takes_over or has_backup) and plan.knows_backups:
-            plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
+            plan.warnings.append(f"this cluster has no backup; {_ADD_BACKUP_ADVICE}")
 
     @property
     def _takes_over(self) -> bool:
+        """Whether this run ends a drill and takes over its backup. A backup that was read with --target-at is never
+        taken over."""
         state = self._state
         return self._work.resumes and bool(state.inherits or (self._restore and not state.target_at))
 
@@ -164,15 +188,16 @@ class SetupRun(ExitStack):
                 plan.warnings.append(messages.shared_folder_warning(name, target.machine))
         plan.decide_kit()
         if plan.writes_kit:
-            self._checked.check_kit()
+            self._preflight.check_kit()
 
     def _open_backup(self) -> None:
+        """Choose and open the backup to restore, and warn if it lacks data or does not fit on the disks."""
         plan, work, kit = self._plan, self._work, self._plan.kit
         if not kit.backups:
             raise messages.refusal_error(Refusal.NO_BACKUP_IN_KIT, plan.facts, self._state)
         state, verdict = self._state, None
         if not (name := work.backup):
-            name, verdict = choose_target(kit, state.target_at, self._wanted)
+            name, verdict = choose_target(kit, state.target_at, self._restore_scope)
         plan.restore_only(name)
         try:
             source, identities = self.enter_context(
@@ -188,25 +213,27 @@ class SetupRun(ExitStack):
             raise
         self._restore.prepare(None, None)
         if verdict is None:
-            verdict = compare(source, plan.old_backups, open_source, state.target_at, self._wanted).verdict
+            verdict = compare(
+                source, plan.old_backups, open_source, state.target_at, self._restore_scope
+            ).verdict
         if plan.may_have_unnamed_backups:
-            limits = coverage_caveats(source, self._wanted.at_us, may_have_others=True)
+            limits = coverage_caveats(source, self._restore_scope.at_us, may_have_others=True)
             verdict.caveats.extend(caveat for caveat in limits if caveat.kind is CaveatKind.OTHERS_UNNAMED)
-        self._take_verdict(verdict)
+        self._record_comparison(verdict)
         if (
             self._takes_over
             and state.at
             and (warning := later_files_warning(source, datetime_to_us(state.at)))
         ):
             plan.warnings.append(warning)
-        if (ring := self._checked.planned_ring) and self._restore.size > checks.usable_capacity(ring):
+        if (ring := self._preflight.planned_ring) and self._restore.size > checks.usable_capacity(ring):
             plan.warnings.append(
                 "the backup is larger than these disks; when they are full, add more and repeat this"
             )
 
     def summary_lines(self) -> Iterator[str]:
-        """The plan, for people."""
-        plan, kit, ring = self._plan, self._plan.kit, self._checked.planned_ring
+        """Describe the plan for the user to confirm."""
+        plan, kit, ring = self._plan, self._plan.kit, self._preflight.planned_ring
         yield _TITLES[plan.task].format(name=plan.host.name, version=__version__) + ":"
         rows = {"disks": ", ".join(map(str, plan.host.disks)), "advertises": plan.answers.advertise or ""}
         rows["zone"] = f"{plan.facts.host.name} becomes {plan.host.name}; data may move" * plan.changes_zone
@@ -228,7 +255,7 @@ class SetupRun(ExitStack):
         rows["recovery kit"] = self._work.kit * plan.writes_kit
         rows["writes"] = ", ".join(map(str, steps.changed_files(plan)))
         rows["owner"] = f"the user {system.USER} gets the directories above" * bool(
-            plan.task is not Task.UPDATE or self._checked.new_peers
+            plan.task is not Task.UPDATE or self._preflight.new_peers
         )
         if self._restarts_service:
             rows["restart"] = (
@@ -240,7 +267,7 @@ class SetupRun(ExitStack):
         yield from (f"warning: {warning}" for warning in plan.warnings)
 
     def file_previews(self) -> Iterator[str]:
-        """What would be written, without secrets."""
+        """Show the files that would be written, for --dry-run. Secrets are hidden."""
         for path, text in steps.changed_files(self._plan).items():
             yield f"\n--- {path}"
             if path == self._plan.host.config_file:
@@ -252,73 +279,77 @@ class SetupRun(ExitStack):
 
     @property
     def _restarts_service(self) -> bool:
-        return self._checked.is_running and bool(self._work.restart or steps.changed_files(self._plan))
+        return self._preflight.is_running and bool(self._work.restart or steps.changed_files(self._plan))
 
     @property
     def _waits_for_others(self) -> bool:
+        """Whether the cluster can survive without one machine, so that it is worth waiting for a safe moment to
+        restart."""
         return self._ring is not None and survives(checks.balanced_ring(self._ring)).zones > 0
 
     def run_live_checks(self) -> None:
-        """The checks that send something or wait."""
+        """Run the checks that write a test file, send a test alert or wait. They come after the user's confirmation."""
         plan, name = self._plan, self._work.backup
-        was_tried = plan.is_repeated and not plan.writes_kit
-        is_new = (
-            name and plan.task is not Task.RESTORE and name not in plan.existing_backups and not was_tried
+        was_probed = plan.is_repeated and not plan.writes_kit
+        is_new_backup = (
+            name and plan.task is not Task.RESTORE and name not in plan.existing_backups and not was_probed
         )
-        if is_new or plan.backup_choice == (BackupChange.RESTART, name):
+        if is_new_backup or plan.backup_choice == (BackupChange.RESTART, name):
             asyncio.run(checks.probe_target(plan.kit.backups[name]))
         if self._work.tries_alerts and (
             plan.answers.smtp or plan.answers.secrets.keys() - {"tls-cert", "tls-key"}
         ):
-            asyncio.run(self._checked.send_test_alert())
+            asyncio.run(self._preflight.send_test_alert())
         if self._restarts_service and self._waits_for_others:
             steps.wait_until_safe_to_stop(plan.host)
 
     # --- the changes
 
     def apply(self) -> int:
+        """Make the changes, verify them, and return the exit code."""
         plan, work, state = self._plan, self._work, self._state
         if plan.writes_kit:
             steps.write_kit(plan)
-        host = steps.write_and_start(plan, self._checked.directories)
+        host = steps.write_and_start(plan, self._preflight.directories)
         if plan.task.creates_cluster and not work.has_root_key:
             host = steps.finish_bootstrap(plan, host)
         if not plan.knows_backups:
-            host = self._catch_up(host)
+            host = self._complete_plan(host)
         if state.drill or work.resumes:
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
         if warning := steps.write_root_profile(host):
             plan.warnings.append(warning)
-        codes = []
+        exit_codes = []
         if plan.may_share_zone and (warning := steps.wait_for_zone(host)):
             plan.warnings.append(warning)
-            codes.append(PARTLY)
-        codes.append(self._fill(host))
+            exit_codes.append(PARTLY)
+        exit_codes.append(self._restore_and_add_backups(host))
         if self._reports_restore and not state.is_restore_complete:
-            codes.append(PARTLY)
+            exit_codes.append(PARTLY)
         has_kit = work.kit or plan.base_kit.backups
         link = work.operator and steps.make_operator(host, work.operator)
-        proven = verify.check_storage(host, plan.kit if has_kit and not plan.missing_secret else None)
-        codes.append(proven)
+        storage_code = verify.check_storage(host, plan.kit if has_kit and not plan.missing_secret else None)
+        exit_codes.append(storage_code)
         if work.tries_alerts and "alert" in host.secrets:
             try:
                 verify.check_alerts(host)
             except Unavailable as error:
                 plan.warnings.append(f"{error}; correct that with --alert")
-                codes.append(PARTLY)
+                exit_codes.append(PARTLY)
         if plan.task is Task.JOIN:
             verify.offer_safer_code(host)
-        codes.append(verify.report_health(host))
-        fates = plan.kit_advice(observe_kits(state), is_proven=proven == DONE)
+        exit_codes.append(verify.report_health(host))
+        advice = plan.kit_advice(observe_kits(state), is_verified=storage_code == DONE)
         print(
-            clean_lines("\n".join([*self._last_words(host, link), *messages.advice_lines(fates)])), flush=True
+            clean_lines("\n".join([*self._closing_lines(host, link), *messages.advice_lines(advice)])),
+            flush=True,
         )
         state.work = PendingWork()
         state.save()
-        return max(codes)
+        return max(exit_codes)
 
-    def _catch_up(self, host: Host) -> Host:
-        """Do what needed an answer of the cluster."""
+    def _complete_plan(self, host: Host) -> Host:
+        """Make and apply the decisions that had to wait for the cluster to answer."""
         plan = self._plan
         plan.apply_host(host)
         plan.apply_cluster(steps.retry_if_unavailable(observe_cluster)(host, PATIENCE_S))
@@ -327,17 +358,17 @@ class SetupRun(ExitStack):
             steps.write_kit(plan)
         return steps.write_and_start(plan, [])
 
-    def _fill(self, host: Host) -> int:
-        """Restore, and add or take over the backup."""
-        plan, work, state, code = self._plan, self._work, self._state, DONE
+    def _restore_and_add_backups(self, host: Host) -> int:
+        """Run the restore, if any. Then add, restart or take over the backup. Return an exit code."""
+        plan, work, state, exit_code = self._plan, self._work, self._state, DONE
         if self._restore:
-            code = self._run_restore(self._restore, host)
+            exit_code = self._run_restore(self._restore, host)
             state.inherits, work.task, work.backup = (
                 "" if self._state.target_at else work.backup,
                 Task.UPDATE,
                 "",
             )
-            state.is_incomplete = code != DONE
+            state.is_incomplete = exit_code != DONE
             state.save()
         match plan.backup_choice:
             case (BackupChange.RESTART, name):
@@ -348,23 +379,23 @@ class SetupRun(ExitStack):
                 steps.revalidate_backup(host, name, plan.kit.backups[name])
         if work.backup and (warning := steps.add_backup(plan, host, work.backup, takes_over=False)):
             plan.warnings.append(warning)
-            code = PARTLY
+            exit_code = PARTLY
         if state.inherits in plan.kit.backups and not state.drill:
             try:
                 warning = steps.add_backup(plan, host, state.inherits, takes_over=True)
                 plan.warnings += [warning] if warning and warning not in "".join(plan.warnings) else []
             except (Conflict, NotFound) as error:
-                plan.warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
-                code, state.is_incomplete = PARTLY, True
+                plan.warnings.append(f"the backup is not taken over ({error}); {_ADD_BACKUP_ADVICE}")
+                exit_code, state.is_incomplete = PARTLY, True
             state.inherits = ""
-        return code
+        return exit_code
 
     def _run_restore(self, restore: RestoreCommand, host: Host) -> int:
         with local_client(host.peer, PATIENCE_S, host.secrets[ROOT]) as client:
-            if MASTER in host.secrets:  # it may have been given after the founding
+            if MASTER in host.secrets:  # the key may have been added after the cluster was created
                 client.encryption(new_buckets=True)
             try:
-                code = restore.run(client, JOBS, dry_run=False)
+                exit_code = restore.run(client, RESTORE_JOBS, dry_run=False)
             except Conflict as error:
                 if error.code != "ClusterNotEmpty":
                     raise
@@ -373,20 +404,22 @@ class SetupRun(ExitStack):
             raise messages.restore_refused_error("this restore cannot be repeated, for the reason above")
         if not restore.is_finished:
             raise Unavailable("the restore is not finished")
-        return code
+        return exit_code
 
-    def _last_words(self, host: Host, link: str) -> Iterator[str]:
+    def _closing_lines(self, host: Host, link: str) -> Iterator[str]:
         yield from (f"warning: {warning}" for warning in self._plan.warnings)
         if self._ring and self._ring.format_level < READS:
             yield "When all machines run this version: sudo atoll ring upgrade"
         if self._work.task is Task.JOIN and host.peer.tls_cert:
             yield f"Add {host.lan_address(host.peer)} to the DNS records of your certificate, and renew it here, too."
         if "tls-cert" in self._plan.secret_files:
-            yield _RENEWAL.format(user=system.USER, certificate=host.peer.tls_cert, key=host.peer.tls_key)
+            yield _RENEWAL_ADVICE.format(
+                user=system.USER, certificate=host.peer.tls_cert, key=host.peer.tls_key
+            )
         if is_loopback(host.peer.host) and not host.peer.public_url:
             yield "Only this machine reaches Atoll. For others, with TLS: sudo atoll setup --name NAME-OR-ADDRESS"
-        if host.has_lost_address(named := host_of(host.peer.public_url)):
-            yield f"Links lead to {named}, which this machine no longer has: sudo atoll setup --name NAME-OR-ADDRESS"
+        if host.has_lost_address(public_host := host_of(host.peer.public_url)):
+            yield f"Links lead to {public_host}, which this machine no longer has: sudo atoll setup --name NAME-OR-ADDRESS"
         if self._work.task is Task.REINSTALL and not self._plan.own_kit:
             yield "Encryption is as it was. For more, run setup again with --operator, --backup or --alert."
         if self._state.drill:
@@ -394,4 +427,4 @@ class SetupRun(ExitStack):
         url = host.url_for_users(link or links_url(host.peer))
         yield f"\nSign in as {self._work.operator}: {url}" if link else f"\nThe page: {url}"
         if link and host.peer.tls:
-            yield _OWN_CERTIFICATE
+            yield _OWN_CERTIFICATE_NOTICE

@@ -1,4 +1,11 @@
-"""/etc/atoll/setup.json: what setup remembers between its runs (SETUP-3). It holds no secret."""
+"""The file /etc/atoll/setup.json, in which `atoll setup` keeps its progress between runs.
+
+A run saves its intent here before it changes anything, so that the next run can finish after a crash (SETUP-3). The
+file also records whether this cluster was restored from a backup. It holds no secret. Field names are stored, so they
+cannot be renamed.
+
+A kit is the recovery kit, a text file with a cluster's keys and the locations of its backups.
+"""
 
 from __future__ import annotations
 
@@ -14,13 +21,16 @@ from tools.cli.setup.kit import KitTarget
 
 
 class Task(Enum):
+    """What a run does. The values are stored."""
+
     UPDATE = ""
-    """The machine has the service already."""
+    """The machine already has the service. Setup applies changed options or a new version."""
     CREATE = "found"
     JOIN = "join"
     REINSTALL = "revive"
-    """The disks are members, but the system is new."""
+    """The disks belong to a cluster, but the operating system was reinstalled."""
     RESTORE = "restore"
+    """Create a new cluster, and restore a backup into it."""
 
     @property
     def creates_cluster(self) -> bool:
@@ -28,59 +38,67 @@ class Task(Enum):
 
 
 class DrillPhase(Enum):
+    """A drill is a restored cluster that only reads the old cluster's backup, and sends no alerts."""
+
     NONE = auto()
     RUNNING = auto()
     ENDING = auto()
-    """The cluster is to take over the backup and the alerts."""
+    """The drill is becoming the real cluster: it takes over writing the backup and sending alerts."""
 
 
 class PendingWork(msgspec.Struct, omit_defaults=True):
-    """What a run has begun and not finished."""
+    """What a run has begun but not finished. It is reset when a run completes."""
 
     task: Task = Task.UPDATE
     kit: str = ""
-    """The path of the kit that it writes."""
+    """The path of the kit that the run writes."""
     backup: str = ""
-    """The name of the backup that it adds, or restores."""
+    """The name of the backup that the run adds or restores."""
     emptied: KitTarget | None = None
-    """That backup as the cluster had it, if it is removed and added anew. Without credentials."""
+    """The former settings of `backup`, without credentials, if the run removes and re-adds it because its location is
+    empty."""
     keep_s: int | None = None
-    """Of `emptied`."""
+    """The retention period of `emptied`."""
     operator: str = ""
+    """The name of the operator account to create."""
     restart: bool = False
+    """Whether files have changed, and the service has not been restarted since."""
     tries_alerts: bool = False
+    """Whether the run must send a test alert."""
     resumes: bool = False
-    """Whether it ends a drill."""
+    """Whether the run ends a drill."""
     has_root_key: bool = False
-    """Whether the new cluster has got the root key of its kit."""
+    """Whether the new cluster already uses the root key from its kit."""
 
 
 class SetupState(msgspec.Struct, omit_defaults=True):
     work: PendingWork = msgspec.field(default_factory=PendingWork)
     kits: list[str] = []
-    """Where kits were written or read."""
+    """The paths of all kits that setup has written or read."""
     edition: str = ""
-    """That of the newest kit."""
+    """`Kit.edition` of the newest kit. It shows whether the cluster's keys or backups have changed since."""
     source: str = ""
-    """`Kit.check` of the kit from which this cluster was restored."""
+    """`Kit.checksum` of the kit from which this cluster was restored. Empty if it was not restored."""
     former: list[str] = []
-    """The addresses in that kit."""
+    """The addresses of the old cluster's machines, from that kit."""
     at: datetime | None = None
+    """The --at of the restore: the time whose data was restored."""
     target_at: datetime | None = None
+    """The --target-at of the restore: the time as of which the backup's own files were read."""
     is_incomplete: bool = False
-    """Whether the restore or the takeover of the chosen backup has failed in part. A repeated command does neither again."""
+    """Whether the restore or the takeover of the backup partly failed. Running the command again repeats neither."""
     left_out: dict[str, list[str]] = {}
-    """What that backup lacks of the others (CHOICE-1), in words, by `rules.topic_of`."""
+    """Warnings about data that the restored backup lacks (CHOICE-1), grouped by `rules.topic_of`."""
     drill: bool = False
-    """Peers read it, too, for `atoll status`."""
+    """Whether this cluster is a drill. Peers also read this field, for `atoll status`."""
     inherits: str = ""
-    """The restored backup, until it is taken over."""
+    """The name of the restored backup, until this cluster has taken over writing it."""
     unread: list[str] = []
-    """The places of the old cluster's other backups."""
+    """The locations of the old cluster's other backups, which were not restored."""
     folders: list[str] = []
-    """Of this machine's backups."""
+    """The folders to which this machine writes backups."""
     zone: str = ""
-    """The last --zone. While atoll.toml has it, too, `atoll serve` moves the disks into that zone."""
+    """The last --zone. As long as atoll.toml names the same zone, `atoll serve` moves the disks into it."""
 
     @property
     def drill_phase(self) -> DrillPhase:
@@ -90,7 +108,8 @@ class SetupState(msgspec.Struct, omit_defaults=True):
 
     @property
     def is_restore_complete(self) -> bool:
-        """Whether the restored cluster has all that the old one's backups hold. Otherwise the exit code is 7."""
+        """Whether the restored cluster has everything that the old cluster's backups hold. If not, setup exits with
+        7."""
         return not (self.is_incomplete or self.left_out)
 
     @property

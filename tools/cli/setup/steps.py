@@ -1,4 +1,8 @@
-"""Carries a plan out. Each step can be repeated (SETUP-3)."""
+"""The steps with which `atoll setup` changes the machine and the cluster. `run` calls them in order.
+
+Each step can be repeated, so that the next run can finish an interrupted one (SETUP-3). The kit is the recovery kit,
+the file with the cluster's keys and the locations of its backups.
+"""
 
 from __future__ import annotations
 
@@ -33,34 +37,34 @@ from tools.clikit.session import members_of, note
 
 P = ParamSpec("P")
 T = TypeVar("T")
-WAIT_S, ZONE_S = 600.0, 120.0
-REPEATS = 2
+WAIT_TIMEOUT_S, ZONE_TIMEOUT_S = 600.0, 120.0
+MAX_RETRIES = 2
 PROFILE = "this-server"
 
 
-def wait_while(obstacle: Callable[[], str], within_s: float = WAIT_S) -> str:
-    """Show the obstacle until there is none. Returns the last one if the time is up."""
-    until_s = time.monotonic() + within_s
+def wait_while(obstacle: Callable[[], str], timeout_s: float = WAIT_TIMEOUT_S) -> str:
+    """Poll `obstacle` and display its text until it returns "". Return "" on success, or its last text on timeout."""
+    deadline_s = time.monotonic() + timeout_s
     with Waiting() as screen:
-        while (text := obstacle()) and time.monotonic() < until_s:
+        while (text := obstacle()) and time.monotonic() < deadline_s:
             screen.show(text)
             time.sleep(1)
     return text
 
 
 def retry_if_unavailable(step: Callable[P, T]) -> Callable[P, T]:
-    """Repeat a step after a lost answer, as of a busy machine."""
+    """Decorate a step so that it is retried if the cluster does not answer, as happens on a busy machine."""
 
     @wraps(step)
-    def repeated(*arguments: P.args, **more: P.kwargs) -> T:
-        for _ in range(REPEATS):
+    def retrying(*arguments: P.args, **keywords: P.kwargs) -> T:
+        for _ in range(MAX_RETRIES):
             try:
-                return step(*arguments, **more)
+                return step(*arguments, **keywords)
             except Unavailable as error:
                 note(f"trying again: {error}")
-        return step(*arguments, **more)
+        return step(*arguments, **keywords)
 
-    return repeated
+    return retrying
 
 
 def wait_until_safe_to_stop(host: Host) -> None:
@@ -74,7 +78,7 @@ def wait_until_safe_to_stop(host: Host) -> None:
 
 
 def write_kit(plan: SetupPlan) -> None:
-    """SETUP-2. It belongs to the user of sudo, who will fetch it."""
+    """Write the kit and read it back (SETUP-2). The user who ran sudo owns the file, in order to copy it away."""
     plan.state.save()
     path = plan.work.kit
     system.write_file(Path(path), plan.kit.text(), 0o600, (system.sudo_uid(), -1))
@@ -86,7 +90,7 @@ def write_kit(plan: SetupPlan) -> None:
 
 
 def changed_files(plan: SetupPlan) -> dict[Path, str]:
-    """The files that differ from what is there, in the order in which they are written."""
+    """Return the new text of each file that must change, by path, in the order of writing."""
     host = plan.host
     texts = {
         system.ETC / file: f"{plan.secret_files[name]}\n"
@@ -97,14 +101,15 @@ def changed_files(plan: SetupPlan) -> dict[Path, str]:
         texts[host.config_file] = edit_toml(
             read_text(host.config_file) if host.config_file.exists() else NEW_FILE, changes
         )
-    rows = [seen.rows.real for seen in host.disks.values() if seen.rows]
-    more = map(Path, filter(None, (plan.options.get("rows"), *plan.state.folders)))
-    texts |= system.unit_files([*host.disks, *rows, *more])
+    row_dirs = [disk.rows.real for disk in host.disks.values() if disk.rows]
+    other_dirs = map(Path, filter(None, (plan.options.get("rows"), *plan.state.folders)))
+    texts |= system.unit_files([*host.disks, *row_dirs, *other_dirs])
     return {path: text for path, text in texts.items() if system.read_if_exists(path) != text}
 
 
 def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
-    """Write the files, and have the service run with them. Returns the machine as it is then."""
+    """Write the files, hand the data `directories` to the service, and start it. Return a new snapshot of the
+    machine."""
     texts, (uid, gid) = changed_files(plan), system.make_user()
     plan.work.restart |= bool(texts)
     plan.state.save()
@@ -115,15 +120,18 @@ def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
             system.write_file(
                 path, text, *((0o600, (uid, gid)) if path.parent == system.ETC else (0o644, (0, 0)))
             )
-    for name in plan.secret_files:  # also those that were made by hand
+    for name in plan.secret_files:  # including files that were made by hand and needed no change
         os.chown(path := system.ETC / SECRET_FILES[name][1], uid, gid)
         path.chmod(0o600)
     for directory in directories:
-        names = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
-        rows = [path.resolve() for path in names if path.name == "rows" and (path / "atoll.db").exists()]
-        system.chown_to_service(directory, PEER_FILE, names + rows)
-    if rows_home := plan.options.get("rows"):
-        system.chown_to_service(Path(rows_home), PEER_FILE, ())
+        own_paths = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
+        # `rows` holds a peer's database, and may be a link to another disk.
+        row_dirs = [
+            path.resolve() for path in own_paths if path.name == "rows" and (path / "atoll.db").exists()
+        ]
+        system.chown_to_service(directory, PEER_FILE, own_paths + row_dirs)
+    if rows_option := plan.options.get("rows"):
+        system.chown_to_service(Path(rows_option), PEER_FILE, ())
     chown_backup_folders(plan)
     system.run("systemctl", "daemon-reload")
     system.run("systemctl", "enable", "atoll")
@@ -135,31 +143,35 @@ def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
         system.run("systemctl", "start", "--no-block", "atoll")
         plan.work.restart = False
         plan.state.save()
-    if why := wait_while(_starting):
-        raise Unavailable(f"the service is not ready yet, and keeps trying: {why}")
+    if obstacle := wait_while(_startup_obstacle):
+        raise Unavailable(f"the service is not ready yet, and keeps trying: {obstacle}")
     return observe_host()
 
 
 def chown_backup_folders(plan: SetupPlan) -> None:
-    new = plan.kit.backups.get(plan.work.backup)
+    """Give the service the folder of a new backup, and any existing backup folder that belongs to another user."""
+    new_backup = plan.kit.backups.get(plan.work.backup)
     for folder in map(Path, plan.state.folders):
-        is_anothers = os.path.exists(folder / MARKER) and (folder / MARKER).lstat().st_uid != system.user_id()
+        has_other_owner = (
+            os.path.exists(folder / MARKER) and (folder / MARKER).lstat().st_uid != system.user_id()
+        )
         try:
-            if is_anothers or (new and new.place == str(folder)):
+            if has_other_owner or (new_backup and new_backup.place == str(folder)):
                 system.chown_to_service(folder, MARKER, [folder.resolve()])
         except Conflict:
             raise
         except (AtollError, PermissionError) as error:
-            if not is_anothers:
+            if not has_other_owner:
                 raise
-            # On a share that maps all users to one, the service can write all the same.
+            # On a share that maps all users to one, the service can write anyway.
             note(
                 f"warning: {folder} keeps its owner ({error}). If its backup fails, mount it writable, and export an"
                 " NFS folder with no_root_squash; then run setup again"
             )
 
 
-def _starting() -> str:
+def _startup_obstacle() -> str:
+    """Return what the service is still doing, or "" once it is ready. Raise if it has failed."""
     service = system.unit_status()
     if service["ActiveState"] == "failed" or service["SubState"] == "auto-restart":
         lines = system.run("journalctl", "--unit=atoll", "--lines=8", "--output=cat", "--no-pager")
@@ -169,7 +181,7 @@ def _starting() -> str:
 
 @retry_if_unavailable
 def finish_bootstrap(plan: SetupPlan, host: Host) -> Host:
-    """Give the new cluster the root key of its kit, and the kit the cluster's id and address."""
+    """Set the new cluster's root key to the one in the kit, and add the cluster's id and address to the kit."""
     with host.client() as client:
         client.set_root_key(*plan.kit.secrets[ROOT].split(":", 1))
         if (path := Path(plan.work.kit)).is_file():
@@ -183,19 +195,21 @@ def finish_bootstrap(plan: SetupPlan, host: Host) -> Host:
 
 
 def wait_for_zone(host: Host) -> str:
-    """The peers change their zone when all disks work and the data fits. Returns a warning, or ""."""
-    own = {seen.member for seen in host.disks.values()}
+    """Wait until all disks are in the machine's zone, and return a warning or "". Peers change their zone only when all
+    disks work and the data fits."""
+    own_ids = {disk.member for disk in host.disks.values()}
 
     def obstacle() -> str:
         ring = host.ring()
-        is_there = ring and all(one.zone == host.name for one in ring.members if one.id in own)
-        return "" if is_there else f"not all disks are in the zone {host.name} yet"
+        has_moved = ring and all(member.zone == host.name for member in ring.members if member.id in own_ids)
+        return "" if has_moved else f"not all disks are in the zone {host.name} yet"
 
-    why = wait_while(obstacle, ZONE_S)
-    return why and f"{why}; `atoll status` says what Atoll waits for"
+    problem = wait_while(obstacle, ZONE_TIMEOUT_S)
+    return problem and f"{problem}; `atoll status` says what Atoll waits for"
 
 
 def switch_webhooks(host: Host, verb: str) -> None:
+    """`verb` is "pause" or "resume"."""
     with host.client() as client:
         if wait_while(
             lambda: "waiting for all disks" * bool(client.command_workers(verb, "notifications")["failed"])
@@ -205,14 +219,19 @@ def switch_webhooks(host: Host, verb: str) -> None:
 
 @retry_if_unavailable
 def add_backup(plan: SetupPlan, host: Host, name: str, *, takes_over: bool) -> str:
-    """Returns a warning, or ""."""
+    """Add the kit's backup `name` unless the cluster has it, and return a warning or "".
+
+    With `takes_over`, the cluster continues the backup that it was restored from.
+    """
     target = plan.kit.backups[name]
     with host.client() as client:
-        if (backup := next((one for one in client.backups() if one.name == name), None)) is None:
+        if (
+            backup := next((existing for existing in client.backups() if existing.name == name), None)
+        ) is None:
             arguments = msgspec.structs.asdict(target)
             if not takes_over:
-                arguments["buckets"] = [bucket for bucket in target.buckets if _may_name(client, bucket)]
-            if target.buckets and not arguments["buckets"]:  # none would mean all
+                arguments["buckets"] = [bucket for bucket in target.buckets if _bucket_exists(client, bucket)]
+            if target.buckets and not arguments["buckets"]:  # an empty list would mean all buckets
                 return f"the backup {name} is not added, as all its buckets are gone; see `atoll backup add --help`"
             keep_s = None if takes_over else plan.work.keep_s
             backup = client.set_backup(
@@ -221,10 +240,10 @@ def add_backup(plan: SetupPlan, host: Host, name: str, *, takes_over: bool) -> s
     return str(backup.raw.get("warning") or "")
 
 
-def _may_name(client: Client, bucket: str) -> bool:
-    """A backup that begins anew cannot name a bucket that was removed."""
+def _bucket_exists(client: Client, bucket: str) -> bool:
+    """Warn if the bucket has been removed, because a backup that starts over cannot list it."""
     try:
-        with suppress(Denied):  # another tenant's
+        with suppress(Denied):  # it exists, but belongs to another tenant
             client.bucket(bucket)
     except NotFound:
         note(
@@ -242,14 +261,16 @@ def remove_backup(host: Host, name: str) -> None:
 
 @retry_if_unavailable
 def revalidate_backup(host: Host, name: str, target: KitTarget) -> None:
-    """Only the cluster can tell its backup from an earlier one with the same key, as on a disk that was replaced."""
+    """Have the cluster check the backup's location. Only the cluster can tell its backup from an earlier one with the
+    same key, such as one on a replaced disk."""
     with host.client() as client:
         client.set_backup(name, target.to, local=target.local)
 
 
 @retry_if_unavailable
 def make_operator(host: Host, name: str) -> str:
-    """Returns a link at which the operator chooses a password, or else signs in."""
+    """Create the operator unless the account exists. Return a link to choose a password, or to sign in if one is
+    set."""
     with host.client() as client:
         try:
             user = client.user(name)
@@ -261,24 +282,29 @@ def make_operator(host: Host, name: str) -> str:
 
 
 def write_root_profile(host: Host) -> str:
-    """Have the commands of root reach the cluster. Returns a warning, or ""."""
-    known, peer, name, page = read_profiles(), host.peer, PROFILE, links_url(host.peer)
+    """Write the profile with which root's `atoll` commands reach the cluster. Return a warning, or ""."""
+    existing, peer, name, public_url = read_profiles(), host.peer, PROFILE, links_url(host.peer)
     if ROOT not in host.secrets:
         return ""
-    ways: list[tuple[str, str | None]]
-    ways = [(local_url(peer), None)] if not peer.serves_tls else [(page, None), (page, str(peer.tls_cert))]
+    # Candidates as (URL, CA file). The user's own certificate is valid only for the public URL, which may not resolve
+    # yet.
+    endpoints: list[tuple[str, str | None]]
+    endpoints = (
+        [(local_url(peer), None)]
+        if not peer.serves_tls
+        else [(public_url, None), (public_url, str(peer.tls_cert))]
+    )
     if peer.tls:
-        ways = [
+        endpoints = [
             (local_url(peer), str(profiles.keep_file(f"{name}.ca.pem", (peer.data / CA_FILE).read_bytes())))
         ]
-    for url, authority in ways:
-        if not peer.tls_cert or members_of(Profile(name, (url,), ca_file=authority)):
-            is_default = known.default == "dev" or not known.usable.keys() - {"dev", name}
+    for url, ca_file in endpoints:
+        if not peer.tls_cert or members_of(Profile(name, (url,), ca_file=ca_file)):
+            is_default = existing.default == "dev" or not existing.usable.keys() - {"dev", name}
             access_key, _, secret_key = host.secrets[ROOT].partition(":")
-            if not (is_default or known.default) and len(known.usable) == 1:
-                profiles.set_default(*known.usable)
-            profiles.write_profile(name, [url], access_key, secret_key, is_default, ca_file=authority)
+            # A sole profile is the default implicitly. Keep it so when ours is added.
+            if not (is_default or existing.default) and len(existing.usable) == 1:
+                profiles.set_default(*existing.usable)
+            profiles.write_profile(name, [url], access_key, secret_key, is_default, ca_file=ca_file)
             return ""
-    return (
-        f"{page} does not lead here, so root has no profile; enter the name in your DNS, and run this again"
-    )
+    return f"{public_url} does not lead here, so root has no profile; enter the name in your DNS, and run this again"

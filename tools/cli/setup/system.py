@@ -1,4 +1,4 @@
-"""The user, the files and the unit of the service, and what systemd says of it."""
+"""The operating system as `atoll setup` uses it: commands, the service's user, file ownership, and the systemd unit."""
 
 from __future__ import annotations
 
@@ -23,37 +23,43 @@ USER = "atoll"
 ETC = Path("/etc/atoll")
 STATE = Path("/var/lib/atoll")
 UNIT = Path("/usr/local/lib/systemd/system/atoll.service")
-"""A unit that was put into /etc/systemd/system by hand stays, and takes precedence."""
+"""A unit that an administrator has put into /etc/systemd/system is left alone, and takes precedence over this one."""
 DROP_IN = Path("/etc/systemd/system/atoll.service.d/setup.conf")
 PROGRAM = Path(sysconfig.get_path("scripts"), "atoll")
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")
-"""The unit does not see these."""
+"""The unit's sandbox hides these directories from the service."""
 SYSTEM_MOUNTS = ("/var", "/usr", "/opt")
-"""The service cannot run without these anyway."""
-COMMAND_S, CHOWN_S = 120, 24 * 3600
+"""The service cannot run without these mounts anyway, so nobody replaces them while it runs."""
+COMMAND_TIMEOUT_S, CHOWN_TIMEOUT_S = 120, 24 * 3600
 
 
-def run(*words: str | Path, timeout_s: float = COMMAND_S, **more: Any) -> str:
-    """The output of a program. Raises AtollError if it fails."""
+def run(*command: str | Path, timeout_s: float = COMMAND_TIMEOUT_S, **popen_options: Any) -> str:
+    """Run a program and return its output. Raises AtollError if it fails."""
     environment = os.environ | {"PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"}
     try:
-        done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, env=environment, **more
+        result = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=timeout_s,
+            env=environment,
+            **popen_options,
         )
     except subprocess.TimeoutExpired:
-        raise AtollError(f"{words[0]} has not ended after {timeout_s:g} s") from None
-    if done.returncode:
-        raise AtollError(f"{words[0]} failed: {os.fsdecode(done.stderr).strip()[-500:]}")
-    return os.fsdecode(done.stdout)
+        raise AtollError(f"{command[0]} has not ended after {timeout_s:g} s") from None
+    if result.returncode:
+        raise AtollError(f"{command[0]} failed: {os.fsdecode(result.stderr).strip()[-500:]}")
+    return os.fsdecode(result.stdout)
 
 
-def run_as(uid: int, *words: str) -> str:
-    """SETUP-5"""
-    gid, groups = 65534, []
+def run_as(uid: int, *command: str) -> str:
+    """Run a program as another user, so that a command or path from that user's files never gets root's rights
+    (SETUP-5)."""
+    gid, groups = 65534, []  # nogroup, for a uid without an account
     with suppress(KeyError):
         user = pwd.getpwuid(uid)
         gid, groups = user.pw_gid, os.getgrouplist(user.pw_name, user.pw_gid)
-    return run(*words) if uid == os.geteuid() else run(*words, user=uid, group=gid, extra_groups=groups)
+    return run(*command) if uid == os.geteuid() else run(*command, user=uid, group=gid, extra_groups=groups)
 
 
 def has_systemd() -> bool:
@@ -61,6 +67,7 @@ def has_systemd() -> bool:
 
 
 def lock() -> TextIO:
+    """Take the lock that allows one setup at a time. Closing the returned file releases it."""
     file = open("/run/atoll-setup.lock", "w")  # noqa: SIM115
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -70,9 +77,10 @@ def lock() -> TextIO:
 
 
 def unit_status(unit: str = "atoll") -> dict[str, str]:
+    """Return properties of a unit from `systemctl show`. All are empty without systemd."""
     names = ["ActiveState", "SubState", "StatusText", "ExecStart", "User", "FragmentPath"]
-    shown = run("systemctl", "show", f"--property={','.join(names)}", "--", unit) if has_systemd() else ""
-    return dict.fromkeys(names, "") | dict(line.partition("=")[::2] for line in shown.splitlines())
+    output = run("systemctl", "show", f"--property={','.join(names)}", "--", unit) if has_systemd() else ""
+    return dict.fromkeys(names, "") | dict(line.partition("=")[::2] for line in output.splitlines())
 
 
 def is_running() -> bool:
@@ -90,12 +98,12 @@ def user_id() -> int | None:
 
 
 def sudo_uid() -> int:
-    """For chown: -1 without sudo."""
+    """The id of the user who ran sudo. Without sudo it is -1, which makes chown keep the owner."""
     return int(os.environ.get("SUDO_UID", -1))
 
 
 def make_user() -> tuple[int, int]:
-    """Return the ids of the user and its group."""
+    """Create the service's user unless it exists. Return its user id and group id."""
     if user_id() is None:
         has_group = any(group.gr_name == USER for group in grp.getgrall())
         group = f"--gid={USER}" if has_group else "--user-group"
@@ -104,16 +112,18 @@ def make_user() -> tuple[int, int]:
 
 
 def refuse_hidden(path: Path, remedy: str) -> None:
-    """Raise Invalid if the service would not reach this path."""
+    """Raise Invalid if the sandboxed service could not reach `path`. The message ends with `remedy`."""
     real = path.resolve()
     if not str(real).isprintable() or set(str(real)) & set('"\\$'):
         raise Invalid(f"{path} has quotes, $ or other characters that a unit cannot name; {remedy}")
-    for above in {*path.parents, *real.parents, real}:
-        if str(above) in HIDDEN:
-            raise Invalid(f"{path} is in {above}, which the service may not use; {remedy}")
-    for above in filter(os.path.isdir, real.parents):
-        if not (above.stat().st_mode & 0o001 or above.stat().st_uid == user_id()):
-            raise Invalid(f"the user {USER} may not enter {above}; allow that with `chmod o+x`, or {remedy}")
+    for ancestor in {*path.parents, *real.parents, real}:
+        if str(ancestor) in HIDDEN:
+            raise Invalid(f"{path} is in {ancestor}, which the service may not use; {remedy}")
+    for ancestor in filter(os.path.isdir, real.parents):
+        if not (ancestor.stat().st_mode & 0o001 or ancestor.stat().st_uid == user_id()):
+            raise Invalid(
+                f"the user {USER} may not enter {ancestor}; allow that with `chmod o+x`, or {remedy}"
+            )
 
 
 def refuse_hidden_program() -> None:
@@ -122,26 +132,30 @@ def refuse_hidden_program() -> None:
     refuse_hidden(Path(sys.executable).resolve(), "run `sudo make install PYTHON=/usr/bin/python3`")
 
 
-def mount_point(place: Location) -> Path:
-    """Also of a disk that is not mounted now."""
-    return max(place.mount, Path(place.listed_mount or "/"))
+def mount_point(location: Location) -> Path:
+    """The mount point of a directory's disk. For a disk that is not mounted now, /etc/fstab gives it."""
+    return max(location.mount, Path(location.listed_mount or "/"))
 
 
 def is_pinned(mount: Path) -> bool:
-    """Whether `units` must name a path on this disk itself. The service then keeps the disk after `umount`."""
+    """Whether the service would keep this disk open after `umount`.
+
+    That happens to a disk mounted directly below /. `unit_files` makes the parent of a mount point writable, but cannot
+    do that with /, so it has to name a path on the disk itself.
+    """
     return len(mount.parts) == 2 and str(mount) not in SYSTEM_MOUNTS
 
 
 def unit_files(directories: Iterable[Path]) -> dict[Path, str]:
-    """The unit and its drop-in, for a service that writes to these directories."""
+    """Return the text of the unit and of its drop-in, by path, for a service that writes to `directories`."""
     writable, mounts = set(), set()
     for path in directories:
         with suppress(OSError):  # a disk that has failed
-            place = location_of(path)
-            mount = mount_point(place)
+            location = location_of(path)
+            mount = mount_point(location)
             mounts |= {mount_unit(mount)} - {"-.mount"}
-            # Above the mount point, so that the disk can be replaced while the service runs.
-            path = mount.parent if len(mount.parts) > 2 else place.real
+            # Name the parent of the mount point, so that the disk can be replaced while the service runs.
+            path = mount.parent if len(mount.parts) > 2 else location.real
         writable.add(f'"-{path}"')
     lines = [
         "# Written by each `atoll setup`. For your own changes, run `systemctl edit atoll`.",
@@ -165,41 +179,46 @@ def read_if_exists(path: Path) -> str | None:
 def write_file(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -1)) -> None:
     """Replace a file atomically and durably, with its owner and mode."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    part = path.with_name(f".{path.name}.part")
-    part.unlink(missing_ok=True)
-    with open(part, "x", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+    temporary = path.with_name(f".{path.name}.part")
+    temporary.unlink(missing_ok=True)
+    with open(
+        temporary, "x", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)
+    ) as file:
         os.fchown(file.fileno(), *owner)
         os.fchmod(file.fileno(), mode)
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
-    part.replace(path)
+    temporary.replace(path)
     sync_directory(path.parent)
 
 
-def chown_to_service(directory: Path, mark: str, contents: Iterable[Path]) -> None:
-    """Give the service a directory, and what of `contents` belongs to the owner of its file `mark`. That file
-    comes last, so that this can be repeated."""
+def chown_to_service(directory: Path, marker: str, contents: Iterable[Path]) -> None:
+    """Make the service's user the owner of `directory`, and create it if necessary.
+
+    If the file `marker` in it belongs to another user, that user's files among `contents` change owner too. The marker
+    changes last, so that an interrupted call can be repeated.
+    """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if (directory / mark).exists() and (former := (directory / mark).lstat().st_uid) != user_id():
-        if (
-            former == 0 and directory.stat().st_uid != 0
-        ):  # SETUP-5: it may be a file that the service has renamed
-            raise Conflict(f"{directory / mark} belongs to root; run `chown -R {USER}: {directory}`")
-        others = ("-uid", str(former), "!", "-samefile", directory / mark)
+    if (directory / marker).exists() and (former_uid := (directory / marker).lstat().st_uid) != user_id():
+        if former_uid == 0 and directory.stat().st_uid != 0:
+            # The service may have renamed one of root's files to the marker, in order to be given all of them
+            # (SETUP-5).
+            raise Conflict(f"{directory / marker} belongs to root; run `chown -R {USER}: {directory}`")
+        selection = ("-uid", str(former_uid), "!", "-samefile", directory / marker)
         run(
             "find",
             *contents,
             "-xdev",
-            *others,
+            *selection,
             "-exec",
             "chown",
             "-h",
             f"{USER}:",
             "{}",
             "+",
-            timeout_s=CHOWN_S,
+            timeout_s=CHOWN_TIMEOUT_S,
         )
-        run("chown", "-h", f"{USER}:", directory / mark, directory.resolve())
+        run("chown", "-h", f"{USER}:", directory / marker, directory.resolve())
     if directory.stat().st_uid != user_id():
         shutil.chown(directory, USER, USER)

@@ -1,7 +1,9 @@
-"""Repairs the text of a kit that was wrapped, joined into one line, quoted, or pasted with other text. Pure.
+"""Repairs a recovery kit that was wrapped, joined into one line, quoted with `>`, or pasted along with other text.
 
-Outside of strings, a kit needs no white space. Within one, a line break may stand for a space or for nothing. Keys and
-URLs have no spaces, but folders and passwords may, so a text can have several readings.
+A kit is a TOML file with a cluster's keys, and users keep it in mails and notes apps, which reformat text. Outside of
+strings a kit needs no white space, so we drop all of it and put each assignment on a line again. Inside a string, a
+line break may have replaced a space or split a word. Keys and URLs have no spaces, but folders and passwords may, so a
+text can have several possible readings.
 """
 
 from __future__ import annotations
@@ -9,49 +11,68 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_FULL: Final = "\0"
-"""Stands for a break after a full line or a hyphen, which probably splits a word."""
-_SHORT: Final = "\1"
-"""Stands for any other break, which probably replaces a space."""
-_READINGS: Final = ({_FULL: "", _SHORT: " "}, {_FULL: " ", _SHORT: " "}, {_FULL: "", _SHORT: ""})
-_GAP: Final = r"[\s>\0\1]*"
+_FULL_BREAK: Final = "\0"
+"""Marks a line break after a full-width line or a hyphen. It probably splits a word."""
+_SHORT_BREAK: Final = "\1"
+"""Marks any other line break. It probably replaces a space."""
+_BREAK_MEANINGS: Final = (
+    {_FULL_BREAK: "", _SHORT_BREAK: " "},
+    {_FULL_BREAK: " ", _SHORT_BREAK: " "},
+    {_FULL_BREAK: "", _SHORT_BREAK: ""},
+)
+"""What each mark is replaced with, one mapping for each reading, the most likely first."""
+_FILLER: Final = r"[\s>\0\1]*"
+"""What reformatting may have inserted between any two characters."""
 _STRING: Final = r'"(?:\\[\0\1]*.|[^"\\])*"'
-_KIT: Final = re.compile(rf'(?s){_GAP.join("atoll=")}{_GAP}".*?{_GAP.join("check=")}{_GAP}"[^"]*"', re.ASCII)
+_KIT: Final = re.compile(
+    rf'(?s){_FILLER.join("atoll=")}{_FILLER}".*?{_FILLER.join("check=")}{_FILLER}"[^"]*"', re.ASCII
+)
+"""Matches a kit from its first assignment, `atoll = "..."`, to its last, `check = "..."`."""
 _ASSIGNMENT: Final = re.compile(r'[\w."-]+=(true|false|\d+|"|\[[^]]*]|{([^{}]|{[^{}]*})*})')
+"""Matches one assignment in a skeleton (see `_rebuild_toml`)."""
 _NAME_WITH_SPACES: Final = re.compile(r"(options\.[\w-]+|smtp-password|\bca)=\[?$")
+"""Matches the name of a field whose value may contain spaces."""
 _TEXT_WITH_SPACES: Final = re.compile(r'"(([^/"]+:)?/(?!/)|ssh-|-----)')
-"""A folder, or a key of SSH."""
+"""Matches the start of a value that may contain spaces: a folder, an SSH key or a PEM block."""
 
 
 def readings(text: str) -> list[str]:
-    """The TOML that `text` may have been, the likeliest first. None if it holds no kit, or several."""
+    """Return the TOML documents that `text` may have been, the most likely first. The list is empty if the text holds
+    no kit, or several different ones."""
     lines = text.splitlines()
     width = max(map(len, lines), default=0)
-    flat = "".join(
-        re.sub(r"^\s*>( ?>)* ?", "", line) + (_FULL if len(line) == width or line.endswith("-") else _SHORT)
+    # Strip the quoting of mail, and replace each line break with its mark.
+    one_line = "".join(
+        re.sub(r"^\s*>( ?>)* ?", "", line)
+        + (_FULL_BREAK if len(line) == width or line.endswith("-") else _SHORT_BREAK)
         for line in lines
     )
-    kits = [[_toml(found, breaks) for breaks in _READINGS] for found in _KIT.findall(flat)]
-    is_one = len({"".join(kit[0].split()) for kit in kits}) == 1
-    return list(dict.fromkeys(kits[0])) if is_one else []
+    kits = [
+        [_rebuild_toml(kit_text, breaks) for breaks in _BREAK_MEANINGS] for kit_text in _KIT.findall(one_line)
+    ]
+    is_single_kit = len({"".join(kit[0].split()) for kit in kits}) == 1
+    return list(dict.fromkeys(kits[0])) if is_single_kit else []
 
 
-def _toml(kit: str, breaks: dict[str, str]) -> str:
+def _rebuild_toml(kit: str, breaks: dict[str, str]) -> str:
+    # The skeleton is the kit without white space and comments, and with a single `"` in place of each string. In that
+    # form a regular expression can find where each assignment ends.
     skeleton, strings = "", []
     for token in re.findall(rf"{_STRING}|#[^\0\1]*|[^\s>\0\1]", kit):
         if token[0] == '"':
-            strings.append(_string(token, skeleton, breaks))
+            strings.append(_repair_string(token, skeleton, breaks))
         if token[0] != "#":
             skeleton += token[0]
-    filling = iter(strings)
-    return re.sub('"', lambda _: next(filling), _ASSIGNMENT.sub(r"\g<0>\n", skeleton))
+    remaining_strings = iter(strings)
+    return re.sub('"', lambda _: next(remaining_strings), _ASSIGNMENT.sub(r"\g<0>\n", skeleton))
 
 
-def _string(token: str, before: str, breaks: dict[str, str]) -> str:
+def _repair_string(token: str, skeleton: str, breaks: dict[str, str]) -> str:
+    """Repair one quoted string. `skeleton` is what precedes it, and so ends with the name of its field."""
     compact = re.sub(r"[\s\0\1]", "", token)
-    if before == "atoll=":
+    if skeleton == "atoll=":
         return compact.replace(">", "").replace("recoverykit", "recovery kit")
-    if not (_NAME_WITH_SPACES.search(before[-100:]) or _TEXT_WITH_SPACES.match(compact)):
+    if not (_NAME_WITH_SPACES.search(skeleton[-100:]) or _TEXT_WITH_SPACES.match(compact)):
         return compact.replace(">", "")
-    token = re.sub(r" [\0\1]+|[\0\1]+ ", " ", token)  # the space has survived
-    return re.sub(r"[\0\1]+", lambda found: breaks[found[0][0]], token)
+    token = re.sub(r" [\0\1]+|[\0\1]+ ", " ", token)  # a break next to a space replaced nothing
+    return re.sub(r"[\0\1]+", lambda marks: breaks[marks[0][0]], token)

@@ -1,4 +1,8 @@
-"""Tries what was set up, and says what may fail now."""
+"""The last stage of `atoll setup`: tests storage, backups and alerts, and reports health and fault tolerance.
+
+Backups are read using only the recovery kit, the file with the cluster's keys, which shows that the kit will work after
+a disaster. Functions that return an int return an exit code.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +27,16 @@ from tools.clikit.output import note, size_text
 from tools.clikit.session import confirm
 from tools.restoring.verifying import CheckCommand
 
-OF_BACKUPS = {"backup_failing", "backup_late", "backup_damaged", "backup_held"}
-TRIAL_BYTES = 1 << 20
-SETTLE_S, COPY_S = 120.0, 300.0
+BACKUP_WARNING_CODES = {"backup_failing", "backup_late", "backup_damaged", "backup_held"}
+TEST_OBJECT_BYTES = 1 << 20
+SETTLE_TIMEOUT_S, BACKUP_TIMEOUT_S = 120.0, 300.0
 
 
 @retry_if_unavailable
 def check_storage(host: Host, kit: Kit | None) -> int:
-    """Store and read an object, and read the backups of `kit` while they have it. Returns an exit code."""
-    bucket, body = f"atoll-setup-{host.cluster[:8]}", os.urandom(TRIAL_BYTES)
+    """Store and read a test object. While it exists, read each backup of `kit`, so that even a new cluster's backup has
+    data to test."""
+    bucket, body = f"atoll-setup-{host.cluster[:8]}", os.urandom(TEST_OBJECT_BYTES)
     with host.client() as client:
         client.create_bucket(bucket, shards=1)
         client.put(bucket, host.name, body)
@@ -39,53 +44,55 @@ def check_storage(host: Host, kit: Kit | None) -> int:
             raise AtollError("a trial object came back changed; run `atoll doctor`")
         names = [backup.name for backup in client.backups() if kit and backup.name in kit.backups]
     note("ok: an object was stored and read")
-    absent = [name for name in names if kit and _is_absent(host, kit.backups[name])]
+    absent = [name for name in names if kit and _is_disk_absent(host, kit.backups[name])]
     for name in absent:
         note(
             f"warning: the backup {name} was not read, as its disk is not there; see `atoll backup status {name}`"
         )
-    codes = {name: _prove_backup(host, kit, name) for name in names if kit and name not in absent}
+    exit_codes = {name: _check_backup(host, kit, name) for name in names if kit and name not in absent}
     with host.client() as client:
         client.delete(bucket, host.name)
         with suppress(Conflict):  # another machine is being set up
             client.delete_bucket(bucket)
         for backup in client.backups():
-            if codes.get(backup.name) == DONE and not backup.raw["problem"]:
-                _wait_for_backup(client, backup.name)  # or a restore would bring the trial back
-    return max(codes.values(), default=PARTLY if absent else DONE)
+            if exit_codes.get(backup.name) == DONE and not backup.raw["problem"]:
+                _wait_for_backup(client, backup.name)  # or a restore would bring the test object back
+    return max(exit_codes.values(), default=PARTLY if absent else DONE)
 
 
-def _is_absent(host: Host, target: KitTarget) -> bool:
-    """Such as the other disk of a rotation."""
+def _is_disk_absent(host: Host, target: KitTarget) -> bool:
+    """Whether the backup's folder is on this machine but its disk is not there, as with disks that are used in
+    rotation."""
     return target.machine == host.name and not os.path.exists(os.path.join(target.place, MARKER))
 
 
-def _prove_backup(host: Host, kit: Kit, name: str) -> int:
-    target, later = kit.backups[name], "run `atoll backup check --from KIT`"
+def _check_backup(host: Host, kit: Kit, name: str) -> int:
+    target, advice = kit.backups[name], "run `atoll backup check --from KIT`"
     if target.machine not in ("", host.name):
-        note(f"warning: the backup {name} was not read; {later} on {target.machine}")
+        note(f"warning: the backup {name} was not read; {advice} on {target.machine}")
         return DONE
     try:
         with host.client() as client:
-            if why := _wait_for_backup(client, name):
-                raise Unavailable(why)
+            if obstacle := _wait_for_backup(client, name):
+                raise Unavailable(obstacle)
         with opened_target(kit, target, None) as (source, identities):
-            code = CheckCommand(source, identities).run(None)
+            exit_code = CheckCommand(source, identities).run(None)
         sys.stdout.flush()
     except AtollError as error:
         note(
-            f"warning: the backup {name} is not proven: {error}\nAfter `atoll backup status --wait`, {later}"
+            f"warning: the backup {name} is not proven: {error}\nAfter `atoll backup status --wait`, {advice}"
         )
         return PARTLY
     note(
         f"warning: the backup {name} is not proven"
-        if code
+        if exit_code
         else f"ok: the backup {name} was read with the kit"
     )
-    return code
+    return exit_code
 
 
 def _wait_for_backup(client: Client, name: str) -> str:
+    """Wait until the backup has copied all changes up to now. Return "", or the backup's status on timeout."""
     now = client.backups()[0].as_of
 
     def obstacle() -> str:
@@ -94,7 +101,7 @@ def _wait_for_backup(client: Client, name: str) -> str:
             "" if backup.copied_up_to and backup.copied_up_to >= now else f"backup {name}: {backup.message}"
         )
 
-    return wait_while(obstacle, COPY_S)
+    return wait_while(obstacle, BACKUP_TIMEOUT_S)
 
 
 def check_alerts(host: Host) -> None:
@@ -105,26 +112,28 @@ def check_alerts(host: Host) -> None:
 
 
 def offer_safer_code(host: Host) -> None:
-    """Say whether a machine may fail, and offer the code with which one may."""
+    """Print whether the cluster survives the loss of a machine. If it would with another erasure code, offer to
+    switch."""
     if (ring := host.ring()) is None:
         return
     if survives(ring := balanced_ring(ring)).zones:
         return note("Once the data is spread, any one machine may fail.")
     with suppress(ChangeRefused):
-        if survives(coded := with_wish(ring, AUTO)).zones:
-            how = f"With {coded.code or 'copies'}, which holds {size_text(usable_capacity(coded))}, any machine may fail"
+        if survives(recoded := with_wish(ring, AUTO)).zones:
+            benefit = f"With {recoded.code or 'copies'}, which holds {size_text(usable_capacity(recoded))}, any machine may fail"
             with suppress(UnsafeRefusal, Conflict), host.client() as client:
-                confirm(f"{how}, but not with {ring.code}. Switch?")
-                wait_while(lambda: _set_code(client), SETTLE_S)
+                confirm(f"{benefit}, but not with {ring.code}. Switch?")
+                wait_while(lambda: _try_auto_code(client), SETTLE_TIMEOUT_S)
                 client.set_code(AUTO)
-                return note(f"{how}, once the data is recoded.")
+                return note(f"{benefit}, once the data is recoded.")
             return note(
-                f"No machine may fail yet. {how}. When status is healthy, run: atoll ring set-code auto"
+                f"No machine may fail yet. {benefit}. When status is healthy, run: atoll ring set-code auto"
             )
     return note("No machine may fail yet: that takes three.")
 
 
-def _set_code(client: Client) -> str:
+def _try_auto_code(client: Client) -> str:
+    """Return "" on success, or the reason to try again later."""
     try:
         client.set_code(AUTO)
     except Conflict as error:
@@ -136,15 +145,16 @@ def _set_code(client: Client) -> str:
 
 @retry_if_unavailable
 def report_health(host: Host) -> int:
-    """Data that still moves is no fault."""
+    """Wait for the cluster to settle, and print its health. Data that is still moving does not count as a problem."""
     with host.client() as client:
         wait_while(
-            lambda: "" if client.health() == "healthy" else client.cluster().raw["summary"]["title"], SETTLE_S
+            lambda: "" if client.health() == "healthy" else client.cluster().raw["summary"]["title"],
+            SETTLE_TIMEOUT_S,
         )
         cluster = client.cluster().raw
     note("{title}. {told}".format_map(cluster["summary"]))
     codes = {condition["code"] for condition in cluster["reasons"]} - MOVING
-    codes |= {warning["code"] for warning in cluster["warnings"]} & OF_BACKUPS
+    codes |= {warning["code"] for warning in cluster["warnings"]} & BACKUP_WARNING_CODES
     if codes:
         note("\n".join(f"To do: {line}" for line in cluster["summary"]["advice"]))
     return DEGRADED if codes else DONE
