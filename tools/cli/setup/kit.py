@@ -46,6 +46,10 @@ _UNDO_TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
 """Editors turn quotes into curly ones, and spaces into non-breaking ones."""
 
 
+class _DamagedLine(Invalid):
+    """A kit has a syntax error, and the message gives its line number."""
+
+
 class KitTarget(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fields=True):
     """One backup as a kit records it. The fields are arguments of `Client.set_backup`."""
 
@@ -167,8 +171,10 @@ def _possible_kits(text: str, name: str) -> list[Kit]:
                 kits.append(_decode(repaired, name))
             except Invalid as error:
                 errors.append(error)
-        if not kits:  # line numbers of a repaired text would mislead the user
-            raise next((error for error in errors if " in line " not in str(error)), original_error) from None
+        if not kits:
+            # A line number in a repaired text would mislead the user, who has only the original.
+            helpful = (error for error in errors if not isinstance(error, _DamagedLine))
+            raise next(helpful, original_error) from None
     for kit in kits:
         kit.drill = "kitofadrill" in _without_filler(text)  # from _DRILL_NOTICE
     # The checksum covers only the keys. So among valid results, prefer those whose backup folders exist.
@@ -184,7 +190,8 @@ def _decode(text: str, name: str) -> Kit:
         checksum, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         line = f" in {match[0]}" if (match := re.search(r"line \d+", str(error))) else ""
-        raise Invalid(
+        error_type = _DamagedLine if line else Invalid
+        raise error_type(
             f'{damaged}{line}; give one whole kit, from `atoll = "..."` to `check = "..."`'
         ) from None
     if checksum != kit.checksum:
