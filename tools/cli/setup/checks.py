@@ -135,13 +135,36 @@ class Preflight:
 
     def _check_disks(self) -> disks.MachinePlan:
         """Plan the disks as `atoll serve` will at its start, and refuse or warn about those with problems."""
+        host, machine = self._plan.host, self._machine_config()
+        added = [path for path in host.disks if path not in host.configured_dirs or not host.is_installed]
+        for path in added:
+            if host.disks[path].location:
+                needs_own_disk = len(host.disks) > 1 and not (machine.trial or host.disks[path].member)
+                self._check_mount(path, needs_own_disk=needs_own_disk)
+        scans = host.disks
+        if self.is_running:  # it is our own service that uses the disks
+            scans = {path: replace(scan, in_use="") for path, scan in scans.items()}
+        try:
+            disk_plan = disks.make_plan(machine, network_identity.find_identity(machine), scans, {})
+        except (Invalid, StartupError) as error:
+            # `atoll serve` suggests its flag, which setup does not have.
+            raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.config_file}")) from None
+        for disk in disk_plan.disks:
+            must_be_healthy = disk.path in added and self._plan.task is not Task.REINSTALL
+            if scans[disk.path].in_use or (disk.problem and must_be_healthy):
+                raise Invalid(disk.message)
+            if disk.problem or disk.shares:
+                self._warn(disk.message or disk.warning)
+        return disk_plan
+
+    def _machine_config(self) -> MachineConfig:
+        """The configuration that `atoll serve` will read once the plan is applied."""
         plan, host = self._plan, self._plan.host
-        configured = {
-            name: value for name, value in (host.configured | plan.changes).items() if value is not None
-        }
+        edited = host.configured | plan.changes
+        configured = {name: value for name, value in edited.items() if value is not None}
         peer_fields = options.peer_config_fields(configured)
         join = (options.as_text(configured["join"]),) if "join" in configured else ()
-        machine = MachineConfig(
+        return MachineConfig(
             paths=tuple(host.disks),
             given=peer_fields,
             join=machines_in(join, peer_fields.get("peer_port", network_identity.FIRST_PEER_PORT)),
@@ -150,64 +173,38 @@ class Preflight:
             state=system.STATE,
             forces_zone=plan.may_share_zone,
         )
-        added = [path for path in host.disks if path not in host.configured_dirs or not host.is_installed]
-        for path in added:
-            if host.disks[path].location:
-                self._check_mount(
-                    path,
-                    needs_own_disk=len(host.disks) > 1 and not (machine.trial or host.disks[path].member),
-                )
-        scans = {
-            path: replace(scan, in_use="") if self.is_running else scan for path, scan in host.disks.items()
-        }
-        try:
-            disk_plan = disks.make_plan(machine, network_identity.find_identity(machine), scans, {})
-        except (Invalid, StartupError) as error:
-            raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.config_file}")) from None
-        for disk in disk_plan.disks:
-            if scans[disk.path].in_use or (
-                disk.problem and disk.path in added and plan.task is not Task.REINSTALL
-            ):
-                raise Invalid(disk.message)
-            if disk.problem or disk.shares:
-                self._warn(disk.message or disk.warning)
-        return disk_plan
+
+    @property
+    def _is_lenient(self) -> bool:
+        """Whether a badly mounted disk gets only a warning: the disks have data already, or this is a trial."""
+        return self._plan.task is Task.REINSTALL or bool(self._plan.options.get("trial"))
 
     def _check_mount(self, path: Path, *, needs_own_disk: bool) -> None:
         """Check that `path` is on a disk that will be mounted again after a reboot."""
         system.refuse_hidden(path, "mount the disk below /mnt")
         location = location_of(path)
-        in_fstab = str(location.mount).replace(" ", r"\040")
-        if location.mount == Path("/"):
-            is_mount_point = location.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
-            if (
-                (needs_own_disk or is_mount_point)
-                and self._plan.task is not Task.REINSTALL
-                and not self._plan.options.get("trial")
-            ):
+        mount = location.mount
+        fstab_name = str(mount).replace(" ", r"\040")
+        if mount == Path("/"):
+            looks_unmounted = location.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
+            if (needs_own_disk or looks_unmounted) and not self._is_lenient:
                 problem = (
                     "is on the system's disk"
                     if path.exists()
                     else "does not exist, and would be on the system's disk"
                 )
                 raise Invalid(f"{path} {problem}; {_MOUNT_ADVICE}")
-            key_note = ", beside the master key" * (MASTER in self._plan.kit.secrets)
+            key_note = ", beside the master key" if MASTER in self._plan.kit.secrets else ""
             self._warn(f"{path} is on the system's disk{key_note}, and would not survive a reinstallation")
-        elif Path(location.listed_mount) == location.mount:
-            entry_pattern = rf"(?m)^\s*[^#\s]+\s+{re.escape(in_fstab)}/?\s+\S+\s+(\S+)"
-            mount_options = ",".join(re.findall(entry_pattern, system.read_if_exists(FSTAB) or "")).split(",")
-            if "x-systemd.automount" not in mount_options and (
-                "noauto" in mount_options or "nofail" not in mount_options
-            ):
-                self._warn(
-                    f"give {location.mount} the options defaults,nofail in {FSTAB}, so that each reboot works"
-                )
+        elif Path(location.listed_mount) == mount:  # it is in /etc/fstab
+            if not _has_safe_mount_options(fstab_name):
+                self._warn(f"give {mount} the options defaults,nofail in {FSTAB}, so that each reboot works")
         elif not (
-            location.pool.startswith("zfs")
-            or system.unit_status(system.mount_unit(location.mount))["FragmentPath"]
+            location.pool.startswith("zfs") or system.unit_status(system.mount_unit(mount))["FragmentPath"]
         ):
+            # Neither ZFS nor a systemd mount unit will mount it.
             self._warn(
-                f"{location.mount} will be missing after a reboot; add {in_fstab} to {FSTAB}, with defaults,nofail"
+                f"{mount} will be missing after a reboot; add {fstab_name} to {FSTAB}, with defaults,nofail"
             )
 
     def _config_with_secrets(self) -> PeerConfig:
@@ -229,23 +226,18 @@ class Preflight:
                 remedy = f"stop that program, such as `make run`, or set `port` in {plan.host.config_file}"
                 raise Conflict(f"{str(error).partition(': ')[0]}; {remedy}") from None
         if "tls-cert" in plan.secret_files:
-            try:
-                _, leaf = context_of(
-                    Pair(plan.secret_files["tls-cert"].encode(), plan.secret_files["tls-key"].encode())
-                )
-            except Unusable as error:
-                raise Invalid(f"--tls-cert: {error}") from None
-            if (
-                not leaf.not_valid_before_utc.timestamp()
-                <= time.time()
-                < leaf.not_valid_after_utc.timestamp()
-            ):
-                raise Invalid(
-                    "the certificate has expired, or is not valid yet; give a valid one as --tls-cert"
-                )
-            name = plan.answers.name
-            if name and "://" not in name and not covers(names_in(leaf), self._peer.public_url):
-                raise Invalid(f"the certificate is for {', '.join(names_in(leaf))}, not for {name}")
+            self._check_certificate(plan.secret_files["tls-cert"], plan.secret_files["tls-key"])
+
+    def _check_certificate(self, certificate: str, key: str) -> None:
+        try:
+            _, leaf = context_of(Pair(certificate.encode(), key.encode()))
+        except Unusable as error:
+            raise Invalid(f"--tls-cert: {error}") from None
+        if not leaf.not_valid_before_utc.timestamp() <= time.time() < leaf.not_valid_after_utc.timestamp():
+            raise Invalid("the certificate has expired, or is not valid yet; give a valid one as --tls-cert")
+        name = self._plan.answers.name
+        if name and "://" not in name and not covers(names_in(leaf), self._peer.public_url):
+            raise Invalid(f"the certificate is for {', '.join(names_in(leaf))}, not for {name}")
 
     def _predict_ring(self, code: str) -> Epoch | None:
         """Return the ring after the new disks have joined and all data has moved. None if that cannot be predicted."""
@@ -255,11 +247,8 @@ class Preflight:
             for peer in self.new_peers
         ]
         if self.ring is None:
-            return (
-                first_epoch(self.new_peers[0], code, members)
-                if members and not self._plan.host.member_dir
-                else None
-            )
+            is_new_cluster = members and not self._plan.host.member_dir
+            return first_epoch(self.new_peers[0], code, members) if is_new_cluster else None
         ring = balanced_ring(self.ring)
         if self._plan.changes_zone:
             own_ids, zone = {scan.member for scan in scans.values()}, self._plan.host.name
@@ -301,7 +290,7 @@ class Preflight:
                 if system.is_pinned(mount := system.mount_point(location_of(path))):
                     pinned[mount] = pinned.get(mount) or is_used
         for mount, is_used in pinned.items():
-            if not (is_used or plan.task is Task.REINSTALL or plan.options.get("trial")):
+            if not (is_used or self._is_lenient):
                 raise Invalid(messages.pinned_mount_text(mount, is_in_use=False))
             self._warn(messages.pinned_mount_text(mount, is_in_use=True))
 
@@ -327,6 +316,13 @@ class Preflight:
         for receiver in receivers_of(config, None) if config.smtp != SMTP_LOG else ():
             if problem := await receiver.send(message, time.time_ns() // 1000):
                 raise Unavailable(f"a trial alert has not reached {receiver.name}: {problem}")
+
+
+def _has_safe_mount_options(fstab_name: str) -> bool:
+    """Whether /etc/fstab mounts this disk automatically, and lets the system boot if the disk is missing."""
+    entry = rf"(?m)^\s*[^#\s]+\s+{re.escape(fstab_name)}/?\s+\S+\s+(\S+)"
+    flags = ",".join(re.findall(entry, system.read_if_exists(FSTAB) or "")).split(",")
+    return "x-systemd.automount" in flags or ("nofail" in flags and "noauto" not in flags)
 
 
 async def probe_target(target: KitTarget) -> None:
@@ -399,6 +395,7 @@ def balanced_ring(ring: Epoch) -> Epoch:
     """Return the ring as it will be when all data has moved."""
     ring = completed(ring) if ring.kind == "joint" else ring
     for _ in range(MAX_REBALANCE_STEPS):
-        if ring is (ring := rebalanced(ring)):
+        previous, ring = ring, rebalanced(ring)
+        if ring is previous:
             break
     return ring

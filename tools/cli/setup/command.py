@@ -126,9 +126,8 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
         start_plan = partial(_start_plan, directories, source, given_kit)
         plan = start_plan(answers)
         if source == "-" and can_ask():
-            termios.tcflush(
-                sys.stdin, termios.TCIFLUSH
-            )  # an extra Enter after the pasted kit must not answer a question
+            # An extra Enter after the pasted kit must not answer a question.
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)
         is_interactive = can_ask() and not (current().yes or plan.is_repeated)
         if is_interactive and plan.task is Task.RESTORE and answers.drill is None:
             question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"

@@ -152,16 +152,16 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
         name = chosen_zone
     return _with_secrets(
         Host(
-            name,
-            disks,
-            configured_dirs,
-            member_dir,
-            cluster,
-            has_served,
-            is_installed,
-            variables,
-            configured,
-            merged,
+            name=name,
+            disks=disks,
+            configured_dirs=configured_dirs,
+            member_dir=member_dir,
+            cluster=cluster,
+            has_served=has_served,
+            is_installed=is_installed,
+            variables=variables,
+            configured=configured,
+            options=merged,
         )
     )
 
@@ -192,20 +192,19 @@ def _read_secret(host: Host, name: str) -> str:
             text = _run_as_disk_owner(host, *shlex.split(host.options[KEY_COMMAND]))
         elif value:
             text = _read_secret_file(host, value)
-        elif not (
-            text := host.variables.get("encryption-key")
-            or system.read_if_exists(system.ETC / default_file)
-            or ""
-        ):
-            return ""
+        else:
+            text = (
+                host.variables.get("encryption-key") or system.read_if_exists(system.ETC / default_file) or ""
+            )
+            if not text:
+                return ""
         return "\n".join(key.hex() for key in masters_in(text.removeprefix("\ufeff"), option))
-    if name == "alert":
-        return ",".join(
-            addresses_in(_read_secret_file(host, value) if value[:1] == "/" else value, mails=True)
-        )
-    return str(host.variables.get(name, "")) * (name == SMTP_PASSWORD) or (
-        value and _read_secret_file(host, value)
-    )
+    if name == "alert":  # either the receivers themselves, or the path of a file with them
+        text = _read_secret_file(host, value) if value.startswith("/") else value
+        return ",".join(addresses_in(text, mails=True))
+    if name == SMTP_PASSWORD and (password := host.variables.get(name)):
+        return str(password)
+    return _read_secret_file(host, value) if value else ""
 
 
 def _read_secret_file(host: Host, file: str) -> str:

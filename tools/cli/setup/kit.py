@@ -41,7 +41,10 @@ _INSTRUCTIONS: Final = {
 """,
     INVITATION: "# Secret. On the new machine: sudo atoll setup DISK... --from THIS-FILE\n",
 }
-_DRILL_NOTICE: Final = "# This is the kit of a drill. It has your real keys, too, but cannot replace the real kit, so keep that.\n"
+_DRILL_NOTICE: Final = (
+    "# This is the kit of a drill. It has your real keys, too,"
+    " but cannot replace the real kit, so keep that.\n"
+)
 _UNDO_TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
 """Editors turn quotes into curly ones, and spaces into non-breaking ones."""
 

@@ -189,8 +189,8 @@ def shared_folder_warning(name: str, zone: str) -> str:
 
 def restore_refused_error(reason: str) -> AtollError:
     return Conflict(
-        f"{reason}.\nThis setup cannot be finished. Copy out what you have stored here since, and run: {MOVE_FILES_ASIDE}\nThen"
-        " repeat the command with empty disks",
+        f"{reason}.\nThis setup cannot be finished. Copy out what you have stored here since, and run:"
+        f" {MOVE_FILES_ASIDE}\nThen repeat the command with empty disks",
         code=RESTORE_REFUSED,
     )
 
@@ -230,7 +230,8 @@ def takeover_error(cause: AtollError, place: str, state: SetupState) -> AtollErr
         f"For a new cluster on this machine: {MOVE_FILES_ASIDE}; then, with empty disks: {RESTORE_COMMAND}"
     )
     remedies = {
-        "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(restore_command)}; then run this command again.\n{start_over}",
+        "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(restore_command)};"
+        f" then run this command again.\n{start_over}",
         "OtherBackupIsNewer": start_over,
     }.get(cause.code, "If the backup has moved, add --backup PLACE.")
     text = f"this remains a drill: {cause}\n{remedies}\nTo keep this cluster without that backup, add --backup NEW-PLACE."

@@ -73,7 +73,7 @@ def from_disk(remembered: Mapping[str, Any]) -> Options:
     for field in fields(PeerConfig):
         value = remembered.get(field.name, field.default)
         if value != field.default and field.name not in ("name", "peer_port", "capacity_bytes"):
-            unit = "s" * (OPTIONS[field.name].unit == "s")
+            unit = "s" if OPTIONS[field.name].unit == "s" else ""
             options[_NAME_BY_FIELD[field.name]] = value if isinstance(value, bool) else f"{value}{unit}"
     return options
 

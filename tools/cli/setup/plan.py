@@ -79,38 +79,19 @@ class SetupPlan:
         if unfinished_kit and state.work.kit not in state.kits:  # the run was killed just after writing it
             state.kits.append(state.work.kit)
         self.facts, self.host, self.state, self.warnings = facts, host, state, list[str]()
-        is_own = given_kit is not None and (
-            given_kit.atoll == INVITATION or rules.belongs_to(host, given_kit)
-        )
+        is_own = given_kit and (given_kit.atoll == INVITATION or rules.belongs_to(host, given_kit))
         self.own_kit = unfinished_kit or (given_kit if is_own else None)
         """The kit that has this cluster's keys, if the run has one."""
         self.base_kit = unfinished_kit or given_kit or Kit(KIT)
         """The kit that the plan starts from. In a restore it can be the old cluster's. It is empty if there is none."""
-        self.is_repeated, self._was_ending = (
-            self.work != PendingWork(),
-            state.drill_phase is DrillPhase.ENDING,
-        )
-        """`is_repeated` is true if this run continues an interrupted one."""
+        self.is_repeated = self.work != PendingWork()
+        """Whether this run continues an interrupted one."""
+        self._was_ending = state.drill_phase is DrillPhase.ENDING
         self.work.task = self._raise_if_refused(rules.choose_task(host, state, given_kit))
         if self.work.kit in state.kits and not self.own_kit:
             self._raise_if_refused(Refusal.UNFINISHED_KIT_MISSING)
-        # Every restore starts as a drill. --no-drill ends it in `apply_answers`.
-        if self.task is Task.RESTORE and not self.is_repeated:
-            state.source, state.drill, state.former = (
-                self.base_kit.checksum,
-                True,
-                list(self.base_kit.machines.values()),
-            )
-        if (
-            self.task is Task.REINSTALL
-            and not self.is_repeated
-            and rules.is_reinstalled_drill(host, self.base_kit)
-        ):
-            state.source, state.drill, state.inherits = (
-                self.base_kit.checksum,
-                True,
-                next(iter(self.base_kit.backups), ""),
-            )
+        if not self.is_repeated:
+            self._record_drill()
         self.kit = deepcopy(self.base_kit)
         """The kit that describes the machine after this run. It is written only if `writes_kit` is set."""
         self.kit.atoll, self.kit.written, self.kit.cluster = KIT, facts.today, host.cluster
@@ -137,6 +118,16 @@ class SetupPlan:
             raise messages.refusal_error(decision, self.facts, self.state, place)
         return decision
 
+    def _record_drill(self) -> None:
+        """Mark the cluster as a drill if it is one. Every restore starts as one; `apply_answers` handles --no-drill."""
+        state, kit = self.state, self.base_kit
+        if self.task is Task.RESTORE:
+            state.source, state.drill = kit.checksum, True
+            state.former = list(kit.machines.values())
+        elif self.task is Task.REINSTALL and rules.is_reinstalled_drill(self.host, kit):
+            state.source, state.drill = kit.checksum, True
+            state.inherits = next(iter(kit.backups), "")  # the backup that is still to be taken over
+
     def apply_answers(self, answers: Answers) -> None:
         state, work, self.answers = self.state, self.work, answers
         self._apply_restore_times()
@@ -156,12 +147,12 @@ class SetupPlan:
         self._apply_flags()
         self._replace_unreadable()
         self._plan_secret_files()
-        # The kit records the options before a drill drops those that send messages, so that ending the drill restores
-        # them.
+        # The kit gets the options before a drill drops some, so that ending the drill can restore them.
         kit_option_names = sorted(self.options.keys() & {*SHARED, *PER_MACHINE})
         self.kit.options = {name: self.options[name] for name in kit_option_names}
-        for name in NOT_IN_A_DRILL if state.drill else ():
-            self.options.pop(name, None)
+        if state.drill:
+            for name in NOT_IN_A_DRILL:
+                self.options.pop(name, None)
         self.secret_files = {
             name: text for name, text in self.secret_files.items() if SECRET_FILES[name][0] in self.options
         }
@@ -226,11 +217,10 @@ class SetupPlan:
         from_kit = self._bootstrap_options(from_kit) | from_kit
         # The machine's own settings normally win. An invitation given to an existing member is meant to update them.
         kit_overrides = base_kit.atoll == INVITATION and self.task is Task.UPDATE
-        self.options = (
-            options.overlay(self.options, from_kit)
-            if kit_overrides
-            else options.overlay(from_kit, self.options)
-        )
+        if kit_overrides:
+            self.options = options.overlay(self.options, from_kit)
+        else:
+            self.options = options.overlay(from_kit, self.options)
         for name in base_kit.secrets.keys() - KEYS:
             is_lost = name in host.unreadable or (
                 self.task is Task.REINSTALL and name == options.SMTP_PASSWORD
@@ -322,9 +312,8 @@ class SetupPlan:
         for name, text in self.kit.secrets.items():
             is_unchanged = text == host.secrets.get(name)
             is_in_place = self.task is Task.UPDATE or (name == MASTER and KEY_COMMAND in self.options)
-            if name in SECRET_FILES and not (
-                is_unchanged and is_in_place and name not in self.answers.secrets
-            ):
+            can_stay = is_unchanged and is_in_place and name not in self.answers.secrets
+            if name in SECRET_FILES and not can_stay:
                 self.secret_files[name] = text
         if MASTER in self.secret_files and KEY_COMMAND in self.options:
             self.warnings.append(
@@ -333,7 +322,8 @@ class SetupPlan:
         if self.secret_files.keys() & CERTIFICATE:
             self.secret_files |= {name: secrets[name] for name in CERTIFICATE}
         for name in self.secret_files:
-            file_options[SECRET_FILES[name][0]] = str(system.ETC / SECRET_FILES[name][1])
+            option, file_name = SECRET_FILES[name]
+            file_options[option] = str(system.ETC / file_name)
         if self.secret_files.get("alert") == "off":
             file_options["alert"] = self.secret_files.pop("alert")
             del self.kit.secrets["alert"]
@@ -434,11 +424,9 @@ class SetupPlan:
         if change is BackupChange.MOVE and name == work.backup:
             work.emptied = None
         if change is BackupChange.RESTART and self.cluster:
-            work.backup, work.emptied, work.keep_s = (
-                name,
-                self.cluster.backups[name],
-                self.cluster.keep_s[name],
-            )
+            # Save the backup's settings, because it is removed from the cluster before it is added again.
+            work.backup = name
+            work.emptied, work.keep_s = self.cluster.backups[name], self.cluster.keep_s[name]
             self.warnings.append(
                 f"{requested.place} is empty, so the backup {name} begins anew there, without its earlier states. If its"
                 " old disk still exists, the kit reads it, but it gets no more changes"
@@ -492,8 +480,12 @@ class SetupPlan:
         The service gets write access to these folders, so a drill is not assigned the backup that it reads.
         """
         work, state = self.work, self.state
-        names = set[str]() if state.drill and self.task is Task.RESTORE else {work.backup}
-        names |= set() if state.drill else {state.inherits}
+        if not state.drill:
+            names = {work.backup, state.inherits}
+        elif self.task is Task.RESTORE:
+            names = set()
+        else:
+            names = {work.backup}
         targets = [
             target for name, target in self.kit.backups.items() if name in names and target.place[0] == "/"
         ]
@@ -514,15 +506,8 @@ class SetupPlan:
         kit.earlier_keys, kit.drill = kit_rules.earlier_keys(kit, base_kit), state.drill
         if missing == MissingSecret(SecretKind.MASTER_KEY) and self.task is not Task.UPDATE:
             self._raise_if_refused(Refusal.MASTER_KEY_OUTDATED)
-        replaced = [name for name in KEYS if kit.keys(name)[:1] != base_kit.keys(name)[:1]]
-        if self.own_kit and base_kit.atoll == KIT and replaced:
-            self.warnings.append(
-                f"the kit of {base_kit.written} is outdated: it lacks the present {' and '.join(replaced)}"
-            )
-        if self.own_kit and base_kit.cluster not in ("", kit.cluster) and kit.cluster:
-            self.warnings.append(
-                f"the {base_kit.atoll} fits, but has a typing error: its cluster must be {kit.cluster}"
-            )
+        if self.own_kit:
+            self._warn_of_flaws(base_kit)
         path = str(self.answers.kit) if self.answers.kit else None
         request = kit_rules.make_request(
             path, bool(self.answers.identity), self.is_repeated, self.facts, state
@@ -546,6 +531,19 @@ class SetupPlan:
             case KitAction.WRITE:
                 self._choose_kit_path(path, request.is_asked)
 
+    def _warn_of_flaws(self, old: Kit) -> None:
+        """Warn if the user's kit has outdated keys or a mistyped cluster id."""
+        new = self.kit
+        replaced = [name for name in KEYS if new.keys(name)[:1] != old.keys(name)[:1]]
+        if old.atoll == KIT and replaced:
+            self.warnings.append(
+                f"the kit of {old.written} is outdated: it lacks the present {' and '.join(replaced)}"
+            )
+        if old.cluster and new.cluster and old.cluster != new.cluster:
+            self.warnings.append(
+                f"the {old.atoll} fits, but has a typing error: its cluster must be {new.cluster}"
+            )
+
     def _choose_kit_path(self, path: str | None, is_asked: bool) -> None:
         if is_asked and path in self.facts.existing_files:
             raise Conflict(f"{path} exists, and no kit is overwritten; give another --kit")
@@ -566,11 +564,9 @@ class SetupPlan:
         advice = {
             path: kit_rules.choose_advice(old, new, self.host, is_drill) for path, old in kit_by_path.items()
         }
-        return advice | (
-            {new_path: KitAdvice.NEW_OF_DRILL if is_drill else KitAdvice.NEW}
-            if new_path in kit_by_path
-            else {}
-        )
+        if new_path in kit_by_path:
+            advice[new_path] = KitAdvice.NEW_OF_DRILL if is_drill else KitAdvice.NEW
+        return advice
 
     # --- atoll.toml
 

@@ -84,10 +84,8 @@ def state_applies(facts: Facts, state: SetupState) -> bool:
         return True
     if facts.unfinished_kit is None:
         return False
-    return facts.given_kit is None or facts.given_kit.checksum in (
-        state.source,
-        facts.unfinished_kit.checksum,
-    )
+    checksums = (state.source, facts.unfinished_kit.checksum)
+    return facts.given_kit is None or facts.given_kit.checksum in checksums
 
 
 def choose_task(host: Host, state: SetupState, given_kit: Kit | None) -> Task | Refusal:
@@ -252,7 +250,8 @@ def choose_keys(
         keys[ROOT] = own_kit.secrets.get(ROOT) or facts.fresh_keys[ROOT]
     may_choose_encryption = work.task is Task.RESTORE or (work.task is Task.CREATE and not host.member_dir)
     encrypts_by_default = MASTER in base_kit.secrets or not base_kit.secrets
-    if may_choose_encryption and not keys[MASTER] and (encrypts_by_default if encrypt is None else encrypt):
+    wants_encryption = encrypts_by_default if encrypt is None else encrypt
+    if may_choose_encryption and wants_encryption and not keys[MASTER]:
         keys[MASTER] = facts.fresh_keys[MASTER]
     if MASTER in host.unreadable and not keys[MASTER]:
         return Refusal.MASTER_KEY_MISSING
@@ -278,15 +277,17 @@ def _master_keys(host: Host, task: Task, own_kit: Kit) -> list[str]:
     only_in_kit = [key for key in own_kit.keys(MASTER) if key not in on_host]
     if task is not Task.UPDATE:
         return only_in_kit + on_host
-    return on_host + only_in_kit if MASTER in host.unreadable or own_kit.atoll == INVITATION else on_host
+    if MASTER in host.unreadable or own_kit.atoll == INVITATION:
+        return on_host + only_in_kit
+    return on_host
 
 
 def _cluster_keys(host: Host, own_kit: Kit) -> list[str]:
+    """The machine's own keys, preceded by the kit's if the machine has none or the kit lists them as replaced."""
     on_host = host.secrets.get(CLUSTER, "")
-    was_replaced = f"{CLUSTER}={on_host}" in own_kit.earlier_keys
-    return (
-        own_kit.keys(CLUSTER) + on_host.splitlines() if was_replaced or not on_host else on_host.splitlines()
-    )
+    if not on_host or f"{CLUSTER}={on_host}" in own_kit.earlier_keys:
+        return own_kit.keys(CLUSTER) + on_host.splitlines()
+    return on_host.splitlines()
 
 
 # --- --backup
@@ -329,12 +330,8 @@ def choose_backup(
             return BackupChoice(BackupChange.KEEP, name)
     if state.inherits and not restored:
         return Refusal.DRILL_NEEDS_KIT
-    if (
-        restored
-        and state.drill_phase is DrillPhase.ENDING
-        and state.inherits not in cluster_backups
-        and _is_same_backup(at_place, restored)
-    ):
+    awaits_takeover = state.drill_phase is DrillPhase.ENDING and state.inherits not in cluster_backups
+    if restored and awaits_takeover and _is_same_backup(at_place, restored):  # the restored backup has moved
         return BackupChoice(BackupChange.MOVE, state.inherits)
     # An interrupted run began with this backup, and the user now gives another place for it.
     if work.backup and work.backup not in cluster_backups:
@@ -363,9 +360,8 @@ def _choose_for_existing(
 
 
 def _is_same_backup(at_place: PlaceStatus | BackupAtPlace, target: KitTarget) -> bool:
-    return at_place == BackupAtPlace(
-        (for_recipient(target.encrypt_to) if target.encrypt_to else PLAIN).fingerprint
-    )
+    cipher = for_recipient(target.encrypt_to) if target.encrypt_to else PLAIN
+    return at_place == BackupAtPlace(cipher.fingerprint)
 
 
 def choose_store(backups: Mapping[str, KitTarget]) -> BackupChoice | Refusal:

@@ -153,11 +153,11 @@ class SetupRun(ExitStack):
         state, kept_topics = self._state, topics_to_keep(verdict)
         state.left_out = {topic: texts for topic, texts in state.left_out.items() if topic in kept_topics}
         for caveat in verdict.caveats:
-            if (text := caveat_text(caveat)) not in (
-                texts := state.left_out.setdefault(topic_of(caveat), [])
-            ):
+            text, texts = caveat_text(caveat), state.left_out.setdefault(topic_of(caveat), [])
+            if text not in texts:
                 texts.append(text)
-        state.is_incomplete &= self._plan.is_repeated
+        if not self._plan.is_repeated:
+            state.is_incomplete = False
         self._plan.warnings += map(caveat_text, verdict.notes)
 
     def _warn_of_restored_state(self) -> None:
@@ -233,38 +233,48 @@ class SetupRun(ExitStack):
 
     def summary_lines(self) -> Iterator[str]:
         """Describe the plan for the user to confirm."""
-        plan, kit, ring = self._plan, self._plan.kit, self._preflight.planned_ring
+        plan = self._plan
         yield _TITLES[plan.task].format(name=plan.host.name, version=__version__) + ":"
-        rows = {"disks": ", ".join(map(str, plan.host.disks)), "advertises": plan.answers.advertise or ""}
-        rows["zone"] = f"{plan.facts.host.name} becomes {plan.host.name}; data may move" * plan.changes_zone
-        if ring:
-            copies = "1 copy" if ring.table.width == 1 else f"{ring.table.width} copies"
-            rows["room"] = (
-                f"about {size_text(checks.usable_capacity(ring))} in all, as {f'code {ring.code}' if ring.code else copies}"
-            )
-            is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.disks) == 2
-            rows["may fail"] = messages.MIRROR if is_mirror else str(survives(ring))
-        if plan.task.creates_cluster:
-            rows["encryption"] = "on" if MASTER in kit.secrets else "off"
-        if plan.knows_backups:
-            rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
-        rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
-        rows["drill"] = "only reads the backup; no alerts, mails or webhooks" * self._state.drill
-        rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * self._takes_over
-        rows["operator"] = self._work.operator
-        rows["recovery kit"] = self._work.kit * plan.writes_kit
-        rows["writes"] = ", ".join(map(str, steps.changed_files(plan)))
-        rows["owner"] = f"the user {system.USER} gets the directories above" * bool(
-            plan.task is not Task.UPDATE or self._preflight.new_peers
-        )
-        if self._restarts_service:
-            rows["restart"] = (
-                "once the other machines can spare this one"
-                if self._waits_for_others
-                else "clients must wait"
-            )
-        yield from (f"  {title:<14}{text}" for title, text in rows.items() if text)
+        rows = [*self._storage_rows(), *self._protection_rows(), *self._change_rows()]
+        yield from (f"  {title:<14}{text}" for title, text in rows if text)
         yield from (f"warning: {warning}" for warning in plan.warnings)
+
+    def _storage_rows(self) -> Iterator[tuple[str, str]]:
+        plan = self._plan
+        yield "disks", ", ".join(map(str, plan.host.disks))
+        yield "advertises", plan.answers.advertise or ""
+        if plan.changes_zone:
+            yield "zone", f"{plan.facts.host.name} becomes {plan.host.name}; data may move"
+        if ring := self._preflight.planned_ring:
+            copies = "1 copy" if ring.table.width == 1 else f"{ring.table.width} copies"
+            layout = f"code {ring.code}" if ring.code else copies
+            yield "room", f"about {size_text(checks.usable_capacity(ring))} in all, as {layout}"
+            is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.disks) == 2
+            yield "may fail", messages.MIRROR if is_mirror else str(survives(ring))
+
+    def _protection_rows(self) -> Iterator[tuple[str, str]]:
+        plan, kit = self._plan, self._plan.kit
+        if plan.task.creates_cluster:
+            yield "encryption", "on" if MASTER in kit.secrets else "off"
+        if plan.knows_backups:
+            yield "backup", ", ".join(target.to for target in kit.backups.values()) or "none"
+        yield "alerts", "on" if "alert" in kit.secrets and not self._state.drill else "none"
+        if self._state.drill:
+            yield "drill", "only reads the backup; no alerts, mails or webhooks"
+        if self._takes_over:
+            yield "takes over", "the backup; if the old cluster still runs, it loses it"
+
+    def _change_rows(self) -> Iterator[tuple[str, str]]:
+        plan = self._plan
+        yield "operator", self._work.operator
+        if plan.writes_kit:
+            yield "recovery kit", self._work.kit
+        yield "writes", ", ".join(map(str, steps.changed_files(plan)))
+        if plan.task is not Task.UPDATE or self._preflight.new_peers:
+            yield "owner", f"the user {system.USER} gets the directories above"
+        if self._restarts_service:
+            waits = self._waits_for_others
+            yield "restart", "once the other machines can spare this one" if waits else "clients must wait"
 
     def file_previews(self) -> Iterator[str]:
         """Show the files that would be written, for --dry-run. Secrets are hidden."""
@@ -296,9 +306,8 @@ class SetupRun(ExitStack):
         )
         if is_new_backup or plan.backup_choice == (BackupChange.RESTART, name):
             asyncio.run(checks.probe_target(plan.kit.backups[name]))
-        if self._work.tries_alerts and (
-            plan.answers.smtp or plan.answers.secrets.keys() - {"tls-cert", "tls-key"}
-        ):
+        has_new_alert_settings = plan.answers.smtp or plan.answers.secrets.keys() - {"tls-cert", "tls-key"}
+        if self._work.tries_alerts and has_new_alert_settings:
             asyncio.run(self._preflight.send_test_alert())
         if self._restarts_service and self._waits_for_others:
             steps.wait_until_safe_to_stop(plan.host)
@@ -306,7 +315,30 @@ class SetupRun(ExitStack):
     # --- the changes
 
     def apply(self) -> int:
-        """Make the changes, verify them, and return the exit code."""
+        """Make the changes, verify them, and return the exit code, which is the worst of all stages."""
+        plan, work, state = self._plan, self._work, self._state
+        host = self._start_service()
+        exit_codes = [self._wait_for_zone(host), self._restore_and_add_backups(host)]
+        if self._reports_restore and not state.is_restore_complete:
+            exit_codes.append(PARTLY)
+        sign_in_link = work.operator and steps.make_operator(host, work.operator)
+
+        can_test_kit = (work.kit or plan.base_kit.backups) and not plan.missing_secret
+        storage_code = verify.check_storage(host, plan.kit if can_test_kit else None)
+        exit_codes += [storage_code, self._check_alerts(host)]
+        if plan.task is Task.JOIN:
+            verify.offer_safer_code(host)
+        exit_codes.append(verify.report_health(host))
+
+        advice = plan.kit_advice(observe_kits(state), is_verified=storage_code == DONE)
+        lines = [*self._closing_lines(host, sign_in_link), *messages.advice_lines(advice)]
+        print(clean_lines("\n".join(lines)), flush=True)
+        state.work = PendingWork()
+        state.save()
+        return max(exit_codes)
+
+    def _start_service(self) -> Host:
+        """Write the kit and the configuration, and start the service. Return a new snapshot of the machine."""
         plan, work, state = self._plan, self._work, self._state
         if plan.writes_kit:
             steps.write_kit(plan)
@@ -319,34 +351,22 @@ class SetupRun(ExitStack):
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
         if warning := steps.write_root_profile(host):
             plan.warnings.append(warning)
-        exit_codes = []
-        if plan.may_share_zone and (warning := steps.wait_for_zone(host)):
-            plan.warnings.append(warning)
-            exit_codes.append(PARTLY)
-        exit_codes.append(self._restore_and_add_backups(host))
-        if self._reports_restore and not state.is_restore_complete:
-            exit_codes.append(PARTLY)
-        has_kit = work.kit or plan.base_kit.backups
-        link = work.operator and steps.make_operator(host, work.operator)
-        storage_code = verify.check_storage(host, plan.kit if has_kit and not plan.missing_secret else None)
-        exit_codes.append(storage_code)
-        if work.tries_alerts and "alert" in host.secrets:
+        return host
+
+    def _wait_for_zone(self, host: Host) -> int:
+        if self._plan.may_share_zone and (warning := steps.wait_for_zone(host)):
+            self._plan.warnings.append(warning)
+            return PARTLY
+        return DONE
+
+    def _check_alerts(self, host: Host) -> int:
+        if self._work.tries_alerts and "alert" in host.secrets:
             try:
                 verify.check_alerts(host)
             except Unavailable as error:
-                plan.warnings.append(f"{error}; correct that with --alert")
-                exit_codes.append(PARTLY)
-        if plan.task is Task.JOIN:
-            verify.offer_safer_code(host)
-        exit_codes.append(verify.report_health(host))
-        advice = plan.kit_advice(observe_kits(state), is_verified=storage_code == DONE)
-        print(
-            clean_lines("\n".join([*self._closing_lines(host, link), *messages.advice_lines(advice)])),
-            flush=True,
-        )
-        state.work = PendingWork()
-        state.save()
-        return max(exit_codes)
+                self._plan.warnings.append(f"{error}; correct that with --alert")
+                return PARTLY
+        return DONE
 
     def _complete_plan(self, host: Host) -> Host:
         """Make and apply the decisions that had to wait for the cluster to answer."""
@@ -363,11 +383,9 @@ class SetupRun(ExitStack):
         plan, work, state, exit_code = self._plan, self._work, self._state, DONE
         if self._restore:
             exit_code = self._run_restore(self._restore, host)
-            state.inherits, work.task, work.backup = (
-                "" if self._state.target_at else work.backup,
-                Task.UPDATE,
-                "",
-            )
+            # The restore is done, so a later run is a mere update. Only the takeover may still be pending.
+            state.inherits = "" if state.target_at else work.backup
+            work.task, work.backup = Task.UPDATE, ""
             state.is_incomplete = exit_code != DONE
             state.save()
         match plan.backup_choice:
@@ -383,7 +401,8 @@ class SetupRun(ExitStack):
         if state.inherits in plan.kit.backups and not state.drill:
             try:
                 warning = steps.add_backup(plan, host, state.inherits, takes_over=True)
-                plan.warnings += [warning] if warning and warning not in "".join(plan.warnings) else []
+                if warning and warning not in "".join(plan.warnings):  # `check` may have given it already
+                    plan.warnings.append(warning)
             except (Conflict, NotFound) as error:
                 plan.warnings.append(f"the backup is not taken over ({error}); {_ADD_BACKUP_ADVICE}")
                 exit_code, state.is_incomplete = PARTLY, True

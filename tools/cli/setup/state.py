@@ -102,9 +102,9 @@ class SetupState(msgspec.Struct, omit_defaults=True):
 
     @property
     def drill_phase(self) -> DrillPhase:
-        return (
-            DrillPhase.RUNNING if self.drill else DrillPhase.ENDING if self.work.resumes else DrillPhase.NONE
-        )
+        if self.drill:
+            return DrillPhase.RUNNING
+        return DrillPhase.ENDING if self.work.resumes else DrillPhase.NONE
 
     @property
     def is_restore_complete(self) -> bool:

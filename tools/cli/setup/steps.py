@@ -116,13 +116,37 @@ def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
     for path, text in texts.items():
         if path == plan.host.config_file:
             system.write_file(path, text, 0o640, (0, gid))
-        else:
-            system.write_file(
-                path, text, *((0o600, (uid, gid)) if path.parent == system.ETC else (0o644, (0, 0)))
-            )
+        elif path.parent == system.ETC:  # a secret
+            system.write_file(path, text, 0o600, (uid, gid))
+        else:  # the unit or its drop-in
+            system.write_file(path, text, 0o644, (0, 0))
     for name in plan.secret_files:  # including files that were made by hand and needed no change
-        os.chown(path := system.ETC / SECRET_FILES[name][1], uid, gid)
+        path = system.ETC / SECRET_FILES[name][1]
+        os.chown(path, uid, gid)
         path.chmod(0o600)
+    _chown_data_directories(plan, directories)
+    chown_backup_folders(plan)
+    _start_service(plan)
+    return observe_host()
+
+
+def _start_service(plan: SetupPlan) -> None:
+    """Enable the service, restart it if its files have changed, and wait until it is ready."""
+    system.run("systemctl", "daemon-reload")
+    system.run("systemctl", "enable", "atoll")
+    if plan.work.restart or not system.is_running():
+        note("starting the service")
+        system.run("systemctl", "stop", "atoll")
+        with suppress(AtollError):  # fails if the unit is not loaded, and then there is nothing to reset
+            system.run("systemctl", "reset-failed", "atoll")
+        system.run("systemctl", "start", "--no-block", "atoll")
+        plan.work.restart = False
+        plan.state.save()
+    if obstacle := wait_while(_startup_obstacle):
+        raise Unavailable(f"the service is not ready yet, and keeps trying: {obstacle}")
+
+
+def _chown_data_directories(plan: SetupPlan, directories: list[Path]) -> None:
     for directory in directories:
         own_paths = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
         # `rows` holds a peer's database, and may be a link to another disk.
@@ -132,20 +156,6 @@ def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
         system.chown_to_service(directory, PEER_FILE, own_paths + row_dirs)
     if rows_option := plan.options.get("rows"):
         system.chown_to_service(Path(rows_option), PEER_FILE, ())
-    chown_backup_folders(plan)
-    system.run("systemctl", "daemon-reload")
-    system.run("systemctl", "enable", "atoll")
-    if plan.work.restart or not system.is_running():
-        note("starting the service")
-        system.run("systemctl", "stop", "atoll")
-        with suppress(AtollError):  # a unit that is not loaded has not failed
-            system.run("systemctl", "reset-failed", "atoll")
-        system.run("systemctl", "start", "--no-block", "atoll")
-        plan.work.restart = False
-        plan.state.save()
-    if obstacle := wait_while(_startup_obstacle):
-        raise Unavailable(f"the service is not ready yet, and keeps trying: {obstacle}")
-    return observe_host()
 
 
 def chown_backup_folders(plan: SetupPlan) -> None:
@@ -211,9 +221,11 @@ def wait_for_zone(host: Host) -> str:
 def switch_webhooks(host: Host, verb: str) -> None:
     """`verb` is "pause" or "resume"."""
     with host.client() as client:
-        if wait_while(
-            lambda: "waiting for all disks" * bool(client.command_workers(verb, "notifications")["failed"])
-        ):
+
+        def obstacle() -> str:
+            return "waiting for all disks" if client.command_workers(verb, "notifications")["failed"] else ""
+
+        if wait_while(obstacle):
             raise Unavailable(f"not all disks could {verb} their webhooks; see `atoll status`")
 
 
@@ -225,9 +237,8 @@ def add_backup(plan: SetupPlan, host: Host, name: str, *, takes_over: bool) -> s
     """
     target = plan.kit.backups[name]
     with host.client() as client:
-        if (
-            backup := next((existing for existing in client.backups() if existing.name == name), None)
-        ) is None:
+        backup = next((existing for existing in client.backups() if existing.name == name), None)
+        if backup is None:
             arguments = msgspec.structs.asdict(target)
             if not takes_over:
                 arguments["buckets"] = [bucket for bucket in target.buckets if _bucket_exists(client, bucket)]
@@ -286,20 +297,17 @@ def write_root_profile(host: Host) -> str:
     existing, peer, name, public_url = read_profiles(), host.peer, PROFILE, links_url(host.peer)
     if ROOT not in host.secrets:
         return ""
-    # Candidates as (URL, CA file). The user's own certificate is valid only for the public URL, which may not resolve
-    # yet.
-    endpoints: list[tuple[str, str | None]]
-    endpoints = (
-        [(local_url(peer), None)]
-        if not peer.serves_tls
-        else [(public_url, None), (public_url, str(peer.tls_cert))]
-    )
-    if peer.tls:
-        endpoints = [
-            (local_url(peer), str(profiles.keep_file(f"{name}.ca.pem", (peer.data / CA_FILE).read_bytes())))
-        ]
+    endpoints: list[tuple[str, str | None]]  # candidates, as (URL, CA file)
+    if peer.tls:  # Atoll's own certificate
+        ca_copy = profiles.keep_file(f"{name}.ca.pem", (peer.data / CA_FILE).read_bytes())
+        endpoints = [(local_url(peer), str(ca_copy))]
+    elif peer.serves_tls:  # the user's certificate is valid only for the public URL, which may not work yet
+        endpoints = [(public_url, None), (public_url, str(peer.tls_cert))]
+    else:
+        endpoints = [(local_url(peer), None)]
     for url, ca_file in endpoints:
         if not peer.tls_cert or members_of(Profile(name, (url,), ca_file=ca_file)):
+            # Ours becomes the default unless the user has other profiles. That of `atoll dev` does not count.
             is_default = existing.default == "dev" or not existing.usable.keys() - {"dev", name}
             access_key, _, secret_key = host.secrets[ROOT].partition(":")
             # A sole profile is the default implicitly. Keep it so when ours is added.

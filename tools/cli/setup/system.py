@@ -206,19 +206,8 @@ def chown_to_service(directory: Path, marker: str, contents: Iterable[Path]) -> 
             # (SETUP-5).
             raise Conflict(f"{directory / marker} belongs to root; run `chown -R {USER}: {directory}`")
         selection = ("-uid", str(former_uid), "!", "-samefile", directory / marker)
-        run(
-            "find",
-            *contents,
-            "-xdev",
-            *selection,
-            "-exec",
-            "chown",
-            "-h",
-            f"{USER}:",
-            "{}",
-            "+",
-            timeout_s=CHOWN_TIMEOUT_S,
-        )
+        action = ("-exec", "chown", "-h", f"{USER}:", "{}", "+")
+        run("find", *contents, "-xdev", *selection, *action, timeout_s=CHOWN_TIMEOUT_S)
         run("chown", "-h", f"{USER}:", directory / marker, directory.resolve())
     if directory.stat().st_uid != user_id():
         shutil.chown(directory, USER, USER)

@@ -120,7 +120,8 @@ def offer_safer_code(host: Host) -> None:
         return note("Once the data is spread, any one machine may fail.")
     with suppress(ChangeRefused):
         if survives(recoded := with_wish(ring, AUTO)).zones:
-            benefit = f"With {recoded.code or 'copies'}, which holds {size_text(usable_capacity(recoded))}, any machine may fail"
+            capacity = size_text(usable_capacity(recoded))
+            benefit = f"With {recoded.code or 'copies'}, which holds {capacity}, any machine may fail"
             with suppress(UnsafeRefusal, Conflict), host.client() as client:
                 confirm(f"{benefit}, but not with {ring.code}. Switch?")
                 wait_while(lambda: _try_auto_code(client), SETTLE_TIMEOUT_S)
