@@ -12,7 +12,7 @@ from peer.errors import AtollError
 from peer.runtime.settings import PeerConfig
 from tools.cli.setup import firewall, system
 from tools.cli.setup.firewall import Ports, allowed_by_firewalld, allowed_by_ufw, blocked_ports
-from tools.cli.setup.host import Host, Seen
+from tools.cli.setup.host import DiskScan, Host
 
 UFW = "Status: active\nDefault: deny (incoming), allow (outgoing), disabled (routed)\n\nTo   Action   From\n"
 ZONE = "home (active)\n  target: default\n  services: ssh\n  ports: {}\n  source-ports: 7401/tcp\n  rich rules:\n"
@@ -76,7 +76,7 @@ def warnings(monkeypatch):
         monkeypatch.setattr(system, "run", run)
         monkeypatch.setattr(firewall, "stable_addresses", lambda ipv6: {"192.0.2.7": "eth0"})
         peer = PeerConfig(data=Path("/d"), **{"host": "0.0.0.0", "advertise": "192.0.2.7"} | options)
-        host = Host("nas", dict.fromkeys(map(Path, "ab"), Seen()))
+        host = Host("nas", dict.fromkeys(map(Path, "ab"), DiskScan()))
         found = firewall.warnings(host, peer, has_other_machines=has_other_machines)
         return [warning.rpartition(": ")[2] for warning in found]
 
