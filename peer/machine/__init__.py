@@ -1,24 +1,36 @@
-"""One machine with all its disks: `atoll serve`. It runs one peer (`peer.runtime`) for each disk.
+"""`atoll serve`: runs one machine with all its disks, as one peer process (`peer.runtime`) for each disk.
 
-supervisor   starts the peers, starts them again, and says when the machine is ready; start reading here
-outage       tells the operator when no disk can be used
-children     the processes that it forks
-planner  the latest plan of the disks, from looks that may hang
-settings     the machine's options
-network_identity  which entry of `--join` this machine is, and its addresses
-address      follows a new address of the machine
-mounts       where a path lies: mount point, file system, disk
-hardware     the disks below a file system, with model and serial number
-mount_monitor  notices that an idle disk has failed
-roster       what a machine remembers of its disks
-disk_scan  reads what one path holds
-roster_check  which of its disks are present, and which are absent
-triage       which paths get a peer, and why the others do not
-peer_options  the names, ports and options of the machine's peers
-disks        decides what becomes of each path, and readies it
-enrollment  makes members of new disks, in one epoch
-bootstrap  the protocol by which machines find their cluster, or agree to found it
-first_epoch  the first epoch, with the code that was asked for
-admission    gets new disks into an epoch: the first, or one in which a seed admits them
-new_disk  the directory of a disk that is not a member yet
+The supervisor scans the disks, makes a plan for them, starts the peers of members, and enrolls new disks in the cluster.
+It repeats that whenever something changes. Start reading at `supervisor`.
+
+Processes
+    supervisor        starts and restarts the peers, and reports when the machine is ready
+    children          forks child processes, and receives their messages
+    settings          the machine's options
+    outage            sends an alert when no disk can be used
+
+Addresses
+    network_identity  finds this machine in the list of `--join`, and chooses its addresses
+    address           follows a change of the machine's IP address
+
+Reading the disks
+    disk_scan         reads what one directory holds
+    mounts            finds the mount point and the file system of a path
+    hardware          finds the disks below a file system, with model and serial number
+    mount_monitor     notices that an idle disk has failed
+    roster            the files in which a machine remembers its disks
+
+Planning
+    planner           runs the scans in child processes, and keeps the latest plan
+    disks             makes the plan from the scans, and prepares a directory for its peer
+    roster_check      compares the scans with the roster: which disks are present, and which are absent
+    triage            decides which directories get a peer
+    peer_options      chooses the names, ports and other options of the peers
+
+Adding new disks
+    enrollment        makes all new disks members of a cluster
+    bootstrap         the protocol by which machines find their cluster, or agree to create it
+    first_epoch       builds the first ring of a new cluster, with the requested erasure code
+    admission         asks an existing cluster to admit the disks
+    new_disk          writes the directory of a disk that is not a member yet
 """

@@ -1,9 +1,13 @@
-"""Follows the IP address that a machine with a wildcard `--host` advertises. Asks only the kernel, never a name server.
+"""Follows changes of the IP address that a machine advertises to the cluster, such as a new DHCP lease.
 
-ADDRESS-1  An address is given up only when the machine has lost it, or has that of its options again. A name is never
-    replaced, nor is an address that the machine never had, such as that of a NAT.
-ADDRESS-2  Its successor is on the same interface, or else has appeared since on another, if neither is a VPN or a bridge
-    for containers. The disks remember a VPN's interface, because it may come up after the service.
+This applies to a machine that listens on all its addresses (a wildcard `--host`). It asks only the kernel, never a name
+server.
+
+ADDRESS-1  The advertised address changes only when the machine has lost it, or has its configured address again. A host
+    name is never replaced, nor is an address that the machine never had, such as that of a NAT.
+ADDRESS-2  The new address is on the same interface as the old one. Failing that, it is one that has since appeared on
+    another interface, if neither interface is a VPN or a bridge for containers. The disks remember a VPN's interface,
+    because the VPN may come up after Atoll.
 """
 
 from __future__ import annotations
@@ -21,51 +25,51 @@ from peer.status.local.interface import is_virtual, stable_addresses
 log = logging.getLogger("atoll.serve")
 
 POLL_INTERVAL_S = 3.0
-"""A change counts when two looks in a row agree."""
 
 
 class AdvertisedAddress:
-    """`present` is advertised in place of `meant`, which the options have. `guessed`: the operator did not choose that."""
+    """`configured` is the address in the machine's options. `present` is the one to advertise now."""
 
     def __init__(self, options: PeerConfig, disks: Collection[DiskScan], *, guessed: bool) -> None:
-        self.meant = self.present = options.advertised_host
-        self._may_move = is_wildcard(options.host) and (guessed or not is_loopback(self.meant))
-        self._was_own = any(disk.own_address == self.meant for disk in disks)
-        places = (*options.join, *(seed for disk in disks for seed in disk.known.seeds))
-        self._others = [host for host, _ in places if host != self.meant and is_address(host)]
-        self._interface = next((disk.own_vpn for disk in disks if disk.own_address == self.meant), "")
-        self._problem = ""
-        self._beside: Collection[str] = ()
+        """`guessed` means that Atoll chose the configured address, and not the operator."""
+        self.configured = self.present = options.advertised_host
+        self._may_change = is_wildcard(options.host) and (guessed or not is_loopback(self.configured))
+        self._ever_had_configured = any(disk.own_address == self.configured for disk in disks)
+        seeds = (*options.join, *(seed for disk in disks for seed in disk.known.seeds))
+        self._other_machines = [host for host, _ in seeds if host != self.configured and is_address(host)]
+        self._interface = next((disk.own_vpn for disk in disks if disk.own_address == self.configured), "")
+        self._logged_problem = ""
+        self._old_addresses: Collection[str] = ()
         """The machine's addresses when it last had `present`."""
-        self._next_s = 0.0
-        self._last = self._choose()
-        self._move(self._last)
+        self._next_poll_s = 0.0
+        self._last_choice = self._choose()
+        self._switch_to(self._last_choice)
 
-    def poll(self, now_s: float, listening: str) -> None:
-        """Update `present` if a look is due. `listening`: the address to which the ports are bound, if they are."""
-        if now_s < self._next_s:
+    def poll(self, now_s: float, bound_address: str) -> None:
+        """Update `present` once two polls in a row agree. `bound_address` is "" while the ports are closed."""
+        if now_s < self._next_poll_s:
             return
-        self._next_s = now_s + POLL_INTERVAL_S
-        before, self._last = self._last, self._choose()
-        if before == self._last:
-            self._move(before)
+        self._next_poll_s = now_s + POLL_INTERVAL_S
+        previous_choice, self._last_choice = self._last_choice, self._choose()
+        if previous_choice == self._last_choice:
+            self._switch_to(previous_choice)
         problem = ""
-        if listening and not is_own(listening):
-            wildcard = "::" if ":" in listening else "0.0.0.0"
+        if bound_address and not is_own(bound_address):
+            wildcard = "::" if ":" in bound_address else "0.0.0.0"
             problem = (
-                f"this machine no longer has the address {listening} of --host, so nobody reaches it. Give it that"
+                f"this machine no longer has the address {bound_address} of --host, so nobody reaches it. Give it that"
                 f" address again, or restart Atoll with `--host {wildcard}`, which follows a new address"
             )
-        elif not (before or self._last):
+        elif not (previous_choice or self._last_choice):
             problem = (
                 f"this machine has no address in place of {self.present}, and waits for one. Check its cable, the"
                 " router and its VPN, or restart Atoll with another of its addresses as --advertise"
             )
-        if problem and problem != self._problem:
+        if problem and problem != self._logged_problem:
             log.error("%s", problem)
-        self._problem = problem
+        self._logged_problem = problem
 
-    def _move(self, address: str) -> None:
+    def _switch_to(self, address: str) -> None:
         if address and address != self.present:
             log.warning(
                 "this machine's address has changed from %s to %s. If other machines have new addresses, too, and stay"
@@ -76,21 +80,30 @@ class AdvertisedAddress:
             self.present = address
 
     def _choose(self) -> str:
-        """The address to advertise; "" if the machine has none."""
-        self._was_own |= is_own(self.meant)
-        if not (self._may_move and self._was_own):
-            return self.meant
-        usable = stable_addresses(ipv6=":" in self.meant)
-        for address in (self.meant, self.present):
+        """Return the address to advertise, or "" if the machine has no suitable one."""
+        self._ever_had_configured |= is_own(self.configured)
+        if not (self._may_change and self._ever_had_configured):
+            return self.configured
+        interface_of = stable_addresses(ipv6=":" in self.configured)
+        for address in (self.configured, self.present):
             if is_own(address) and not is_loopback(address):  # ADDRESS-1
-                # A secondary address is not listed, but is reached from the first one of its interface.
-                self._interface = usable.get(address) or usable.get(source_towards(address), self._interface)
-                self._beside = usable
+                # A secondary address is not listed, but is reached from the first address of its interface.
+                self._interface = interface_of.get(address) or interface_of.get(
+                    source_towards(address), self._interface
+                )
+                self._old_addresses = interface_of
                 return address
-        # After a start only a VPN's interface is known; else it is the one towards the other machines.
-        wanted = (
-            [self._interface] if self._interface else [usable.get(source_towards(ip)) for ip in self._others]
+        # The address is lost (ADDRESS-2). Right after a start its interface is known only if that is a VPN. Otherwise
+        # assume the interface that leads to the other machines.
+        interfaces = (
+            [self._interface]
+            if self._interface
+            else [interface_of.get(source_towards(ip)) for ip in self._other_machines]
         )
-        same = [ip for name in wanted for ip in usable if usable[ip] == name]
-        new = [ip for ip, name in usable.items() if ip not in self._beside and not is_virtual(name)]
-        return next(iter(same if is_virtual(self._interface) else same + new), "")  # ADDRESS-2
+        on_same_interface = [ip for name in interfaces for ip in interface_of if interface_of[ip] == name]
+        appeared = [
+            ip for ip, name in interface_of.items() if ip not in self._old_addresses and not is_virtual(name)
+        ]
+        return next(
+            iter(on_same_interface if is_virtual(self._interface) else on_same_interface + appeared), ""
+        )

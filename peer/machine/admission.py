@@ -1,5 +1,9 @@
-"""Gets a machine's new disks into an epoch: the first one, or one in which a seed admits them all. It has no clock, socket
-or disk of its own."""
+"""Gets a machine's new disks admitted to the ring, all in one change.
+
+`bootstrap` finds the cluster, or creates it with these disks as members. If the cluster exists without them, this module
+asks a seed (a member that answered) to admit them. Each disk is an `Arrival`: the new `member`, and in `instead` the name
+or id of a dead member that it replaces. Clock and network are passed in, so a simulator can run this code.
+"""
 
 from __future__ import annotations
 
@@ -9,47 +13,56 @@ from dataclasses import replace
 from gossip.record import NAME_BYTES
 from peer.base.backoff import Backoff
 from peer.machine.bootstrap import Bootstrap, HostPort
-from peer.machine.roster_check import LEAST_SIZE
+from peer.machine.roster_check import MIN_SIZE_RATIO
 from peer.replication.env import Env
 from peer.runtime import join
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
 
-AGAIN = Backoff(0.3, 5.0, factor=1.1)
+RETRY = Backoff(0.3, 5.0, factor=1.1)
 _ID_DIGITS = 4
 
 
 async def wait_for_admission(
     env: Env,
-    founding: Bootstrap,
+    bootstrap: Bootstrap,
     peers: join.Caller,
     disks: Sequence[Arrival],
     *,
     has_no_members: bool,
     has_unique_zone: bool,
-    doubt: str = "",
+    mount_warning: str = "",
     must_replace: str = "",
 ) -> Epoch:
-    """Wait, without a limit, for an epoch that has some of these disks. Raises StartupError if a seed refuses them.
+    """Wait, without a deadline, for a ring that has some of these disks. Raises StartupError if a seed refuses them.
 
-    `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
-    the machine has no member left. `own_zone`: no other machine is known to have its zone and name. `doubt`: why its
-    directories may be the mount points of absent disks, and what to do; then it waits while the ring has members there.
-    A member that still answers has moved to another machine, and is not replaced; that is an error only for `insist`.
+    has_no_members   No disk of this machine is a member, so it has no record of former disks and guesses which it replaces.
+    has_unique_zone  No other machine is known to have this machine's zone and name.
+    mount_warning    Why the directories may be the mount points of unmounted disks, with the remedy. If it is given, the
+                     machine waits instead of guessing, for as long as the ring has members on this machine.
+    must_replace     The value of `--replace`. It is an error if that member is still alive. Any other member that is alive
+                     has moved to another machine, so the disk joins without replacing it.
     """
-    guess_replacements, pauses = has_no_members, AGAIN.pauses()
+    guess_replacements, pauses = has_no_members, RETRY.pauses()
     while True:
-        ring, seeds = await founding.find_cluster()
+        ring, seeds = await bootstrap.find_cluster()
         if ring is not None and any(ring.member(disk.member.id) for disk in disks):
             return ring
-        former = [one for one in (ring.members if ring else ()) if _was_here(one, disks, has_unique_zone)]
-        if doubt and guess_replacements and former:
-            names = ", ".join(sorted(one.name for one in former))
-            founding.wait_for({seeds[0]: f"its cluster has {names} on this machine, but {doubt}"})
-            await env.sleep(AGAIN.most_s)
+        former_members = [
+            member
+            for member in (ring.members if ring else ())
+            if _was_on_this_machine(member, disks, has_unique_zone)
+        ]
+        if mount_warning and guess_replacements and former_members:
+            names = ", ".join(sorted(member.name for member in former_members))
+            bootstrap.report_problems(
+                {seeds[0]: f"its cluster has {names} on this machine, but {mount_warning}"}
+            )
+            await env.sleep(RETRY.most_s)
             continue
-        asked = (
+        # Version 0.8.0 and older do not show their ring, and admit one disk at a time.
+        arrivals = (
             disks[:1]
             if ring is None
             else plan_arrivals(
@@ -59,70 +72,78 @@ async def wait_for_admission(
         problems: dict[HostPort, str] = {}
         try:
             for seed in seeds:
-                answer = await join.ask(peers, *seed, join.request(asked), join.JOIN_CALL_S)
+                answer = await join.ask(peers, *seed, join.request(arrivals), join.JOIN_CALL_S)
                 if isinstance(answer, Epoch):
                     return answer
                 problems[seed] = f"it does not admit this machine's disks yet ({answer})"
                 if answer.code == join.UNDER_WAY:
                     break
         except join.NotAdmitted as error:
+            # The member to replace is alive, or is no longer in the ring. Try again without replacing it.
             if error.why == "StillAlive" and guess_replacements:
                 guess_replacements = False
-            elif error.why == "StillAlive" and any(one.instead not in ("", must_replace) for one in disks):
-                disks = [one if one.instead == must_replace else Arrival(one.member) for one in disks]
+            elif error.why == "StillAlive" and any(disk.instead not in ("", must_replace) for disk in disks):
+                disks = [disk if disk.instead == must_replace else Arrival(disk.member) for disk in disks]
             elif error.why == "NoSuchNode" and ring is None:
                 disks = [Arrival(disks[0].member), *disks[1:]]
-            elif error.why != "NoSuchNode":  # else it was removed just now, as the next ring will show
+            elif error.why != "NoSuchNode":  # otherwise it was removed just now, as the next ring will show
                 raise
-        founding.wait_for(problems)
+        bootstrap.report_problems(problems)
         await env.sleep(next(pauses))
 
 
 def plan_arrivals(
     disks: Sequence[Arrival], ring: Epoch, *, guess_replacements: bool, has_unique_zone: bool
 ) -> list[Arrival]:
-    """What to ask of `ring`. A disk whose name is taken gets another one.
+    """Return the disks as `ring` can admit them: each with a free name, and with the id of the member that it replaces.
 
-    With `guess`, a disk also replaces the member that had its address, or in `own_zone` its name, if it has nine tenths
-    of that one's size: a machine that has lost all its disks has no record of them.
+    A machine that has lost all its disks has no record of them. So with `guess_replacements`, a disk that names no member
+    replaces the one that had its address or name, if it has at least nine tenths of that member's size.
     """
-    free = list(ring.members)
-    found = []
-    for new, named, _ in sorted(disks, key=lambda disk: not disk.instead):
-        old = next((one for one in free if named in (one.id, one.name)), None) if named else None
-        if guess_replacements and not named:
-            old = next((one for one in free if _succeeds(new, one, has_unique_zone)), None)
-        free = [one for one in free if one is not old]
-        found.append(Arrival(new, old.id if old else ""))
-    gone = {one.instead for one in found}
-    taken = {one.name for one in ring.everybody if one.id not in gone}
-    return [one._replace(member=_named_apart(one.member, taken)) for one in found]
+    unreplaced = list(ring.members)
+    arrivals = []
+    for new, name_or_id, _ in sorted(disks, key=lambda disk: not disk.instead):  # named replacements first
+        old = (
+            next((member for member in unreplaced if name_or_id in (member.id, member.name)), None)
+            if name_or_id
+            else None
+        )
+        if guess_replacements and not name_or_id:
+            old = next((member for member in unreplaced if _can_replace(new, member, has_unique_zone)), None)
+        unreplaced = [member for member in unreplaced if member is not old]
+        arrivals.append(Arrival(new, old.id if old else ""))
+    replaced_ids = {arrival.instead for arrival in arrivals}
+    taken_names = {member.name for member in ring.everybody if member.id not in replaced_ids}
+    return [arrival._replace(member=_with_free_name(arrival.member, taken_names)) for arrival in arrivals]
 
 
 def with_unique_names(members: Sequence[Member]) -> list[Member]:
-    """The members, all with different names. Machines with one zone or host name give their disks the same ones."""
-    return [_named_apart(one, {other.name for other in members[:at]}) for at, one in enumerate(members)]
+    """Rename duplicates. They arise because machines with the same zone or host name give their disks the same names."""
+    return [
+        _with_free_name(member, {other.name for other in members[:index]})
+        for index, member in enumerate(members)
+    ]
 
 
-def _named_apart(member: Member, taken: Collection[str]) -> Member:
-    if member.name not in taken:
+def _with_free_name(member: Member, taken_names: Collection[str]) -> Member:
+    if member.name not in taken_names:
         return member
     stem = member.name.encode()[: NAME_BYTES - 1 - _ID_DIGITS].decode(errors="ignore")
     return replace(member, name=f"{stem}-{member.id[:_ID_DIGITS]}")
 
 
-def _was_here(old: Member, disks: Sequence[Arrival], has_unique_zone: bool) -> bool:
-    return any(_has_place(disk.member, old, has_unique_zone) for disk in disks)
+def _was_on_this_machine(old: Member, disks: Sequence[Arrival], has_unique_zone: bool) -> bool:
+    return any(_has_address_or_name_of(disk.member, old, has_unique_zone) for disk in disks)
 
 
-def _succeeds(new: Member, old: Member, has_unique_zone: bool) -> bool:
-    return _has_place(new, old, has_unique_zone) and new.weight >= LEAST_SIZE * old.weight
+def _can_replace(new: Member, old: Member, has_unique_zone: bool) -> bool:
+    return _has_address_or_name_of(new, old, has_unique_zone) and new.weight >= MIN_SIZE_RATIO * old.weight
 
 
-def _has_place(new: Member, old: Member, has_unique_zone: bool) -> bool:
-    there = (new.host, new.peer_port) == (old.host, old.peer_port)
-    # With `--name`, a machine's only disk has no number.
-    named = (
+def _has_address_or_name_of(new: Member, old: Member, has_unique_zone: bool) -> bool:
+    same_address = (new.host, new.peer_port) == (old.host, old.peer_port)
+    # With `--name`, a machine's only disk is called NAME, without "-diskN".
+    same_name = (
         has_unique_zone and new.zone == old.zone and new.name in (old.name, old.name.rpartition("-disk")[0])
     )
-    return there or named
+    return same_address or same_name

@@ -1,20 +1,23 @@
-"""How machines with empty disks find their cluster, or agree to found it. It has no clock, socket or disk of its own.
+"""The protocol by which machines with empty disks find their cluster, or agree to create it.
 
-Each machine asks every entry of its list, also its own, again and again. One that knows an epoch answers with it, and the
-search is over. The others answer with an **offer**: their disks as members, and what they have accepted. If all offers
-agree, the machine with the lowest address takes a **ticket** from each, and has all accept the first epoch.
+Each machine repeatedly asks every entry of its `--join` list, including its own. A machine that knows an epoch (a version
+of the ring) answers with it, which ends the search. The others answer with an **offer**: their disks and options, and the
+first epoch that they have accepted, if any. If all offers agree, the machine with the lowest address gets a **ticket** (a
+random number) from each machine, and then proposes the first epoch to all. This resembles the two phases of Paxos, but
+needs every machine. Clock, network and disk are passed in, so a simulator can run this code.
 
 FOUND-3  A first epoch is decided only when every machine of the list has accepted it.
-FOUND-4  All of them have the same list, by the machines that answer at its entries, and the same founding options.
-FOUND-5  An acceptance is durable before it is answered.
-FOUND-6  A machine accepts one epoch, and no other. The lowest machine proposes the epoch that any machine has accepted,
-    even with members that are lost since: it may have been decided.
-FOUND-7  A machine accepts only with the ticket that it gave last. So a late proposal of a process that has died cannot
-    split the machines between two epochs.
+FOUND-4  All of them have the same options for the new cluster, and the same list. Lists are compared by the machines that
+    answer at their entries, not by their spelling.
+FOUND-5  A machine stores its acceptance durably before it answers.
+FOUND-6  A machine accepts one epoch, and no other. If any machine has accepted an epoch, the lowest machine proposes that
+    one, even if some of its members have since been lost: it may have been decided.
+FOUND-7  A machine accepts a proposal only with the ticket that it issued last. So a late proposal from a process that has
+    died cannot split the machines between two epochs.
 FOUND-8  A machine that knows an epoch, or shows signs of having been a member, makes no offer and accepts nothing.
 
-So a second cluster needs a moment at which no machine of the list held anything of the first: that between the last
-ticket and the first acceptance.
+So a second cluster can arise only if, between the last ticket and the first acceptance, no machine of the list held
+anything of the first cluster.
 """
 
 from __future__ import annotations
@@ -37,36 +40,42 @@ from peer.runtime.join import Caller
 from ring.epoch import Epoch
 from ring.members import Member
 
-ASK_S = 5.0
-AGAIN = Backoff(0.2, 2.0, factor=1.2, jitter=(0.5, 1.5))
-SHOWN_MOST = 8
+CALL_TIMEOUT_S = 5.0
+RETRY = Backoff(0.2, 2.0, factor=1.2, jitter=(0.5, 1.5))
+MAX_SHOWN = 8
 
 HostPort = tuple[str, int]
+WaitReason = str
+"""A sentence for the operator about what prevents progress."""
+
+# A message asks for an offer, asks for a new ticket (1), or proposes an epoch with a ticket.
 _QUESTION = messages.Founding(0, 0, None)
 
 
 class Offer(NamedTuple):
-    """What a machine without a cluster says of itself. `listed`: its list as text; `heard`: the addresses of the
-    machines that answer there, none before all have; `terms`: [option, value]; `accepted`: an epoch, or nothing"""
+    """What a machine without a cluster reports about itself."""
 
     members: Annotated[tuple[Member, ...], f.many(f.member, 1)]
     listed: Annotated[tuple[str, ...], f.many(f.text)]
+    """Its `--join` list, as it is spelled there."""
     heard: Annotated[tuple[str, ...], f.many(f.text)]
+    """The `address` of each machine of that list. Empty until all of them have answered."""
     terms: Annotated[tuple[tuple[str, str], ...], f.many(f.row(f.text, f.text))]
+    """Its `Candidate.terms`, as pairs of option and value."""
     accepted: Annotated[bytes | None, f.epoch_or_none]
     ticket: f.Count
 
     @property
     def address(self) -> str:
-        """What the machine is known by, however a list spells it, and also after it has lost its disks."""
+        """Identifies the machine, however a list spells it, and also after it has lost its disks."""
         return address_text(self.members[0].host, self.members[0].peer_port)
 
 
-_offer = f.Decoder("an offer", Offer, grows=True)
+_decode_offer = f.Decoder("an offer", Offer, grows=True)
 
 
 class Cluster(NamedTuple):
-    """A cluster that exists, and the addresses that have said so. `epoch` is None if they run version 0.8.0 or older."""
+    """An existing cluster, and the addresses that reported it. `epoch` is None if they run version 0.8.0 or older."""
 
     epoch: Epoch | None
     seeds: tuple[HostPort, ...]
@@ -74,46 +83,47 @@ class Cluster(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
-    """A machine whose disks are to enter a cluster."""
+    """This machine, as it takes part in the protocol."""
 
     members: tuple[Member, ...]
+    """Its new disks."""
     entries: tuple[HostPort, ...]
+    """The addresses to ask."""
     port_count_at: Callable[[HostPort], int]
-    """How many ports, from that of an entry on, may be those of its machine's peers."""
+    """How many consecutive ports, from that of an entry on, may belong to that machine's peers."""
     terms: Mapping[str, str]
-    """The options in which all founders must agree, by the names under which people know them."""
+    """The options in which all machines must agree, under the names that the operator knows."""
     may_bootstrap: bool
     accepted: Epoch | None
     store_accepted: Callable[[Epoch], Awaitable[None]]
-    """Stores an accepted epoch durably, for `accepted` after a restart."""
+    """Stores an accepted epoch durably, so that it is `accepted` after a restart."""
     first_epoch: Callable[[Sequence[Member]], Epoch]
-    code_problem: Callable[[int], str] = lambda disks: ""
-    """Why no first epoch can be made for so many disks; "" if it can."""
+    code_problem: Callable[[int], str] = lambda disk_count: ""
+    """Why the requested erasure code does not suit this number of disks; "" if it does."""
 
 
 class Bootstrap:
-    """One machine's part in the search. `say` gets what it waits for, when that has changed."""
+    """One machine's side of the protocol. `report` is called whenever the reason for waiting changes."""
 
-    def __init__(self, env: Env, peers: Caller, me: Candidate, say: Callable[[str], None]) -> None:
+    def __init__(self, env: Env, peers: Caller, me: Candidate, report: Callable[[WaitReason], None]) -> None:
         self._env = env
         self._peers = peers
         self._me = me
-        self._say = say
+        self._report = report
         self._members = [astuple(member) for member in me.members]
         self._listed = tuple(sorted(address_text(*entry) for entry in me.entries))
         self._accepted = me.accepted
         self._heard: tuple[str, ...] = ()
         self._ticket = 0
-        self._known: Cluster | None = None
-        self._said = ""
+        self._cluster: Cluster | None = None
+        self._last_report = ""
 
-    # --- answers
+    # --- answering other machines
 
     def on_message(self, message: messages.Founding, reply: Reply[FoundingOk]) -> None:
-        """Answer a question, a request for a ticket, or a proposal."""
-        if self._known is not None and self._known.epoch is not None:
-            return reply(FoundingOk(self._known.epoch.encode()))
-        if self._known is not None or not self._me.may_bootstrap:
+        if self._cluster is not None and self._cluster.epoch is not None:
+            return reply(FoundingOk(self._cluster.epoch.encode()))
+        if self._cluster is not None or not self._me.may_bootstrap:  # FOUND-8
             return reply(
                 Failed("WasMember", "it is no member now, but may have been one, so no cluster is founded")
             )
@@ -128,68 +138,72 @@ class Bootstrap:
         return self._members, self._listed, self._heard, [*self._me.terms.items()], accepted, self._ticket
 
     def _on_proposal(self, ticket: int, epoch: Epoch, reply: Reply[FoundingOk]) -> None:
-        if not self._is_last_ticket(ticket):
+        if not self._is_last_ticket(ticket):  # FOUND-7
             return reply(Failed("Conflict", "it has been asked or started again meanwhile"))
-        if self._accepted not in (None, epoch):
+        if self._accepted not in (None, epoch):  # FOUND-6
             return reply(Failed("Conflict", "it has agreed to found another cluster"))
         self._accepted = epoch
-        return answer_later(self._env, partial(self._keep, epoch), reply, "acceptance")
+        return answer_later(self._env, partial(self._store_and_reply, epoch), reply, "acceptance")
 
     def _is_last_ticket(self, ticket: int) -> bool:
         return ticket != 0 and ticket == self._ticket
 
-    async def _keep(self, epoch: Epoch, reply: Reply[FoundingOk]) -> None:
-        await self._me.store_accepted(epoch)
+    async def _store_and_reply(self, epoch: Epoch, reply: Reply[FoundingOk]) -> None:
+        await self._me.store_accepted(epoch)  # FOUND-5
         reply(FoundingOk(None, self._offer()))
 
-    # --- the search
+    # --- asking other machines
 
     async def find_cluster(self) -> Cluster:
-        """Wait, without a limit, until an entry knows the cluster, or this machine has founded it. A later call asks
-        anew, and founds nothing."""
+        """Wait, without a deadline, until an entry knows the cluster or this machine has created it.
+
+        A later call asks the entries again, but never creates a cluster.
+        """
         pause_s = 0.0
         while True:
-            found = await self._attempt()
-            if isinstance(found, Cluster):
-                self._known = found
-                return found
-            pause_s = AGAIN.first_s if self._tell(found) else AGAIN.after(pause_s)
-            await self._env.sleep(AGAIN.spread(pause_s, self._env.rng.random))
+            result = await self._attempt()
+            if isinstance(result, Cluster):
+                self._cluster = result
+                return result
+            pause_s = RETRY.first_s if self._report_if_new(result) else RETRY.after(pause_s)
+            await self._env.sleep(RETRY.spread(pause_s, self._env.rng.random))
 
-    def wait_for(self, problems: Mapping[HostPort, str]) -> None:
-        """Say why these addresses are waited for, unless that was said last."""
-        self._tell(_waiting(problems) if problems else "")
+    def report_problems(self, problems: Mapping[HostPort, str]) -> None:
+        self._report_if_new(_waiting_for(problems) if problems else "")
 
-    def _tell(self, text: str) -> bool:
-        if news := text not in ("", self._said):
-            self._said = text
-            self._say(text)
-        return news
+    def _report_if_new(self, reason: WaitReason) -> bool:
+        if is_new := reason not in ("", self._last_report):
+            self._last_report = reason
+            self._report(reason)
+        return is_new
 
-    async def _attempt(self) -> Cluster | str:
-        """The cluster, or what this machine waits for; "" if that passes by itself."""
+    async def _attempt(self) -> Cluster | WaitReason:
+        """Run the protocol once. The reason is "" if the obstacle will pass by itself."""
         offers = await self._ask(dict.fromkeys(self._me.entries, _QUESTION))
         if not isinstance(offers, dict):
             return offers
         self._heard = tuple(sorted({offer.address for offer in offers.values()}))
-        if self._known is not None or not self._me.may_bootstrap:
-            return _waiting(dict.fromkeys(offers, "it is no member of a cluster"))
-        own = next((offer for offer in offers.values() if offer.members == self._me.members), None)
-        if own is None:
-            why = "it is no member of a cluster yet, and --join does not name this machine, which so founds none"
-            return _waiting(dict.fromkeys(offers, why))
-        if problems := self._disagreements(offers):
-            return problems
-        if own.address != self._heard[0]:
+        if self._cluster is not None or not self._me.may_bootstrap:
+            return _waiting_for(dict.fromkeys(offers, "it is no member of a cluster"))
+        own_offer = next((offer for offer in offers.values() if offer.members == self._me.members), None)
+        if own_offer is None:
+            problem = "it is no member of a cluster yet, and --join does not name this machine, which so founds none"
+            return _waiting_for(dict.fromkeys(offers, problem))
+        if reason := self._disagreements(offers):
+            return reason
+        if own_offer.address != self._heard[0]:
             return f"waiting for {self._heard[0]} to found the cluster: all machines agree"
         return await self._propose({offer.address: entry for entry, offer in offers.items()})
 
-    async def _propose(self, machines: Mapping[str, HostPort]) -> Cluster | str:
-        offers = await self._ask(dict.fromkeys(machines.values(), messages.Founding(0, 1, None)))
+    async def _propose(self, entry_by_address: Mapping[str, HostPort]) -> Cluster | WaitReason:
+        """Get a ticket from each machine, and then have all accept the first epoch."""
+        offers = await self._ask(dict.fromkeys(entry_by_address.values(), messages.Founding(0, 1, None)))
         if not isinstance(offers, dict):
             return offers
-        if [offer.address for offer in offers.values()] != list(machines) or self._disagreements(offers):
-            return ""
+        if [offer.address for offer in offers.values()] != list(entry_by_address) or self._disagreements(
+            offers
+        ):
+            return ""  # something has changed since the question
         accepted = next((offer.accepted for offer in offers.values() if offer.accepted), None)
         if accepted is not None:
             epoch = Epoch.decode(accepted)
@@ -198,42 +212,41 @@ class Bootstrap:
         proposals = {
             entry: messages.Founding(0, offer.ticket, epoch.encode()) for entry, offer in offers.items()
         }
-        if not isinstance(end := await self._ask(proposals), dict):
-            return end
+        if not isinstance(result := await self._ask(proposals), dict):
+            return result
         return Cluster(epoch, ())
 
     async def _ask(
-        self, asked: Mapping[HostPort, messages.Founding]
-    ) -> dict[HostPort, Offer] | Cluster | str:
-        """Send each entry its message. Return the cluster if any knows it; else the offers if all made one (FOUND-3);
-        else what to wait for."""
-        calls = [self._env.spawn(self._ask_one(*one), "founding") for one in asked.items()]
-        answers = dict(zip(asked, await asyncio.gather(*calls), strict=True))
-        if clusters := [one for one in answers.values() if isinstance(one, Cluster)]:
-            clusters = [one for one in clusters if one.epoch is not None] or clusters
-            clusters.sort(key=lambda one: one.epoch.order if one.epoch else (0, 0), reverse=True)
-            return Cluster(clusters[0].epoch, tuple(seed for one in clusters for seed in one.seeds))
+        self, requests: Mapping[HostPort, messages.Founding]
+    ) -> dict[HostPort, Offer] | Cluster | WaitReason:
+        """Send each entry its message. Return the cluster if any entry knows it, or else the offers if all made one."""
+        calls = [self._env.spawn(self._ask_one(*request), "founding") for request in requests.items()]
+        answers = dict(zip(requests, await asyncio.gather(*calls), strict=True))
+        if clusters := [answer for answer in answers.values() if isinstance(answer, Cluster)]:
+            clusters = [cluster for cluster in clusters if cluster.epoch is not None] or clusters
+            clusters.sort(key=lambda cluster: cluster.epoch.order if cluster.epoch else (0, 0), reverse=True)
+            return Cluster(clusters[0].epoch, tuple(seed for cluster in clusters for seed in cluster.seeds))
         return _offers_of_all(answers)
 
-    async def _ask_one(self, entry: HostPort, message: messages.Founding) -> Offer | Cluster | str:
-        """If the entry is silent, its first disk may be dead: then a member at one of the next ports counts, too."""
+    async def _ask_one(self, entry: HostPort, message: messages.Founding) -> Offer | Cluster | WaitReason:
         try:
-            return _answer_in(await self._peers.call_address(*entry, message, ASK_S), entry)
+            return _parse_reply(await self._peers.call_address(*entry, message, CALL_TIMEOUT_S), entry)
         except Unavailable as error:
-            host, first = entry
-            ports = range(first + 1, min(first + self._me.port_count_at(entry), 1 << 16))
+            # That machine's first disk may be dead, so look for a member at its next ports.
+            host, first_port = entry
+            ports = range(first_port + 1, min(first_port + self._me.port_count_at(entry), 1 << 16))
             calls = [self._env.spawn(cluster_at(self._peers, (host, port)), "founding") for port in ports]
-            return next(filter(None, await asyncio.gather(*calls)), None) or _why(error, entry)
+            return next(filter(None, await asyncio.gather(*calls)), None) or _describe_error(error, entry)
         except AtollError as error:
-            return _why(error, entry)
+            return _describe_error(error, entry)
 
-    def _disagreements(self, offers: Mapping[HostPort, Offer]) -> str:
-        """What keeps these machines from founding together (FOUND-4, FOUND-6); "" if nothing does."""
+    def _disagreements(self, offers: Mapping[HostPort, Offer]) -> WaitReason:
+        """Return what keeps these machines from creating a cluster together (FOUND-4, FOUND-6), or ""."""
         problems: dict[HostPort, str] = {}
-        machines: dict[str, Offer] = {}
+        by_address: dict[str, Offer] = {}
         accepted = next((offer.accepted for offer in offers.values() if offer.accepted), None)
         for entry, offer in offers.items():
-            if machines.setdefault(offer.address, offer).members != offer.members:
+            if by_address.setdefault(offer.address, offer).members != offer.members:
                 problems[entry] = (
                     f"another machine advertises {offer.address}, too; give each its own --advertise"
                 )
@@ -244,50 +257,53 @@ class Bootstrap:
             elif problem := self._terms_mismatch(offer) or self._list_mismatch(offer):
                 problems[entry] = problem
         if problems:
-            return _waiting(problems)
+            return _waiting_for(problems)
         code_problem = (
-            "" if accepted else self._me.code_problem(sum(len(offer.members) for offer in machines.values()))
+            ""
+            if accepted
+            else self._me.code_problem(sum(len(offer.members) for offer in by_address.values()))
         )
         return code_problem and f"waiting: {code_problem}"
 
     def _terms_mismatch(self, offer: Offer) -> str:
         theirs = dict(offer.terms)
-        differing = [
+        differences = [
             f"{name} is {theirs[name]} there and {value} here"
             for name, value in self._me.terms.items()
             if theirs.get(name, value) != value
         ]
-        return f"{', '.join(differing)}; start all machines with the same options" if differing else ""
+        return f"{', '.join(differences)}; start all machines with the same options" if differences else ""
 
     def _list_mismatch(self, offer: Offer) -> str:
         if offer.heard == self._heard or offer.members == self._me.members:
             return ""
-        own = self._listed
-        if offer.listed == own and not offer.heard:
+        own_list = self._listed
+        if offer.listed == own_list and not offer.heard:
             return "it has not reached all machines yet; its log says which"
-        if offer.listed == own:
-            return f"it finds {_some(offer.heard)} under the names of the list, this machine {_some(self._heard)}"
-        return f"--join is {_some(offer.listed)} there and {_some(own)} here; these must be the same machines"
+        if offer.listed == own_list:
+            return f"it finds {_shorten(offer.heard)} under the names of the list, this machine {_shorten(self._heard)}"
+        return f"--join is {_shorten(offer.listed)} there and {_shorten(own_list)} here; these must be the same machines"
 
 
 async def cluster_at(peers: Caller, entry: HostPort) -> Cluster | None:
-    """The cluster of the member at this address, if one answers."""
+    """Return the cluster of the member at this address, or None if no member answers there."""
     try:
-        answer = _answer_in(await peers.call_address(*entry, _QUESTION, ASK_S), entry)
+        answer = _parse_reply(await peers.call_address(*entry, _QUESTION, CALL_TIMEOUT_S), entry)
     except AtollError:
         return None
     return answer if isinstance(answer, Cluster) else None
 
 
-def _offers_of_all(answers: Mapping[HostPort, Offer | Cluster | str]) -> dict[HostPort, Offer] | str:
-    """The offers if every entry has made one (FOUND-3); else what to wait for."""
-    if problems := {entry: one for entry, one in answers.items() if isinstance(one, str)}:
-        return _waiting(problems)
-    return {entry: one for entry, one in answers.items() if isinstance(one, Offer)}
+def _offers_of_all(
+    answers: Mapping[HostPort, Offer | Cluster | WaitReason],
+) -> dict[HostPort, Offer] | WaitReason:
+    """Return the offers only if every entry has made one (FOUND-3)."""
+    if problems := {entry: answer for entry, answer in answers.items() if isinstance(answer, str)}:
+        return _waiting_for(problems)
+    return {entry: answer for entry, answer in answers.items() if isinstance(answer, Offer)}
 
 
-def _answer_in(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | str:
-    """What a reply to FOUNDING says; text if it is a refusal. Raises ProtocolError."""
+def _parse_reply(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | WaitReason:
     match messages.Founding.reply_in(reply) if len(reply) > 1 else None:
         case FoundingOk(epoch=bytes() as epoch):
             try:
@@ -295,16 +311,16 @@ def _answer_in(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | str:
             except ValueError as error:
                 raise ProtocolError(f"its ring cannot be read: {error}") from None
         case FoundingOk(epoch=None, offer=[*fields]):
-            return _offer((FOUNDING, *fields))
+            return _decode_offer((FOUNDING, *fields))
         case Failed(code="AccessDenied"):
-            # Version 0.8.0 lets a stranger only ask to join.
+            # A member with version 0.8.0 refuses every message from a non-member, except a request to join.
             return Cluster(None, (entry,))
         case Failed() as failed if len(failed) == 3 and isinstance(failed.text, str):
             return failed.text
     raise ProtocolError("its answer is malformed")
 
 
-def _why(error: AtollError, entry: HostPort) -> str:
+def _describe_error(error: AtollError, entry: HostPort) -> WaitReason:
     if isinstance(error, Refused) and error.code == "WrongKey":
         return "it has another cluster key; give all machines the same --cluster-key-file"
     if isinstance(error, NotListening):
@@ -313,11 +329,11 @@ def _why(error: AtollError, entry: HostPort) -> str:
     return str(error).replace(unresolved, "its name does not resolve yet")
 
 
-def _waiting(problems: Mapping[HostPort, str]) -> str:
-    shown = [f"{address_text(*entry)}: {why}" for entry, why in sorted(problems.items())]
-    return f"waiting for {_some(shown, '; and for ')}"
+def _waiting_for(problems: Mapping[HostPort, str]) -> WaitReason:
+    parts = [f"{address_text(*entry)}: {problem}" for entry, problem in sorted(problems.items())]
+    return f"waiting for {_shorten(parts, '; and for ')}"
 
 
-def _some(texts: Sequence[str], between: str = ",") -> str:
-    more = [f"{len(texts) - SHOWN_MOST} more"] if len(texts) > SHOWN_MOST else []
-    return between.join([*texts[:SHOWN_MOST], *more])
+def _shorten(texts: Sequence[str], separator: str = ",") -> str:
+    rest = [f"{len(texts) - MAX_SHOWN} more"] if len(texts) > MAX_SHOWN else []
+    return separator.join([*texts[:MAX_SHOWN], *rest])

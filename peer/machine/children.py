@@ -1,8 +1,8 @@
-"""The processes that the supervisor forks: it starts them, hears what they report, and learns how they ended.
+"""Forks the child processes of the supervisor (`atoll serve`), receives their messages, and learns how they ended.
 
-A child reports in messages on a socket of its own: assignments as for sd_notify (`peer.runtime.notify`), and last what
-its function returned or raised. The kernel kills it when the supervisor dies. The supervisor has one thread and no event
-loop, so forking is safe.
+Each child has a socket to the supervisor. On it the child sends `NAME=value` lines in the format of systemd's sd_notify
+(`peer.runtime.notify`), and at the end what its function returned or raised. The kernel kills the children when the
+supervisor dies. The supervisor has one thread and no event loop, so forking is safe.
 """
 
 from __future__ import annotations
@@ -29,89 +29,89 @@ from peer.errors import AtollError, StartupError
 log = logging.getLogger("atoll.serve")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
-MESSAGE_BYTES = 1 << 17
+MAX_MESSAGE_BYTES = 1 << 17
 RESTART = Backoff(1.0, 60.0)
-_SWITCHES = re.compile(r"\nvoluntary_ctxt_switches:\t(\d+)")
-_RESULT = b"\0"
+_CONTEXT_SWITCHES = re.compile(r"\nvoluntary_ctxt_switches:\t(\d+)")
+_RESULT_PREFIX = b"\0"
 
 
 @dataclass(eq=False, slots=True)
 class Child:
-    """One forked process."""
+    """One forked process. `value` and `error` are what its function returned or raised."""
 
     pid: int
     link: socket.socket
-    said: dict[str, str] = field(default_factory=dict)
-    """The latest value of each assignment that it sent."""
+    reported: dict[str, str] = field(default_factory=dict)
+    """The latest value that it sent for each name, such as READY or STATUS."""
     silent_s: float = 0.0
-    """Set to 0 by each of its messages; the supervisor counts it up."""
+    """The time since its last message. The supervisor counts it up."""
     code: int | None = None
-    """Its exit code once it has ended; the negative number of a signal."""
+    """Its exit code, or the negated number of the signal that killed it. None while it runs."""
     value: Any = None
     error: AtollError | None = None
-    _blocked: dict[str, float] = field(default_factory=dict)
+    _blocked_since_s: dict[str, float] = field(default_factory=dict)
 
     def blocked_s(self, now_s: float) -> float:
-        """For how long calls have found one of its threads in the same uninterruptible wait, as for a disk."""
+        """Return how long one of its threads has been in one uninterruptible wait, as for a disk. Call it regularly."""
+        # A wait is identified by the thread and its count of context switches, which rises if the thread runs.
         waits = []
         with contextlib.suppress(OSError):  # a thread has ended
             for thread in Path(f"/proc/{self.pid}/task").iterdir():
                 if "\nState:\tD" in (status := (thread / "status").read_text(errors="replace")):
-                    waits += [f"{thread.name} {count}" for count in _SWITCHES.findall(status)]
-        self._blocked = {wait: self._blocked.get(wait, now_s) for wait in waits}
-        return now_s - min(self._blocked.values(), default=now_s)
+                    waits += [f"{thread.name} {count}" for count in _CONTEXT_SWITCHES.findall(status)]
+        self._blocked_since_s = {wait: self._blocked_since_s.get(wait, now_s) for wait in waits}
+        return now_s - min(self._blocked_since_s.values(), default=now_s)
 
-    def send(self, number: signal.Signals) -> None:
+    def send_signal(self, number: signal.Signals) -> None:
         if self.code is None:
             os.kill(self.pid, number)
 
     def failure(self) -> AtollError | None:
-        """Why it has ended, unless its function returned."""
+        """Return why it has ended, or None if it still runs or its function returned."""
         if self.error is not None or not self.code:
             return self.error
-        how = f"signal {-self.code}" if self.code < 0 else f"exit code {self.code}"
-        return StartupError(f"its process ended with {how}")
+        cause = f"signal {-self.code}" if self.code < 0 else f"exit code {self.code}"
+        return StartupError(f"its process ended with {cause}")
 
-    def hear(self) -> bool:
-        """Take in the messages that wait. Return False if no more can come."""
+    def receive(self) -> bool:
+        """Read all waiting messages. Return False if the socket is closed."""
         while True:
             try:
-                message = self.link.recv(MESSAGE_BYTES, socket.MSG_DONTWAIT)
+                message = self.link.recv(MAX_MESSAGE_BYTES, socket.MSG_DONTWAIT)
             except OSError as error:
                 return isinstance(error, BlockingIOError)
             if not message:
                 return False
             self.silent_s = 0.0
-            if message.startswith(_RESULT):
+            if message.startswith(_RESULT_PREFIX):
                 self.value, self.error = pickle.loads(message[1:])
             else:
-                self.said.update(line.partition("=")[::2] for line in message.decode().splitlines())
+                self.reported.update(line.partition("=")[::2] for line in message.decode().splitlines())
 
 
 @dataclass(slots=True)
 class Task:
-    """A child that is started again after a failure, with a pause that doubles unless it ran for a while."""
+    """Work whose child is started again after a failure. The pause doubles each time, unless the child ran for a while."""
 
     child: Child | None = None
     problem: str = ""
-    began_s: float = 0.0
+    """Why the last child failed."""
+    started_s: float = 0.0
     pause_s: float = 0.0
-    again_s: float | None = None
-    """The end of its pause."""
+    paused_until_s: float | None = None
 
     @property
-    def may_begin(self) -> bool:
-        return self.child is None and self.again_s is None
+    def may_start(self) -> bool:
+        return self.child is None and self.paused_until_s is None
 
     @property
     def is_ready(self) -> bool:
-        return self.child is not None and "READY" in self.child.said
+        return self.child is not None and "READY" in self.child.reported
 
-    def begin(self, child: Child) -> None:
-        self.child, self.began_s = child, time.monotonic()
+    def start(self, child: Child) -> None:
+        self.child, self.started_s = child, time.monotonic()
 
-    def ended(self) -> Child | None:
-        """Its child, once, when that has ended."""
+    def pop_ended_child(self) -> Child | None:
         child = self.child
         if child is None or child.code is None:
             return None
@@ -120,63 +120,65 @@ class Task:
 
     def pause(self) -> None:
         now_s = time.monotonic()
-        lasted = now_s - self.began_s > RESTART.most_s
-        self.pause_s = RESTART.first_s if lasted else RESTART.after(self.pause_s)
-        self.again_s = now_s + self.pause_s
+        ran_long = now_s - self.started_s > RESTART.most_s
+        self.pause_s = RESTART.first_s if ran_long else RESTART.after(self.pause_s)
+        self.paused_until_s = now_s + self.pause_s
 
-    def wakes(self, at_once: bool) -> bool:
-        """Whether its pause ends now."""
-        over = self.again_s is not None and (at_once or time.monotonic() >= self.again_s)
-        if over:
-            self.again_s = None
-        return over
+    def end_pause(self, at_once: bool) -> bool:
+        """End the pause if its time is up, or `at_once`. Return whether a pause was ended."""
+        is_over = self.paused_until_s is not None and (at_once or time.monotonic() >= self.paused_until_s)
+        if is_over:
+            self.paused_until_s = None
+        return is_over
 
 
 class Children:
-    """All children of this process. From now on it receives SIGNALS through `wait`."""
+    """The running children of this process. Creating it installs handlers for SIGNALS, which `wait` then returns."""
 
     def __init__(self) -> None:
-        self._living: dict[int, Child] = {}
-        self._talking: dict[socket.socket, Child] = {}
-        self._signals, self._wake = socket.socketpair()
-        self._wake.setblocking(False)
-        signal.set_wakeup_fd(self._wake.fileno(), warn_on_full_buffer=False)
+        self._by_pid: dict[int, Child] = {}
+        self._by_open_link: dict[socket.socket, Child] = {}
+        self._signal_reader, self._signal_writer = socket.socketpair()
+        self._signal_writer.setblocking(False)
+        signal.set_wakeup_fd(self._signal_writer.fileno(), warn_on_full_buffer=False)
         for number in SIGNALS:
             signal.signal(number, lambda *_: None)
 
     def __iter__(self) -> Iterator[Child]:
-        return iter(list(self._living.values()))
+        return iter(list(self._by_pid.values()))
 
     def fork(self, work: Callable[[socket.socket], Any]) -> Child:
-        """Run `work` in a new process. It gets its end of the socket; its result must be picklable."""
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        parent = os.getpid()
+        """Run `work` in a new process, with the child's end of the socket. Its result must be picklable."""
+        parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        parent_pid = os.getpid()
         signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)  # until the child has dropped our handlers
         try:
             if not (pid := os.fork()):
-                ours.close()
-                self._live(parent, work, theirs)
+                parent_end.close()
+                self._run_in_child(parent_pid, work, child_end)
         finally:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
-            theirs.close()
-        child = self._living[pid] = self._talking[ours] = Child(pid, ours)
+            child_end.close()
+        child = self._by_pid[pid] = self._by_open_link[parent_end] = Child(pid, parent_end)
         return child
 
     def job(self, work: Callable[[], Any]) -> Child:
-        """As `fork`, for work that reports nothing but its result."""
+        """Like `fork`, for work that reports nothing but its result."""
         return self.fork(lambda link: work())
 
-    def _live(self, parent: int, work: Callable[[socket.socket], Any], link: socket.socket) -> NoReturn:
+    def _run_in_child(
+        self, parent_pid: int, work: Callable[[socket.socket], Any], link: socket.socket
+    ) -> NoReturn:
         code = 1
         try:
-            die_with_parent(parent)
-            self._disinherit()
+            die_with_parent(parent_pid)
+            self._drop_handlers_and_sockets()
             result: tuple[Any, AtollError | None]
             try:
                 result = work(link), None
             except AtollError as error:
-                result = None, _plain(error)
-            link.send(_RESULT + pickle.dumps(result))
+                result = None, _picklable(error)
+            link.send(_RESULT_PREFIX + pickle.dumps(result))
             code = 0 if result[1] is None else 1
         except Exception:
             log.exception("a process of this machine failed unexpectedly")
@@ -185,41 +187,41 @@ class Children:
                 logs.flush()
             os._exit(code)
 
-    def _disinherit(self) -> None:
+    def _drop_handlers_and_sockets(self) -> None:
         signal.set_wakeup_fd(-1)
         for number in SIGNALS:
             signal.signal(number, signal.SIG_IGN if number == signal.SIGHUP else signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
-        for own in (self._signals, self._wake, *(child.link for child in self)):
-            own.close()
+        for inherited in (self._signal_reader, self._signal_writer, *(child.link for child in self)):
+            inherited.close()
 
-    def wait(self, within_s: float) -> set[int]:
-        """Wait until a child reports or ends, or a signal arrives; update the children. Return the signals."""
+    def wait(self, timeout_s: float) -> set[int]:
+        """Wait until a child reports or ends, or a signal arrives. Update the children, and return the signals."""
         poll = select.poll()
-        for source in (self._signals, *self._talking):
+        for source in (self._signal_reader, *self._by_open_link):
             poll.register(source, select.POLLIN)
-        readable = {descriptor for descriptor, _ in poll.poll(max(within_s, 0.0) * 1000)}
-        numbers = set(self._signals.recv(4096)) if self._signals.fileno() in readable else set()
-        for link, child in list(self._talking.items()):
-            if link.fileno() in readable and not child.hear():
-                del self._talking[link]
+        readable = {descriptor for descriptor, _ in poll.poll(max(timeout_s, 0.0) * 1000)}
+        signals = set(self._signal_reader.recv(4096)) if self._signal_reader.fileno() in readable else set()
+        for link, child in list(self._by_open_link.items()):
+            if link.fileno() in readable and not child.receive():
+                del self._by_open_link[link]
         self._reap()
-        return numbers
+        return signals
 
     def _reap(self) -> None:
-        """Also reaps the orphans that process 1 inherits."""
+        """Collect all ended processes. That includes orphans, which the supervisor inherits if it is process 1."""
         with contextlib.suppress(ChildProcessError):
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if (child := self._living.pop(ended[0], None)) is not None:
-                    child.hear()
-                    self._talking.pop(child.link, None)
+            while (pid_and_status := os.waitpid(-1, os.WNOHANG))[0]:
+                if (child := self._by_pid.pop(pid_and_status[0], None)) is not None:
+                    child.receive()
+                    self._by_open_link.pop(child.link, None)
                     child.link.close()
-                    child.code = os.waitstatus_to_exitcode(ended[1])
+                    child.code = os.waitstatus_to_exitcode(pid_and_status[1])
 
 
-def _plain(error: AtollError) -> AtollError:
-    """The error as its nearest class of `peer.errors`: others have constructors that pickle cannot call."""
-    kind: type[AtollError] = next(
-        one for one in type(error).__mro__ if one.__module__ == AtollError.__module__
+def _picklable(error: AtollError) -> AtollError:
+    """Convert the error to its nearest class in `peer.errors`. Other classes have constructors that pickle cannot call."""
+    error_class: type[AtollError] = next(
+        base for base in type(error).__mro__ if base.__module__ == AtollError.__module__
     )
-    return kind(str(error), code=error.code)
+    return error_class(str(error), code=error.code)

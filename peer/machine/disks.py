@@ -1,12 +1,17 @@
-"""Decides what becomes of each path of a machine (`plan`), and readies a directory for its peer (`prepare`).
+"""Plans what `atoll serve` does with each of its directories (`make_plan`), and prepares one for its peer (`prepare`).
 
-DISK-1  A member is known by what its directory holds. Its name and port depend neither on its path nor on their order.
+The plan is made from a scan of each directory and from the roster, the machine's list of its disks. Every disk holds a
+copy of the roster in DIR/machine.json, and the machine's state directory holds another.
+
+DISK-1  A member is identified by what its directory holds. Its name and port depend neither on its path nor on the order
+    of the paths.
 DISK-2  Nothing is written where a disk is not mounted, or where a member is missing and it is unclear why.
-DISK-3  A cluster is founded only if every path was read and is empty, and nothing says that one was here.
-DISK-4  After an I/O error a peer starts only on a new mount, or at the operator's word: the page cache may show what
-    the disk does not hold.
+DISK-3  A cluster is created only if every path was read and is empty, and nothing shows that the machine was in one before.
+DISK-4  After an I/O error, a peer starts only once its disk is mounted again or the operator approves. Until then the page
+    cache may show data that the disk does not hold.
 DISK-5  A broken, hanging or missing disk does not keep the others from starting.
-DISK-6  Of disks that went on without each other, only one side is served. The other keeps its data for the operator.
+DISK-6  If disks have continued without each other (a split brain), only one side is served. The other side keeps its data
+    for the operator.
 """
 
 from __future__ import annotations
@@ -29,11 +34,11 @@ from peer.machine import roster
 from peer.machine.disk_scan import DiskScan, scan_disk
 from peer.machine.mounts import MountStamp, location_of
 from peer.machine.network_identity import NetworkIdentity
-from peer.machine.peer_options import Naming
-from peer.machine.roster import PendingJoin, Record, Roster
+from peer.machine.peer_options import PeerOptions
+from peer.machine.roster import DiskRecord, PendingJoin, Roster
 from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
-from peer.machine.triage import ExcludedState, Exclusion, Triage, about
+from peer.machine.triage import ExcludedState, Exclusion, Triage, with_path
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
@@ -44,22 +49,21 @@ log = logging.getLogger("atoll.machine")
 
 
 class DiskPlan(NamedTuple):
-    """What becomes of one path. "waiting" needs the operator; "left" was removed on request, or replaced."""
+    """The plan for one path. A "member" is started, a "new" disk is enrolled, and the other states get no peer."""
 
     path: Path
     state: Literal["member", "new"] | ExcludedState
     peer: PeerConfig | None = None
-    """Only for "member" and "new"."""
     member: str = ""
-    """The id of the member that is or was there."""
+    """The id of the member that is or was at this path."""
     problem: str = ""
     remedy: str = ""
-    record: Record | None = None
-    """What DIR/machine.json is to hold."""
+    record: DiskRecord | None = None
+    """What to write to DIR/machine.json."""
     absent: bool = False
-    """Whether `member` is at none of the paths, and no process uses this one."""
+    """Whether `member` is at none of the paths, and no process uses this path."""
     stamp: MountStamp | None = None
-    """Of the mount at which it was seen without a peer."""
+    """For a path without a peer: the mount on which it was scanned."""
     hardware: str = ""
     """Model and serial number of the disk of `member`."""
     shares: str = ""
@@ -67,23 +71,22 @@ class DiskPlan(NamedTuple):
 
     @property
     def message(self) -> str:
-        """Path, problem and remedy in one line; "" if all is well."""
-        problem = with_hardware(about(self.path, self.problem), self.hardware)
+        problem = with_hardware(with_path(self.path, self.problem), self.hardware)
         return f"{problem}. {self.remedy}" if self.problem else ""
 
     @property
     def warning(self) -> str:
-        """About a disk that it `shares`; otherwise ""."""
         problem = f"{self.path} shares a disk with {self.shares}, so both can be lost at once"
         remedy = "stop Atoll, copy all of it to a new disk (`cp -a`), and mount that in its place"
         return f"{problem}; {remedy}" if self.shares else ""
 
 
 class MachinePlan(NamedTuple):
-    """What becomes of all paths, in their order."""
+    """The plans for all paths, in the order in which they were given."""
 
     disks: tuple[DiskPlan, ...]
     may_bootstrap: bool
+    """Whether the machine may create a new cluster (DISK-3)."""
     peer: PeerConfig
     """The options that all peers share."""
     outdated: tuple[DiskPlan, ...]
@@ -91,88 +94,124 @@ class MachinePlan(NamedTuple):
     warnings: tuple[str, ...]
     machine: MachineConfig
     roster: Roster
-    doubt: str = ""
-    """As `Triage.doubt`."""
+    mount_warning: str = ""
+    """For a machine that remembers no disk: why its directories may be bare mount points, with the remedy."""
 
 
 def make_plan(
-    machine: MachineConfig, where: NetworkIdentity, seen: Mapping[Path, DiskScan | None], failed: Mapping[Path, DiskScan],
-    running: Collection[Path] = (), earlier: MachinePlan | None = None,
-) -> MachinePlan:  # fmt: skip
-    """Decide from the looks and the machine's note; no disk is read. None in `seen`: the look did not end.
+    machine: MachineConfig,
+    identity: NetworkIdentity,
+    scans: Mapping[Path, DiskScan | None],
+    failed: Mapping[Path, DiskScan],
+    running: Collection[Path] = (),
+    previous: MachinePlan | None = None,
+) -> MachinePlan:
+    """Make the plan without reading a data disk.
 
-    `failed` has what was seen before a peer met an I/O error. The looks at `running` paths may be older than the
-    `earlier` plan. Unless peers are running, raises for bad input at a path that has not served before, and if every
-    disk needs the operator: StartupError if the cause may pass by itself, otherwise Invalid.
+    A scan is None if it timed out. The scans of `running` paths may be older than the `previous` plan. For each peer that
+    met an I/O error, `failed` has the scan from which it was started.
+
+    While no peer runs, this raises for bad input at a path that has not served before, and if every disk needs the
+    operator. The error is StartupError if the cause may pass by itself, and otherwise Invalid.
     """
     for path, count in Counter(machine.paths).items():
         if count > 1:
             raise invalid_argument(f"{path} is given twice; give each directory once")
-    looks = {path: seen.get(path) or DiskScan(damage=f"{path} does not answer") for path in machine.paths}
-    note = roster.read_note(machine.state)
-    roll = RosterCheck(looks, running, [one for one in (earlier and earlier.roster, note) if one])
+    all_scans = {
+        path: scans.get(path) or DiskScan(damage=f"{path} does not answer") for path in machine.paths
+    }
+    state_copy = roster.read_state_copy(machine.state)
+    check = RosterCheck(
+        all_scans, running, [copy for copy in (previous and previous.roster, state_copy) if copy]
+    )
     triage = Triage(
-        machine, roll, where.listed, machine.state / roster.NOTE_FILE if machine.state and note else None
+        machine,
+        check,
+        identity.listed,
+        machine.state / roster.NOTE_FILE if machine.state and state_copy else None,
     )
     triage.decide(failed)
-    naming = Naming(machine, where, roll, triage.served, triage.replaces)
-    peers = {path: naming.peer(path) for path in triage.served}
-    for path in peers.keys() & roll.present.keys():
-        roll.present[path] = msgspec.structs.replace(roll.present[path], peer_port=peers[path].peer_port)
-    now = roll.after(naming.zone, naming.ports, machine.rows)
+    options = PeerOptions(machine, identity, check, triage.served, triage.replaces)
+    peers = {path: options.for_peer(path) for path in triage.served}
+    for path in peers.keys() & check.present.keys():
+        check.present[path] = msgspec.structs.replace(check.present[path], peer_port=peers[path].peer_port)
+    new_roster = check.updated_roster(options.zone, options.ports, machine.rows)
 
-    def disk(path: Path) -> DiskPlan:
-        if path in triage.idle:
-            return _idle(path, triage.idle[path], roll)
-        peer, dead = peers[path], triage.replaces.get(path)
-        if path in roll.present:
-            entry, shares = roll.present[path], str(triage.shares.get(path, ""))
-            record = Record(now, key=entry.key)
+    def plan_disk(path: Path) -> DiskPlan:
+        if path in triage.excluded:
+            return _plan_excluded(path, triage.excluded[path], check)
+        peer, replaced = peers[path], triage.replaces.get(path)
+        if path in check.present:
+            entry, shares = check.present[path], str(triage.shares.get(path, ""))
+            record = DiskRecord(new_roster, key=entry.key)
             return DiskPlan(
                 path, "member", peer, entry.member, record=record, hardware=entry.hardware, shares=shares
             )
-        claim = PendingJoin(peer.name, peer.peer_port, dead.key if dead else "")
-        return DiskPlan(path, "new", peer, dead.member if dead else "", record=Record(now, claim=claim))
+        pending_join = PendingJoin(peer.name, peer.peer_port, replaced.key if replaced else "")
+        return DiskPlan(
+            path,
+            "new",
+            peer,
+            replaced.member if replaced else "",
+            record=DiskRecord(new_roster, claim=pending_join),
+        )
 
-    def is_outdated(one: DiskPlan) -> bool:
-        found = looks[one.path]
-        if one.state == "failed":
-            return bool(found.member) and not (found.marked_failed or found.damage)
-        behind = earlier is None or earlier.roster != now or found.approved
-        return one.path in running and one.state == "member" and behind
+    def is_outdated(disk: DiskPlan) -> bool:
+        scan = all_scans[disk.path]
+        if disk.state == "failed":  # it still lacks the file DIR/failed
+            return bool(scan.member) and not (scan.marked_failed or scan.damage)
+        has_stale_files = previous is None or previous.roster != new_roster or scan.approved
+        return disk.path in running and disk.state == "member" and has_stale_files
 
-    disks = tuple(map(disk, machine.paths))
+    disks = tuple(map(plan_disk, machine.paths))
     outdated = tuple(filter(is_outdated, disks))
-    warnings = (*naming.warnings(), *(one.warning for one in disks if one.shares))
+    warnings = (*options.warnings(), *(disk.warning for disk in disks if disk.shares))
     return MachinePlan(
-        disks, triage.may_bootstrap, naming.common(), outdated, warnings, machine, now, triage.doubt
+        disks,
+        triage.may_bootstrap,
+        options.common(),
+        outdated,
+        warnings,
+        machine,
+        new_roster,
+        triage.mount_warning,
     )
 
 
-def _idle(path: Path, idle: Exclusion, roll: RosterCheck) -> DiskPlan:
-    entry = roll.present.get(path) or roll.missing_at(path)
-    remedy = f"{idle.remedy[:1].upper()}{idle.remedy[1:]}."
-    absent = entry is not None and path not in roll.present and not roll.seen[path].in_use
+def _plan_excluded(path: Path, exclusion: Exclusion, check: RosterCheck) -> DiskPlan:
+    entry = check.present.get(path) or check.missing_at(path)
+    remedy = f"{exclusion.remedy[:1].upper()}{exclusion.remedy[1:]}."
+    absent = entry is not None and path not in check.present and not check.scans[path].in_use
     member, hardware = (entry.member, entry.hardware) if entry else ("", "")
-    stamp = place.stamp if (place := roll.seen[path].location) else None
+    stamp = location.stamp if (location := check.scans[path].location) else None
     return DiskPlan(
-        path, idle.state, None, member, idle.problem, remedy, absent=absent, stamp=stamp, hardware=hardware
+        path,
+        exclusion.state,
+        None,
+        member,
+        exclusion.problem,
+        remedy,
+        absent=absent,
+        stamp=stamp,
+        hardware=hardware,
     )
 
 
 def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
-    """Write what the plan says to a disk and to the note, as far as they differ. Raises StartupError."""
+    """Bring the disk's files, and the roster in the state directory, into line with the plan. Raises StartupError."""
     path = disk.path
     try:
         if disk.state == "failed":
-            _mark(path, disk.stamp or location_of(path).stamp)
+            _mark_failed(path, disk.stamp or location_of(path).stamp)
         if disk.record is None:
             return
         if disk.state == "new":
-            _create(path / "segments")  # first, so that what a crash leaves does not count as foreign files
+            _make_directories(
+                path / "segments"
+            )  # first, so that what a crash leaves does not count as foreign files
         if disk.state == "new" or exists(path / USE_FILE):
             _link_rows(disk, plan.machine.rows)
-        _keep_record(disk, disk.record)
+        _write_record(disk, disk.record)
         for name in (FAILED_FILE, USE_FILE):
             if exists(path / name):
                 (path / name).unlink()
@@ -180,44 +219,44 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
     except OSError as error:
         raise unusable(path, error) from error
     if disk.state == "member" and plan.machine.state is not None:
-        _keep_note(plan.machine.state, disk.record.roster)
+        _write_state_copy(plan.machine.state, disk.record.roster)
 
 
-def _mark(path: Path, stamp: MountStamp) -> None:
-    """Only a member's directory is marked: the operator may have changed the disk since the look."""
+def _mark_failed(path: Path, stamp: MountStamp) -> None:
+    """Write DIR/failed (DISK-4), but only into a member's directory: the operator may have changed disks since the scan."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         if PEER_FILE in os.listdir(folder):
-            # Without a sync, which would fail: the mark is needed only as long as the page cache lasts.
+            # A sync would fail, and the mark is needed only for as long as the page cache lasts.
             with open(FAILED_FILE, "wb", opener=partial(os.open, mode=0o666, dir_fd=folder)) as file:
                 file.write(msgspec.json.encode(stamp))
     finally:
         os.close(folder)
 
 
-def _create(path: Path) -> None:
-    missing = [one for one in (path, *path.parents) if not exists(one)]
-    for one in reversed(missing):
-        one.mkdir(mode=0o700, exist_ok=True)
-        sync_directory(one.parent)
+def _make_directories(path: Path) -> None:
+    missing = [folder for folder in (path, *path.parents) if not exists(folder)]
+    for folder in reversed(missing):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        sync_directory(folder.parent)
 
 
 def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
-    """Make DIR/rows a link to a new directory in `rows`, unless there are rows. A replacement has the name of the dead
-    disk, and must not get its database."""
+    """Unless the disk has a database (DIR/rows), link that path to a new directory in `rows`, the value of `--rows`."""
     link = disk.path / "rows"
     if exists(link):
         return
     link.unlink(missing_ok=True)
     if rows is not None and disk.peer is not None:
-        _create(rows)
+        _make_directories(rows)
+        # A random suffix: a replacement has the name of the dead disk, and must not get its database.
         target = tempfile.mkdtemp(prefix=f"{disk.peer.name.replace(os.sep, '-')}.", dir=rows)
         sync_directory(rows)
         link.symlink_to(target)
     sync_directory(disk.path)
 
 
-def _keep_record(disk: DiskPlan, record: Record) -> None:
+def _write_record(disk: DiskPlan, record: DiskRecord) -> None:
     file = disk.path / MACHINE_FILE
     try:
         if roster.read_record(file) != record:
@@ -228,11 +267,11 @@ def _keep_record(disk: DiskPlan, record: Record) -> None:
         log.warning("cannot write %s: %s", file, error.strerror)  # a member must start on a full disk, too
 
 
-def _keep_note(state: Path, now: Roster) -> None:
-    before = roster.read_note(state)
-    if before != now and (before is None or before.serial <= now.serial):
+def _write_state_copy(state: Path, new_roster: Roster) -> None:
+    stored = roster.read_state_copy(state)
+    if stored != new_roster and (stored is None or stored.serial <= new_roster.serial):
         try:
-            _create(state)
-            roster.write(state / roster.NOTE_FILE, now)
+            _make_directories(state)
+            roster.write(state / roster.NOTE_FILE, new_roster)
         except OSError as error:
             log.warning("cannot write %s: %s", state / roster.NOTE_FILE, error.strerror)

@@ -1,4 +1,9 @@
-"""Makes members of a machine's new disks, all in one epoch: they found a cluster (`founding`), or join one."""
+"""Makes a machine's new disks members of a cluster. They create a new cluster, or join an existing one.
+
+This runs in a child of the supervisor, before the disks have peers. It obtains an epoch (one version of the ring) that has
+the disks as members, and stores that epoch and the cluster key on each. `bootstrap` and `admission` hold the protocols;
+this module connects them to real sockets and directories.
+"""
 
 from __future__ import annotations
 
@@ -40,87 +45,115 @@ from ring.wishes import OFF
 
 log = logging.getLogger("atoll.machine")
 
-PORTS_ASKED = 16
-WATCH_S = 1.0
+PORTS_TO_PROBE = 16
+POLL_INTERVAL_S = 1.0
 
 
 async def enroll(
-    machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig], may_bootstrap: bool,
-    say: Callable[[str], None], doubt: str = "",
-) -> None:  # fmt: skip
-    """Found a cluster with the disks `new`, or have them admitted to one. Waits without a limit, and tells `say` for
-    what. `held` are the machine's members, whose peers run. It may be repeated after a crash at any point.
+    machine: MachineConfig,
+    new: Sequence[PeerConfig],
+    members: Sequence[PeerConfig],
+    may_bootstrap: bool,
+    report: Callable[[str], None],
+    mount_warning: str = "",
+) -> None:
+    """Create a cluster with the `new` disks, or have them admitted to one. It is safe to repeat this after any crash.
 
-    On return at least one of `new` holds a member, which `run_peer` starts. Others may be left for another call: those
-    that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older. The
-    process ends at once if a disk is mounted at a path meanwhile, or the operator answers the `doubt` (`admitted`).
+    `members` are the machine's disks that are in the cluster already. There is no deadline; `report` receives what the
+    call is waiting for. `mount_warning` says why the new directories may be bare mount points. If it is given, they
+    replace no former member until the operator approves.
+
+    On return at least one of `new` is a member. Others may need another call: disks that were added after the machines
+    agreed on the first epoch, and all but one if the cluster runs version 0.8.0 or older. The process exits at once if a
+    disk is mounted at one of the paths during the wait, or if the operator approves one.
     """
     for config in new:
         masterkeys.check(config)
-    keys = cluster_keys(machine, new, held) or [os.urandom(KEY_BYTES)]
+    keys = cluster_keys(machine, new, members) or [os.urandom(KEY_BYTES)]
     env = LoopEnv(asyncio.get_running_loop())
-    before = _identities(new)
+    states_at_start = _directory_states(new)
     async with contextlib.AsyncExitStack() as stack:
         disks = [stack.enter_context(contextlib.closing(NewDisk(env, config))) for config in new]
         stack.push_async_callback(env.close)
         for disk in disks:
-            disk.refuse_other(keys)
-        await asyncio.gather(*(disk.keep_id() for disk in disks))
-        masters = masterkeys.masters_of(new[0]).fingerprints
+            disk.check_cluster_key(keys)
+        await asyncio.gather(*(disk.store_id() for disk in disks))
+        master_fingerprints = masterkeys.masters_of(new[0]).fingerprints
         accepted = next((disk.accepted for disk in disks if disk.accepted), None)
-        epoch = next((disk.epoch for disk in disks if disk.epoch), None)
-        if epoch is None and (machine.join or held):
-            me = Candidate(
-                members=tuple(disk.member for disk in disks), terms=_terms(new[0], machine.code, keys[-1], masters),
-                accepted=accepted, code_problem=partial(code_problem, new[0], machine.code),
-                entries=tuple(dict.fromkeys((*((one.advertised_host, one.peer_port) for one in held), *machine.join))),
-                may_bootstrap=may_bootstrap and not held, store_accepted=partial(_accept, disks),
-                first_epoch=lambda members: first_epoch(new[0], machine.code, with_unique_names(members)),
-                port_count_at=partial(_ports_at, machine),
-            )  # fmt: skip
-            search = asyncio.ensure_future(_search(env, machine, me, keys, disks, held, say, doubt))
-            while not search.done() and _identities(new) == before:
-                await asyncio.wait([search], timeout=WATCH_S)
-            if _identities(new) != before:
-                os._exit(0)  # closing removes files by their paths, which may lead to a member's disk now
-            epoch = search.result()
-            others = {one.zone for one in epoch.members if all(one.id != own.id for own in me.members)}
-            if len(others) == 1 and not held:
+        epoch = next((disk.epoch for disk in disks if disk.epoch), None)  # from an interrupted call
+        if epoch is None and (machine.join or members):
+            candidate = Candidate(
+                members=tuple(disk.member for disk in disks),
+                terms=_bootstrap_terms(new[0], machine.code, keys[-1], master_fingerprints),
+                accepted=accepted,
+                code_problem=partial(code_problem, new[0], machine.code),
+                entries=tuple(
+                    dict.fromkeys(
+                        (*((peer.advertised_host, peer.peer_port) for peer in members), *machine.join)
+                    )
+                ),
+                may_bootstrap=may_bootstrap and not members,
+                store_accepted=partial(_store_accepted, disks),
+                first_epoch=lambda founders: first_epoch(new[0], machine.code, with_unique_names(founders)),
+                port_count_at=partial(_port_count_at, machine),
+            )
+            joining = asyncio.ensure_future(
+                _join_or_bootstrap(env, machine, candidate, keys, disks, members, report, mount_warning)
+            )
+            while not joining.done() and _directory_states(new) == states_at_start:
+                await asyncio.wait([joining], timeout=POLL_INTERVAL_S)
+            if _directory_states(new) != states_at_start:
+                os._exit(
+                    0
+                )  # no cleanup: it removes files by their paths, which may lead to a member's disk now
+            epoch = joining.result()
+            other_zones = {
+                member.zone
+                for member in epoch.members
+                if all(member.id != own.id for own in candidate.members)
+            }
+            if len(other_zones) == 1 and not members:
                 log.warning("%s; add a third machine", TWO_MACHINES)
         elif epoch is None:
-            epoch = _alone(disks, machine.code, may_bootstrap)
-        await _install(disks, keys, epoch, encrypts=bool(masters))
+            epoch = _bootstrap_alone(disks, machine.code, may_bootstrap)
+        await _install(disks, keys, epoch, encrypts=bool(master_fingerprints))
 
 
-def _identities(new: Sequence[PeerConfig]) -> list[tuple[int, int, bool]]:
-    """Changes when another directory appears at a path, or the operator approves of one."""
+def _directory_states(new: Sequence[PeerConfig]) -> list[tuple[int, int, bool]]:
+    """The result changes when another directory appears at a path, or the operator creates DIR/use-this-disk."""
     try:
         return [
-            (at.st_dev, at.st_ino, exists(one.data / USE_FILE)) for one in new for at in [one.data.stat()]
+            (stat.st_dev, stat.st_ino, exists(config.data / USE_FILE))
+            for config in new
+            for stat in [config.data.stat()]
         ]
     except OSError:
         return []
 
 
 def cluster_keys(
-    machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig]
+    machine: MachineConfig, new: Sequence[PeerConfig], members: Sequence[PeerConfig]
 ) -> list[bytes]:
-    """The keys of the members, or of `--cluster-key-file`, or in a new directory. Raises StartupError if there is none,
-    unless the machine founds alone. Only reads."""
-    file = new[0].cluster_key_file
-    # Of all members, as one may have missed a replacement. The longest file has a new key in its right place.
-    files = sorted((read_cluster_keys(one.data / KEY_FILE) for one in held), key=len, reverse=True)
-    if keys := list(dict.fromkeys(chain(*files))):
+    """Read the cluster keys from the members, or else from `--cluster-key-file`, or else from a new directory.
+
+    If there are none, return [] for a machine that creates a cluster alone, and raise StartupError for any other.
+    """
+    given_file = new[0].cluster_key_file
+    # Read all members, because one may have missed a key rotation. The longest list has the new key in its right place.
+    key_lists = sorted(
+        (read_cluster_keys(config.data / KEY_FILE) for config in members), key=len, reverse=True
+    )
+    if keys := list(dict.fromkeys(chain(*key_lists))):
         return keys
-    for path in (file, *(one.data / KEY_FILE for one in new)):
+    for path in (given_file, *(config.data / KEY_FILE for config in new)):
         if path is not None and (keys := read_cluster_keys(path)):
             return keys
-        if path is not None and path == file:
+        if path is not None and path == given_file:
             raise StartupError(
-                f"{file} does not exist; copy DIR/{KEY_FILE} of a running machine there. For a new cluster, make one"
+                f"{given_file} does not exist; copy DIR/{KEY_FILE} of a running machine there. For a new cluster, make one"
                 " with `openssl rand -hex 32`, and give it to all machines"
             )
-    if machine.join or held:
+    if machine.join or members:
         raise StartupError(
             f"--join needs the cluster's key: give --cluster-key-file FILE with a copy of DIR/{KEY_FILE} of a running"
             " machine. For a new cluster, make one with `openssl rand -hex 32`, and give it to all machines"
@@ -128,8 +161,10 @@ def cluster_keys(
     return []
 
 
-def _terms(config: PeerConfig, code: str, key: bytes, masters: Sequence[bytes]) -> dict[str, str]:
-    """The options that only a founding uses. These values are logged, so secrets are given by a keyed fingerprint."""
+def _bootstrap_terms(
+    config: PeerConfig, code: str, key: bytes, master_fingerprints: Sequence[bytes]
+) -> dict[str, str]:
+    """The options in which machines must agree to create a cluster. They are logged, so secrets appear as keyed hashes."""
 
     def fingerprint(secret: bytes) -> str:
         return f"fingerprint {hmac.digest(key, secret, 'sha256')[:4].hex()}" if secret else "not given"
@@ -141,12 +176,12 @@ def _terms(config: PeerConfig, code: str, key: bytes, masters: Sequence[bytes]) 
         "--chunk-size": str(config.chunk_bytes),
         "the root access key": config.root_access_key or "not given",
         "the root secret key": fingerprint(config.root_secret_key.encode()),
-        "the master key": fingerprint(b"".join(masters[:1])),
+        "the master key": fingerprint(b"".join(master_fingerprints[:1])),
     }
 
 
-def _alone(disks: Sequence[NewDisk], code: str, may_bootstrap: bool) -> Epoch:
-    """The first epoch of a machine without a list."""
+def _bootstrap_alone(disks: Sequence[NewDisk], code: str, may_bootstrap: bool) -> Epoch:
+    """Make the first epoch for a machine that was started without `--join`."""
     for disk in disks:
         if disk.accepted is not None:
             raise StartupError(
@@ -161,16 +196,22 @@ def _alone(disks: Sequence[NewDisk], code: str, may_bootstrap: bool) -> Epoch:
     return first_epoch(disks[0].config, code, [disk.member for disk in disks])
 
 
-async def _accept(disks: Sequence[NewDisk], epoch: Epoch) -> None:
-    await asyncio.gather(*(disk.accept(epoch) for disk in disks))
+async def _store_accepted(disks: Sequence[NewDisk], epoch: Epoch) -> None:
+    await asyncio.gather(*(disk.store_accepted(epoch) for disk in disks))
 
 
-async def _search(
-    env: LoopEnv, machine: MachineConfig, me: Candidate, keys: Sequence[bytes], disks: Sequence[NewDisk],
-    held: Sequence[PeerConfig], say: Callable[[str], None], doubt: str,
-) -> Epoch:  # fmt: skip
-    """An epoch that has some of the disks as members."""
-    hello = Hello(known_cluster(held[0].data).cluster_id if held else "", "", 0, WIRE_LEVEL, 0)
+async def _join_or_bootstrap(
+    env: LoopEnv,
+    machine: MachineConfig,
+    candidate: Candidate,
+    keys: Sequence[bytes],
+    disks: Sequence[NewDisk],
+    members: Sequence[PeerConfig],
+    report: Callable[[str], None],
+    mount_warning: str,
+) -> Epoch:
+    """Talk to the other machines until an epoch has some of the disks as members."""
+    hello = Hello(known_cluster(members[0].data).cluster_id if members else "", "", 0, WIRE_LEVEL, 0)
 
     def answer(sender: str, message: list[Any], reply: Reply[Record]) -> None:
         try:
@@ -178,69 +219,75 @@ async def _search(
         except ProtocolError as error:
             return reply(Failed(error.code, str(error)))
         if isinstance(record, messages.Founding):
-            return founding.on_message(record, reply)
+            return bootstrap.on_message(record, reply)
         return reply(Failed("ServiceUnavailable", "this machine has not entered a cluster yet"))
 
     peers = Peers(lambda: hello, lambda: keys, answer, lambda _: None)
     listener = Listener(lambda: hello, lambda: keys, {"calls": peers})
     if (
-        not (held or me.may_bootstrap)
+        not (members or candidate.may_bootstrap)
         and machine.state is not None
-        and exists(note := machine.state / NOTE_FILE)
+        and exists(state_file := machine.state / NOTE_FILE)
     ):
         log.warning(
             "the directories are empty, but %s says that this machine has served a cluster, so it only joins; if its"
-            " disks are not mounted, stop it and mount them. To found a new cluster, remove that file", note,
-        )  # fmt: skip
-    founding = Bootstrap(env, peers, me, say)
+            " disks are not mounted, stop it and mount them. To found a new cluster, remove that file",
+            state_file,
+        )
+    bootstrap = Bootstrap(env, peers, candidate, report)
     arrivals = [Arrival(disk.member, disk.config.replace) for disk in disks]
-    # `say` names each problem once; the listener would log it with every attempt of every machine.
+    # `report` names each problem once. The listener would log it at every attempt of every machine.
     listener_log = logging.getLogger(Listener.__module__)
-    level = listener_log.level
+    previous_level = listener_log.level
     listener_log.setLevel(logging.ERROR)
     try:
-        if not held:
+        if not members:  # otherwise their peers answer the other machines
             await listener.start(disks[0].config.host, first_port(machine))
         return await wait_for_admission(
             env,
-            founding,
+            bootstrap,
             peers,
             arrivals,
-            has_no_members=not held,
+            has_no_members=not members,
             has_unique_zone="zone" not in machine.given or "name" in machine.given,
-            doubt=doubt,
+            mount_warning=mount_warning,
             must_replace=machine.given.get("replace", ""),
         )
     finally:
-        listener_log.setLevel(level)
+        listener_log.setLevel(previous_level)
         await listener.close()
         await peers.close()
 
 
-async def newest_ring_at(entries: Sequence[HostPort], keys: Sequence[bytes]) -> Epoch | None:
-    """The newest ring of the members that answer at these addresses, and have one of the keys."""
+async def newest_ring_at(addresses: Sequence[HostPort], keys: Sequence[bytes]) -> Epoch | None:
+    """Return the newest ring among the members that answer at these addresses and accept one of the keys."""
     peers = Peers(lambda: Hello("", "", 0, WIRE_LEVEL, 0), lambda: keys, lambda *_: None, lambda _: None)
     try:
-        clusters = await asyncio.gather(*(cluster_at(peers, entry) for entry in entries))
+        clusters = await asyncio.gather(*(cluster_at(peers, address) for address in addresses))
     finally:
         await peers.close()
     rings = [cluster.epoch for cluster in clusters if cluster and cluster.epoch]
     return max(rings, key=lambda ring: ring.order, default=None)
 
 
-def _ports_at(machine: MachineConfig, entry: HostPort) -> int:
-    """Only after the default port are the following ones surely Atoll's. Otherwise the machine is taken to be like this
-    one."""
-    return max(len(machine.paths), PORTS_ASKED if entry[1] == FIRST_PEER_PORT else 0)
+def _port_count_at(machine: MachineConfig, entry: HostPort) -> int:
+    """How many consecutive ports to probe at another machine.
+
+    Only the ports after the default one are surely Atoll's. Elsewhere, assume that it has as many disks as this machine.
+    """
+    return max(len(machine.paths), PORTS_TO_PROBE if entry[1] == FIRST_PEER_PORT else 0)
 
 
 async def _install(disks: Sequence[NewDisk], keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
-    """Install the epoch on the disks that are its members."""
-    members = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
-    founded = epoch.order == (0, 1)
-    for disk in members:
-        await disk.install(keys, disk.epoch or epoch, encrypts=encrypts and founded)
+    """Store the epoch on those disks that are its members."""
+    admitted = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
+    is_first_epoch = epoch.order == (0, 1)
+    for disk in admitted:
+        await disk.install(keys, disk.epoch or epoch, encrypts=encrypts and is_first_epoch)
     log.info(
-        "%s cluster %s with %s; the root key is in %s", "founded" if founded else "joined", epoch.cluster_id,
-        ", ".join(str(disk.config.data) for disk in members), members[0].config.data / ROOT_FILE,
-    )  # fmt: skip
+        "%s cluster %s with %s; the root key is in %s",
+        "founded" if is_first_epoch else "joined",
+        epoch.cluster_id,
+        ", ".join(str(disk.config.data) for disk in admitted),
+        admitted[0].config.data / ROOT_FILE,
+    )

@@ -1,4 +1,7 @@
-"""The first epoch of a cluster that `atoll serve` founds, with the code of `--code`."""
+"""Builds the first epoch (version of the ring) of a cluster that `atoll serve` creates.
+
+`code` is the erasure code that `--code` asks for: `auto`, `off`, one such as `4+2`, or "" if the option is not given.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,16 @@ from ring.wishes import AUTO, OFF, with_wish
 
 
 def first_epoch(config: PeerConfig, code: str, members: Sequence[Member]) -> Epoch:
-    """Raises Invalid if the code does not suit these disks and options. AUTO founds with copies then."""
+    """Raises Invalid if the code does not suit these disks and options. With `auto` it falls back to plain copies."""
     epoch = join.founding_epoch(config, *members, grows=True)
     try:
-        return replace(with_wish(epoch, code or OFF), number=epoch.number)
+        return replace(
+            with_wish(epoch, code or OFF), number=epoch.number
+        )  # setting a code makes the next epoch
     except ChangeRefused as error:
         if code == AUTO:
             return epoch
-        cause = str(error).partition(";")[0]  # what follows is the remedy for a cluster that exists
+        cause = str(error).partition(";")[0]  # the rest is a remedy for an existing cluster
         raise invalid_argument(
             f"no cluster is founded with --code {code}: {cause}. Change disks or options; or leave out --code, and run"
             " `atoll ring set-code` later"
@@ -32,10 +37,10 @@ def first_epoch(config: PeerConfig, code: str, members: Sequence[Member]) -> Epo
 
 
 @lru_cache(maxsize=4)
-def code_problem(config: PeerConfig, code: str, disks: int) -> str:
-    """Why `first_epoch` would refuse so many disks; "" if it would not."""
+def code_problem(config: PeerConfig, code: str, disk_count: int) -> str:
+    """Return why `first_epoch` would refuse this number of disks, or "" if it would not."""
     if code not in ("", OFF, AUTO):
-        members = [join.member_of(config, f"{number:016x}", 1) for number in range(disks)]
+        members = [join.member_of(config, f"{number:016x}", 1) for number in range(disk_count)]
         try:
             first_epoch(replace(config, partition_power=MIN_PARTITION_POWER), code, members)
         except Invalid as error:
@@ -43,9 +48,9 @@ def code_problem(config: PeerConfig, code: str, disks: int) -> str:
     return ""
 
 
-def unheeded(code: str, present: str) -> str:
-    """A warning if `--code` is not what the cluster has. `present`: its code, "" for none."""
-    if not code or code == (present or OFF) or (code == AUTO and present):
+def ignored_code_warning(code: str, cluster_code: str) -> str:
+    """Return a warning if `--code` differs from the code of the existing cluster, which is "" for plain copies."""
+    if not code or code == (cluster_code or OFF) or (code == AUTO and cluster_code):
         return ""
-    has = f"has the code {present}" if present else "keeps copies"
-    return f"the cluster {has}, and --code counts only at its founding; to change that: `atoll ring set-code {code}`"
+    actual = f"has the code {cluster_code}" if cluster_code else "keeps copies"
+    return f"the cluster {actual}, and --code counts only at its founding; to change that: `atoll ring set-code {code}`"

@@ -1,7 +1,7 @@
-"""The block devices below a file system, and the labels of its disks. Reads only sysfs and udev's database.
+"""Finds the physical disks below a file system, and their model and serial number.
 
-That wakes no disk, and needs neither privileges nor /dev, which the service cannot see. A device is named by its numbers,
-as in "8:16".
+It reads only sysfs and udev's database. That spins up no disk, and needs neither privileges nor /dev, which the systemd
+service cannot see. A device is named by its major and minor number, as in "8:16".
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from pathlib import Path
 SYS = Path("/sys")
 UDEV = Path("/run/udev/data")
 OFFLINE = ("offline", "transport-offline", "dead")
-"""States of SCSI and NVMe devices. The other states come and go, as when a disk is suspended."""
-MAX_LABEL_LETTERS = 200
+"""States of SCSI and NVMe devices. Other states are temporary, as when a disk is suspended."""
+MAX_LABEL_LENGTH = 200
 
 
 def btrfs_devices(source: str) -> list[str]:
-    """The devices of the btrfs that was mounted from `source`. mountinfo gives it numbers that belong to no device."""
+    """Return the devices of the btrfs mounted from `source`. The numbers that mountinfo gives for it belong to no device."""
     name = os.path.basename(os.path.realpath(source))
     if source.startswith("/dev/mapper/"):
-        mapped = (file for file in SYS.glob("block/dm-*/dm/name") if _text(file) == name)
+        mapped = (file for file in SYS.glob("block/dm-*/dm/name") if _read(file) == name)
         name = next((file.parents[1].name for file in mapped), name)
     for listing in SYS.glob("fs/btrfs/*/devices"):
         if os.path.lexists(listing / name):
@@ -30,59 +30,58 @@ def btrfs_devices(source: str) -> list[str]:
 
 
 def disks_below(devices: Iterable[str]) -> frozenset[str]:
-    """The whole disks that hold these devices, through partitions, LVM, LUKS and RAID. A name that sysfs does not know
-    stands for itself."""
+    """Follow partitions, LVM, LUKS and RAID down to the disks. A name that sysfs does not know is returned as it is."""
     disks: set[str] = set()
     for device in devices:
-        if _text(_directory(device) / "partition"):
-            device = _text(_directory(device) / "../dev")
-        disks |= disks_below(_devices_in(_directory(device) / "slaves")) or {device}
+        if _read(_sysfs_path(device) / "partition"):
+            device = _read(_sysfs_path(device) / "../dev")
+        disks |= disks_below(_devices_in(_sysfs_path(device) / "slaves")) or {device}
     return frozenset(disks)
 
 
 def is_online(disk: str) -> bool:
-    return os.path.isdir(_directory(disk)) and _text(_directory(disk) / "device/state") not in OFFLINE
+    return os.path.isdir(_sysfs_path(disk)) and _read(_sysfs_path(disk) / "device/state") not in OFFLINE
 
 
 def ext4_errors(device: str) -> str:
-    """The count of errors that the kernel has recorded; "" for another file system."""
-    name = os.path.basename(os.path.realpath(_directory(device)))
-    return _text(SYS / "fs/ext4" / name / "errors_count")
+    """Return the count of errors that the kernel has recorded, or "" for another file system."""
+    name = os.path.basename(os.path.realpath(_sysfs_path(device)))
+    return _read(SYS / "fs/ext4" / name / "errors_count")
 
 
 def label(disks: Iterable[str]) -> str:
-    """Model and serial number, as printed on these disks; "" if they report neither."""
-    return " and ".join(filter(None, map(_label, sorted(disks))))[:MAX_LABEL_LETTERS]
+    """Return model and serial number as printed on these disks, or "" if they report neither."""
+    return " and ".join(filter(None, map(_label, sorted(disks))))[:MAX_LABEL_LENGTH]
 
 
 def _label(disk: str) -> str:
-    """udev comes first: sysfs cuts a model to 16 letters, and may describe the USB enclosure instead of its disk."""
-    udev = dict(line.partition("=")[::2] for line in _text(UDEV / f"b{disk}").splitlines())
-    block = _directory(disk)
-    model = udev.get("E:ID_MODEL", "").replace("_", " ") or _text(block / "device/model")
+    # Prefer udev: sysfs cuts a model to 16 characters, and may describe a USB enclosure instead of its disk.
+    udev = dict(line.partition("=")[::2] for line in _read(UDEV / f"b{disk}").splitlines())
+    block = _sysfs_path(disk)
+    model = udev.get("E:ID_MODEL", "").replace("_", " ") or _read(block / "device/model")
     serial = (
         udev.get("E:ID_SERIAL_SHORT")
-        or _text(block / "device/serial")  # NVMe, SD cards
-        or _text(block / "device/vpd_pg80", header_bytes=4)  # SATA, SAS
-        or _text(block / "serial")  # virtio
+        or _read(block / "device/serial")  # NVMe, SD cards
+        or _read(block / "device/vpd_pg80", header_bytes=4)  # SATA, SAS
+        or _read(block / "serial")  # virtio
     )
     words = ", ".join(filter(None, (model, serial and f"serial {serial}")))
     return "".join(filter(str.isprintable, " ".join(words.split())))
 
 
-def _directory(device: str) -> Path:
+def _sysfs_path(device: str) -> Path:
     return SYS / "dev/block" / device
 
 
 def _devices_in(listing: Path) -> list[str]:
     """An unplugged device leaves a dangling link, and is left out."""
     try:
-        return sorted(filter(None, (_text(listing / name / "dev") for name in os.listdir(listing))))
+        return sorted(filter(None, (_read(listing / name / "dev") for name in os.listdir(listing))))
     except OSError:
         return []
 
 
-def _text(file: Path, header_bytes: int = 0) -> str:
+def _read(file: Path, header_bytes: int = 0) -> str:
     try:
         return file.read_bytes()[header_bytes:].decode("ascii", "ignore").strip("\0 \n")
     except OSError:

@@ -1,4 +1,7 @@
-"""Where a path lies: its mount point, file system and disk, from /proc/self/mountinfo and sysfs."""
+"""Finds the mount point, file system and disks of a path, from /proc/self/mountinfo and sysfs.
+
+Atoll uses this to notice that a disk is not mounted, and that two directories would fail together.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,12 @@ from peer.base.system import boot_id, exists
 from peer.machine import hardware
 from peer.storage.datadir import HARMLESS
 
-EMPTY_INODES = 64
-EMPTY_BYTES = 64 << 20
-EMPTY_PART = 0.03
-"""The most that a file system without files uses. XFS counts a part of its size as used; btrfs counts no inodes."""
-_AT_FDCWD, _MNT_ID, _UNIQUE, _STX_MNT_ID = -100, 0x1000, 0x4000, 0x90
+# The most that a file system without files uses. XFS counts a fraction of its size as used; btrfs counts no inodes.
+MAX_EMPTY_INODES = 64
+MAX_EMPTY_BYTES = 64 << 20
+MAX_EMPTY_FRACTION = 0.03
+
+_AT_FDCWD, _STATX_MNT_ID, _STATX_MNT_ID_UNIQUE, _STX_MNT_ID_OFFSET = -100, 0x1000, 0x4000, 0x90
 MOUNTINFO = Path("/proc/self/mountinfo")
 FSTAB = Path("/etc/fstab")
 
@@ -34,7 +38,8 @@ class Mount(NamedTuple):
 
 
 class MountStamp(NamedTuple):
-    """Tells one mounting of a file system from the next."""
+    """Distinguishes one mounting of a file system from the next. `root_mount` and `mount` are the kernel's ids for the
+    mount of `/` and for this one."""
 
     boot: str
     device: str
@@ -42,52 +47,52 @@ class MountStamp(NamedTuple):
     mount: int
 
     def is_remount_of(self, earlier: MountStamp) -> bool:
-        """Whether the file system was mounted anew since `earlier`. A restarted container or service gets new numbers
-        for all its mounts, also for `/`, although the kernel has kept the file system and its cache."""
+        """Whether the file system was mounted again since `earlier`, which drops its page cache."""
         if (self.boot, self.device) != (earlier.boot, earlier.device):
             return True
+        # A restarted container or service gets new ids for all mounts, `/` included, but the kernel has kept the cache.
         return self.root_mount == earlier.root_mount and self.mount != earlier.mount
 
 
 class Location(NamedTuple):
-    """Where a directory lies, or would lie if it were created."""
+    """Where a directory is stored, or would be if it were created."""
 
     real: Path
+    """Its path without symbolic links."""
     mount: Path
     device: str
     within: Path
-    """The path from the root of its file system, which is the same through every bind mount."""
+    """Its path from the root of its file system, which is the same through every bind mount."""
     pool: str
     """Equal for directories that share their free space."""
     disks: frozenset[str]
-    """The whole disks below it. Directories that have one in common can fail together."""
+    """The physical disks below it. Directories that have one in common can fail together."""
     total_bytes: int
     stamp: MountStamp
     listed_mount: str = ""
-    """The mount point below which it lies by /etc/fstab."""
+    """The mount point that it should have according to /etc/fstab."""
     hardware: str = ""
     """Model and serial number of `disks`."""
 
     def contains(self, other: Location) -> bool:
-        """Whether `other` is this directory, or lies in it."""
-        same_system = self.device == other.device
+        """Whether `other` is this directory or is inside it, even through a bind mount."""
+        same_file_system = self.device == other.device
         return other.real.is_relative_to(self.real) or (
-            same_system and other.within.is_relative_to(self.within)
+            same_file_system and other.within.is_relative_to(self.within)
         )
 
 
 def location_of(path: Path) -> Location:
-    """Raises OSError."""
     real = Path(os.path.realpath(path))
-    there = next(one for one in (real, *real.parents) if exists(one))
-    space = os.statvfs(there)  # before mountinfo is read: it triggers an automount
+    nearest_existing = next(folder for folder in (real, *real.parents) if exists(folder))
+    space = os.statvfs(nearest_existing)  # before mountinfo is read, because it triggers an automount
     mount = mount_at(real)
     disks = hardware.disks_below(devices_of(mount))
     stamp = MountStamp(
         boot_id(),
         mount.device,
-        mount_id(Path("/"), _MNT_ID | _UNIQUE),
-        mount_id(there, _MNT_ID | _UNIQUE) or mount.number,
+        mount_id(Path("/"), _STATX_MNT_ID | _STATX_MNT_ID_UNIQUE),
+        mount_id(nearest_existing, _STATX_MNT_ID | _STATX_MNT_ID_UNIQUE) or mount.number,
     )
     within = mount.root / real.relative_to(mount.point)
     return Location(
@@ -105,22 +110,24 @@ def location_of(path: Path) -> Location:
 
 
 def shares_disk(folder: Path, directories: Iterable[Path]) -> bool:
-    """Whether the folder is known to lie on a disk of one of the directories. Raises OSError."""
+    """Whether the folder is known to be on the same disk as one of the directories."""
     disks = location_of(folder).disks
     return any(disks & location_of(directory).disks for directory in directories)
 
 
 def mount_at(real: Path) -> Mount:
-    """The mount of a path without links, which need not exist. Raises OSError."""
-    there = next(one for one in (real, *real.parents) if exists(one))
-    if mount := mount_of(real, parse_mounts(MOUNTINFO.read_bytes()), mount_id(there, _MNT_ID)):
+    """Return the mount of a path. The path need not exist, but must have no symbolic links."""
+    nearest_existing = next(folder for folder in (real, *real.parents) if exists(folder))
+    if mount := mount_of(
+        real, parse_mounts(MOUNTINFO.read_bytes()), mount_id(nearest_existing, _STATX_MNT_ID)
+    ):
         return mount
-    device = there.stat().st_dev  # in a chroot, the mount of its root is not listed
+    device = nearest_existing.stat().st_dev  # in a chroot, the mount of the root is not listed
     return Mount(0, f"{os.major(device)}:{os.minor(device)}", Path("/"), Path("/"), "", "")
 
 
 def devices_of(mount: Mount) -> list[str]:
-    """The block devices of a file system. Where they are not known, a name for its pool stands in."""
+    """Return the block devices of a file system. If they are unknown, as for ZFS, a name for its pool stands in."""
     return (hardware.btrfs_devices(mount.source) if mount.kind == "btrfs" else []) or [_pool(mount)]
 
 
@@ -129,51 +136,53 @@ def _pool(mount: Mount) -> str:
 
 
 def parse_mounts(text: bytes) -> list[Mount]:
-    """The lines of a mountinfo file, as proc(5) describes them."""
+    """Parse a mountinfo file, as proc(5) describes it."""
     mounts = []
     for line in text.split(b"\n")[:-1]:
-        words = [_unescaped(word) for word in line.split(b" ")]
+        words = [_unescape(word) for word in line.split(b" ")]
         kind, source = words[words.index("-", 6) + 1 :][:2]
         mounts.append(Mount(int(words[0]), words[2], Path(words[3]), Path(words[4]), kind, source))
     return mounts
 
 
 def mount_of(real: Path, mounts: list[Mount], number: int = 0) -> Mount | None:
-    """The mount that shows `real`: that with this `number`, else the deepest, and of several there the last."""
-    above = [one for one in reversed(mounts) if real.is_relative_to(one.point)]
-    return max(above, key=lambda one: (one.number == number, len(one.point.parts)), default=None)
+    """Pick the mount through which `real` is seen. Prefer the one with this `number`, then the deepest, then the latest."""
+    enclosing = [mount for mount in reversed(mounts) if real.is_relative_to(mount.point)]
+    return max(enclosing, key=lambda mount: (mount.number == number, len(mount.point.parts)), default=None)
 
 
-def has_own_file_system(place: Location) -> bool:
-    """Whether the file system holds nothing but this directory. Through a bind mount only a part of it can be listed,
-    so its use is looked at, too."""
+def has_own_file_system(location: Location) -> bool:
+    """Whether the file system holds nothing but this directory."""
     try:
-        inner = place.real
-        while inner != place.mount:
-            if exists(inner.parent) and set(os.listdir(inner.parent)) - HARMLESS - {inner.name}:
+        folder = location.real
+        while folder != location.mount:
+            if exists(folder.parent) and set(os.listdir(folder.parent)) - HARMLESS - {folder.name}:
                 return False
-            inner = inner.parent
-        space = os.statvfs(place.mount)
+            folder = folder.parent
+        space = os.statvfs(location.mount)
     except PermissionError:
         return False
-    reserved = space.f_blocks * EMPTY_PART if space.f_files else 0
-    used_bytes = (space.f_blocks - space.f_bfree - reserved) * space.f_frsize
-    return space.f_files - space.f_ffree <= EMPTY_INODES and used_bytes <= EMPTY_BYTES
+    # A bind mount shows only a part of the file system, so check its usage, too.
+    reserved_blocks = space.f_blocks * MAX_EMPTY_FRACTION if space.f_files else 0
+    used_bytes = (space.f_blocks - space.f_bfree - reserved_blocks) * space.f_frsize
+    return space.f_files - space.f_ffree <= MAX_EMPTY_INODES and used_bytes <= MAX_EMPTY_BYTES
 
 
 def mount_id(path: Path, mask: int) -> int:
-    """The number of the mount that holds `path`, by statx(2); 0 if it is not told. A later mount may get the same number,
-    unless it is _UNIQUE (since Linux 6.8)."""
+    """Return the id of the path's mount from statx(2), or 0 if the kernel gives none.
+
+    A later mount may get the same id, unless it is a unique one (since Linux 6.8).
+    """
     statx = getattr(ctypes.CDLL(None), "statx", None)
     answer = ctypes.create_string_buffer(256)
     if statx is None or statx(_AT_FDCWD, os.fsencode(path), 0, mask, answer) != 0:
         return 0
-    told = ctypes.c_uint32.from_buffer(answer).value & mask
-    return ctypes.c_uint64.from_buffer(answer, _STX_MNT_ID).value if told else 0
+    has_id = ctypes.c_uint32.from_buffer(answer).value & mask
+    return ctypes.c_uint64.from_buffer(answer, _STX_MNT_ID_OFFSET).value if has_id else 0
 
 
-def _unescaped(word: bytes) -> str:
-    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), word))
+def _unescape(word: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda octal: bytes([int(octal[1], 8)]), word))
 
 
 def _listed_mount(real: Path) -> str:
@@ -181,5 +190,5 @@ def _listed_mount(real: Path) -> str:
         lines = [line.split() for line in FSTAB.read_bytes().splitlines()]
     except OSError:
         return ""
-    points = [_unescaped(words[1]) for words in lines if len(words) > 2 and not words[0].startswith(b"#")]
-    return max((one for one in points if real.is_relative_to(one)), key=len, default="")
+    points = [_unescape(words[1]) for words in lines if len(words) > 2 and not words[0].startswith(b"#")]
+    return max((point for point in points if real.is_relative_to(point)), key=len, default="")

@@ -1,8 +1,9 @@
-"""Finds this machine in the list of `--join`, and the addresses on which it listens and which it advertises.
+"""Finds this machine in the list of `--join`, and chooses the addresses that it listens on and advertises.
 
-An entry is this machine if it has the machine's first peer port, and its host is the one that `--advertise` or `--host`
-gives. Without these options, the host must resolve to an address of the machine, or be the machine's host name. Nothing
-is sent to other machines. A wrong result cannot found a second cluster: `founding` calls its own entry like any other.
+All machines of a cluster may be given the same list. An entry is this machine if it has the machine's first peer port, and
+its host is the one that `--advertise` or `--host` gives. Without these options, the host must resolve to an address of the
+machine, or be the machine's host name. Nothing is sent to other machines. A wrong result cannot create a second cluster,
+because `bootstrap` calls the machine's own entry like any other.
 """
 
 from __future__ import annotations
@@ -24,119 +25,133 @@ from peer.status.local.interface import interfaces, is_virtual, stable_addresses
 log = logging.getLogger("atoll.machine")
 
 FIRST_PEER_PORT = DEFAULT_PORT + 2
-NAME_MOST = 48
-"""Leaves room for a disk's number in the name of a peer."""
+MAX_NAME_LENGTH = 48
+"""Leaves space for a disk's number in the name of a peer."""
 
 HostPort = tuple[str, int]
-Addresses = Mapping[str, Sequence[str]]
-"""Host -> its IP addresses; none if it does not resolve."""
+AddressesByHost = Mapping[str, Sequence[str]]
+"""A host that does not resolve has an empty list."""
 
 
 class NetworkIdentity(NamedTuple):
-    """Where a machine is. `host` and `advertise` are "" if neither the options nor the list say."""
+    """`host` (to listen on) and `advertise` are "" if neither the options nor the list determine them."""
 
     host: str
     advertise: str
     name: str
-    """The machine's name after its entry in the list; "" if it has none."""
+    """The machine's name, derived from its entry in the list; "" if it has none."""
     listed: bool
+    """Whether the list has an entry for this machine."""
 
-    def option_overrides(self, kept: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
-        """The options `host` and `advertise` that replace those which a disk remembers (`kept`). If the list does not
-        name this machine they are guesses, which replace only a loopback host and an advertised IP address."""
-        found = {"host": self.host, "advertise": self.advertise}
-        if not self.listed:
-            host, advertised = kept.get("host", "localhost"), kept.get("advertise", "")
-            if not given.get("host") and not is_loopback(host):
+    def option_overrides(self, stored: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
+        """Return the values of `host` and `advertise` that replace those `stored` on a disk."""
+        overrides = {"host": self.host, "advertise": self.advertise}
+        if (
+            not self.listed
+        ):  # the values are guesses, so they replace only a loopback host and an advertised IP address
+            stored_host, stored_advertise = stored.get("host", "localhost"), stored.get("advertise", "")
+            if not given.get("host") and not is_loopback(stored_host):
                 return {}
-            if not given.get("advertise") and advertised and not is_address(advertised):
-                del found["advertise"]
-        return {name: value for name, value in found.items() if value}
+            if not given.get("advertise") and stored_advertise and not is_address(stored_advertise):
+                del overrides["advertise"]
+        return {name: value for name, value in overrides.items() if value}
 
 
 def first_port(machine: MachineConfig) -> int:
-    """The peer port at which other machines look for this one."""
+    """Return the peer port at which other machines call this one."""
     return int(machine.given.get("peer_port", FIRST_PEER_PORT))
 
 
 def find_identity(machine: MachineConfig) -> NetworkIdentity:
-    """Where this machine is. Blocks for a few seconds if a name server is silent. Raises Invalid if several loopback
-    addresses of the list could be this machine."""
+    """Blocks for seconds if a name server is silent. Raises Invalid if several loopback entries could be this machine."""
     host, advertise = (str(machine.given.get(name, "")) for name in ("host", "advertise"))
-    stated = advertise or ("" if is_wildcard(host) else host)
-    hosts = [one for one, _ in machine.join]
-    addresses = _resolved([*hosts, stated] if hosts and stated else hosts)
-    entry = _own_entry(machine, stated, addresses)
-    local = all(is_loopback(plain(one)) for one in hosts)
-    if _remote(addresses) and addresses.get(host) and all(map(is_loopback, addresses[host])):
+    given_address = advertise or ("" if is_wildcard(host) else host)
+    listed_hosts = [listed_host for listed_host, _ in machine.join]
+    addresses = _resolve_all(
+        [*listed_hosts, given_address] if listed_hosts and given_address else listed_hosts
+    )
+    entry = _own_entry(machine, given_address, addresses)
+    all_loopback = all(is_loopback(_normalize(listed_host)) for listed_host in listed_hosts)
+    if _non_loopback(addresses) and addresses.get(host) and all(map(is_loopback, addresses[host])):
         log.warning(
             "--host %s is %s, which the machines of --join cannot reach; leave it out",
             host,
             addresses[host][0],
         )
     if entry is not None:
-        host = host or (entry[0] if local else _wildcard(addresses))
-        advertise = advertise or ("" if host == stated else entry[0])
-        return NetworkIdentity(host, advertise or host, _name(entry, machine.join), True)
-    if not local:
+        host = host or (entry[0] if all_loopback else _wildcard(addresses))
+        advertise = advertise or ("" if host == given_address else entry[0])
+        return NetworkIdentity(host, advertise or host, _machine_name(entry, machine.join), True)
+    if not all_loopback:
         host = host or _wildcard(addresses)
     if is_wildcard(host) and not advertise:
-        advertise = _own_address(host, addresses)
+        advertise = _guess_own_address(host, addresses)
     return NetworkIdentity(host, advertise, "", False)
 
 
-def plain(host: str) -> str:
-    """One spelling of a host: lower case, without a final dot; an IP address in its short form."""
+def _normalize(host: str) -> str:
     try:
         return str(ipaddress.ip_address(host))
     except ValueError:
         return host.lower().removesuffix(".")
 
 
-def _own_entry(machine: MachineConfig, stated: str, addresses: Addresses) -> HostPort | None:
-    """`stated`: the address that the options give this machine, or ""."""
+def _own_entry(machine: MachineConfig, given_address: str, addresses: AddressesByHost) -> HostPort | None:
+    """If several entries are this machine, prefer one that is not loopback."""
     hosts = sorted({host for host, port in machine.join if port == first_port(machine)})
-    if stated:
-        own = [host for host in hosts if plain(host) == plain(stated)]
-        own = own or [host for host in hosts if set(addresses[host]) & set(addresses[stated])]
+    if given_address:
+        matches = [host for host in hosts if _normalize(host) == _normalize(given_address)]
+        matches = matches or [host for host in hosts if set(addresses[host]) & set(addresses[given_address])]
     else:
-        own = [host for host in hosts if any(map(_is_own, addresses[host]))] or _by_name(hosts, addresses)
-        if len({one for host in own if is_loopback(plain(host)) for one in addresses[host][:1]}) > 1:
-            names = " and ".join(address_text(host, first_port(machine)) for host in own)
+        matches = [host for host in hosts if any(map(_is_own, addresses[host]))] or _match_host_name(
+            hosts, addresses
+        )
+        if len({ip for host in matches if is_loopback(_normalize(host)) for ip in addresses[host][:1]}) > 1:
+            names = " and ".join(address_text(host, first_port(machine)) for host in matches)
             raise Invalid(f"--join: {names} could each be this machine; say which one with --host")
-    return (min(own, key=lambda host: is_loopback(plain(host))), first_port(machine)) if own else None
+    return (
+        (min(matches, key=lambda host: is_loopback(_normalize(host))), first_port(machine))
+        if matches
+        else None
+    )
 
 
-def _by_name(hosts: Collection[str], addresses: Addresses) -> list[str]:
-    """The hosts that are this machine by its host name. In Kubernetes a pod's name resolves late, or to the address
-    of the pod before it."""
-    name = plain(socket.gethostname())
-    alike = [host for host in hosts if _label(host) == _label(name) and not is_address(host)]
-    if not alike:
+def _match_host_name(hosts: Collection[str], addresses: AddressesByHost) -> list[str]:
+    """Return the hosts that have this machine's host name.
+
+    Addresses are not enough in Kubernetes, where a pod's name resolves late, or to the address of the previous pod.
+    """
+    name = _normalize(socket.gethostname())
+    similar = [host for host in hosts if _first_label(host) == _first_label(name) and not is_address(host)]
+    if not similar:
         return []
-    whole = plain(socket.getfqdn(name))
-    named = [host for host in alike if any(f"{one}.".startswith(f"{plain(host)}.") for one in (name, whole))]
-    return named or (alike if len(alike) == 1 and not addresses[alike[0]] else [])
+    fqdn = _normalize(socket.getfqdn(name))
+    exact = [
+        host for host in similar if any(f"{own}.".startswith(f"{_normalize(host)}.") for own in (name, fqdn))
+    ]
+    return exact or (similar if len(similar) == 1 and not addresses[similar[0]] else [])
 
 
-def _name(entry: HostPort, entries: Sequence[HostPort]) -> str:
-    """The shortest name that no other entry would get."""
-    host, port = plain(entry[0]), entry[1]
-    others = {(plain(one), its) for one, its in entries} - {(host, port)}
-    if any(one == host for one, _ in others) or (is_loopback(host) and port != FIRST_PEER_PORT):
-        return f"{host[: NAME_MOST - 6]}-{port}"
-    short = not is_address(host) and all(_label(one) != _label(host) for one, _ in others)
-    return (_label(host) if short else host)[:NAME_MOST]
+def _machine_name(entry: HostPort, entries: Sequence[HostPort]) -> str:
+    """Return the shortest name that no other entry would get: the host's first label, the host, or HOST-PORT."""
+    host, port = _normalize(entry[0]), entry[1]
+    others = {(_normalize(other), other_port) for other, other_port in entries} - {(host, port)}
+    if any(other == host for other, _ in others) or (is_loopback(host) and port != FIRST_PEER_PORT):
+        return f"{host[: MAX_NAME_LENGTH - 6]}-{port}"
+    label_is_unique = not is_address(host) and all(
+        _first_label(other) != _first_label(host) for other, _ in others
+    )
+    return (_first_label(host) if label_is_unique else host)[:MAX_NAME_LENGTH]
 
 
-def _label(host: str) -> str:
-    return plain(host).partition(".")[0]
+def _first_label(host: str) -> str:
+    return _normalize(host).partition(".")[0]
 
 
-def _resolved(hosts: Sequence[str]) -> Addresses:
+def _resolve_all(hosts: Sequence[str]) -> AddressesByHost:
     def addresses_of(host: str) -> list[str]:
         try:
-            return [str(found[4][0]) for found in resolve_blocking(host, 0, socket.SOCK_STREAM)]
+            return [str(info[4][0]) for info in resolve_blocking(host, 0, socket.SOCK_STREAM)]
         except OSError:
             return []
 
@@ -144,19 +159,21 @@ def _resolved(hosts: Sequence[str]) -> Addresses:
         return dict(zip(hosts, threads.map(addresses_of, hosts), strict=True))
 
 
-def _remote(addresses: Addresses) -> list[str]:
-    return [one for found in addresses.values() for one in found if not is_loopback(one)]
+def _non_loopback(addresses: AddressesByHost) -> list[str]:
+    return [ip for ips in addresses.values() for ip in ips if not is_loopback(ip)]
 
 
-def _wildcard(addresses: Addresses) -> str:
-    """All addresses of IPv4, or of IPv6 if the list has only such. The machine's own name cannot be used to listen:
-    Debian resolves it to 127.0.1.1."""
-    remote = _remote(addresses)
-    return "::" if remote and all(":" in one for one in remote) else "0.0.0.0"
+def _wildcard(addresses: AddressesByHost) -> str:
+    """Return the IPv4 wildcard, or that of IPv6 if the list has only IPv6 addresses.
+
+    The machine cannot listen on its own name instead, because Debian resolves that to 127.0.1.1.
+    """
+    ips = _non_loopback(addresses)
+    return "::" if ips and all(":" in ip for ip in ips) else "0.0.0.0"
 
 
 def source_towards(address: str) -> str:
-    """The address from which this machine would send to `address`; "" if it has no route. Sends nothing."""
+    """Return the address from which this machine would send to `address`, or "" if it has no route. Sends nothing."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((address, FIRST_PEER_PORT))
@@ -166,27 +183,29 @@ def source_towards(address: str) -> str:
 
 
 def _is_own(address: str) -> bool:
-    """A bind would not tell: with `ip_nonlocal_bind` it succeeds for any address."""
+    """Trying to bind would not show this: with `ip_nonlocal_bind` that succeeds for any address."""
     if is_loopback(address):
         return True
     source = source_towards(address)
     return source == address or (bool(source) and address in _interfaces())
 
 
-def _own_address(wildcard: str, addresses: Addresses) -> str:
-    """The address to advertise: the one towards the list, of the host name, of the first real interface, or loopback."""
-    six = ":" in wildcard
-    lasting = stable_addresses(ipv6=six)
+def _guess_own_address(wildcard: str, addresses: AddressesByHost) -> str:
+    """Try the address that leads to the listed machines, that of the host name, a physical interface, and loopback."""
+    is_ipv6 = ":" in wildcard
+    permanent = stable_addresses(ipv6=is_ipv6)
 
     def candidates() -> Iterable[str]:
-        # IPv6 prefers to send from a temporary address.
-        yield from (ip for ip in map(source_towards, _remote(addresses)) if ip in lasting or not six)
-        yield from filter(_is_own, _remote(_resolved([socket.gethostname()])))
-        yield from (ip for ip, name in lasting.items() if not is_virtual(name))
+        # IPv6 prefers to send from a temporary address, which must not be advertised.
+        yield from (
+            ip for ip in map(source_towards, _non_loopback(addresses)) if ip in permanent or not is_ipv6
+        )
+        yield from filter(_is_own, _non_loopback(_resolve_all([socket.gethostname()])))
+        yield from (ip for ip, name in permanent.items() if not is_virtual(name))
 
-    usable = (one for one in candidates() if one and not is_loopback(one) and (":" in one) == six)
-    return next(usable, "::1" if six else "127.0.0.1")
+    usable = (ip for ip in candidates() if ip and not is_loopback(ip) and (":" in ip) == is_ipv6)
+    return next(usable, "::1" if is_ipv6 else "127.0.0.1")
 
 
 def _interfaces() -> list[str]:
-    return [one.ip for one in interfaces()]
+    return [interface.ip for interface in interfaces()]

@@ -1,4 +1,9 @@
-"""The directory of a disk that is to enter a cluster. It is written without starting a peer."""
+"""Turns the empty directory of a new disk into that of a cluster member, without starting a peer.
+
+The steps are: store a member id; store the accepted proposal, if machines are creating a cluster together; and install the
+cluster key and the epoch (the version of the ring that has this member). DIR/peer.json is written last, so after a crash
+the disk is still new, and continues with the same id.
+"""
 
 from __future__ import annotations
 
@@ -24,47 +29,45 @@ ACCEPTED_KEY = b"accepted"
 
 
 class NewDisk:
-    """An open, locked directory without peer.json. After a crash at any point it has the same member id again."""
+    """An open, locked directory that has no peer.json yet."""
 
     def __init__(self, env: Env, config: PeerConfig) -> None:
-        """Raises StartupError if the directory cannot be used."""
         self.config = config
         self._env = env
         self.directory = DataDir.open(config.data)
         try:
             self._rows = SqliteRows(self.directory.rows_path, asyncio.get_running_loop())
-            me = (meta.load(self._rows, MEMBER_KEY) or b"").decode() or secrets.token_hex(8)
+            member_id = (meta.load(self._rows, MEMBER_KEY) or b"").decode() or secrets.token_hex(8)
             accepted = meta.load(self._rows, ACCEPTED_KEY)
             self.epoch = stored_in(self._rows)
-            """The ring that an interrupted entry has stored."""
+            """The epoch that an interrupted `install` has stored, if any."""
         except Corrupt as error:
             self.directory.close()
             raise StartupError(
                 f"{config.data} holds a damaged database and no peer ({error}); empty it"
             ) from None
-        self.member = member_of(config, me, self.directory.total_bytes)
+        self.member = member_of(config, member_id, self.directory.total_bytes)
         self.accepted = Epoch.decode(accepted) if accepted else None
 
-    def refuse_other(self, keys: Sequence[bytes]) -> None:
-        """Raise StartupError if the directory has a ring, but not this cluster key, as when peer.json was removed."""
+    def check_cluster_key(self, keys: Sequence[bytes]) -> None:
+        """Refuse a directory that has a ring but none of these keys. That can happen if its peer.json was removed."""
         if self.epoch is not None and set(keys).isdisjoint(self.directory.cluster_keys()):
             raise StartupError(
                 f"{self.config.data} has been in cluster {self.epoch.cluster_id}, and its {KEY_FILE} is missing or is not"
                 " this machine's; copy the file from a peer of that cluster, or leave the directory out"
             )
 
-    async def keep_id(self) -> None:
-        """Make the member id durable. Call it before another machine can learn the id."""
+    async def store_id(self) -> None:
+        """Call this before another machine can learn the id."""
         await self._commit([meta.write(MEMBER_KEY, self.member.id.encode())])
 
-    async def accept(self, epoch: Epoch) -> None:
-        """Store the first epoch that this machine has accepted (FOUND-5)."""
+    async def store_accepted(self, epoch: Epoch) -> None:
+        """Store the proposed first epoch that this machine has accepted (FOUND-5)."""
         await self._commit([meta.write(ACCEPTED_KEY, epoch.encode())])
         self.accepted = epoch
 
     async def install(self, keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
-        """Make this the directory of a member of `epoch`. With `encrypts`, its peer first turns on encryption for new
-        buckets."""
+        """Make the disk a member of `epoch`. With `encrypts`, its peer will first turn on encryption for new buckets."""
         if error := incompatibility(None, epoch):
             raise StartupError(f"{self.config.data} cannot enter the cluster: {error}")
         writes = [meta.write(MERGED_KEY, epoch.generation.to_bytes(8, "big")), meta.remove(ACCEPTED_KEY)]
@@ -75,7 +78,7 @@ class NewDisk:
                 await durable(self._env, partial(store, self._rows, epoch, writes))
             cluster_file.note_cluster(self.directory, self.member.id, epoch)
             identity_files.write_root_key(self.directory, epoch)
-            name = (epoch.member(self.member.id) or self.member).name
+            name = (epoch.member(self.member.id) or self.member).name  # it was changed if it was taken
             config = self.config if name == self.member.name else replace(self.config, name=name)
             identity_files.write_options(self.directory, config, self.member.id)
         except (OSError, Full) as error:
@@ -88,6 +91,5 @@ class NewDisk:
         await durable(self._env, partial(self._rows.commit, writes))
 
     def close(self) -> None:
-        """Close the database and unlock the directory."""
         self._rows.close()
         self.directory.close()

@@ -1,4 +1,7 @@
-"""Alerts for a machine on which no peer runs, because no disk can be used. The supervisor sends them, in jobs."""
+"""Alerts the operator when a machine runs no peer because none of its disks can be used.
+
+Normally peers send the alerts. Here the supervisor does, from a child process, because the network may hang.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +26,11 @@ from peer.status.timeline.journal import Journal
 log = logging.getLogger("atoll.serve")
 
 PAUSES_S: Final = (0.0, 5.0, 20.0)
-"""Before each try of a job."""
+"""The pause before each attempt to reach a receiver."""
 
 
 class Outage:
-    """`problems` are those of the disks, with their remedies; none while a peer runs."""
+    """Sends an alert when an outage begins, reminders while it lasts, and a message when it ends."""
 
     def __init__(self, children: Children, times: AlertTimes = TIMES) -> None:
         self._children = children
@@ -35,25 +38,28 @@ class Outage:
         self._sending: tuple[Child, Notification] | None = None
 
     def follow(self, options: PeerConfig, problems: Sequence[str], *, serving: bool) -> None:
-        """Call it at every tick. An outage ends only when a peer is `serving`."""
+        """Call this at every tick, with the disks' `problems` (none while a peer runs).
+
+        An outage ends only when a peer is `serving`, and not as soon as one is started.
+        """
         now_s, notifier = time.monotonic(), self._notifier
         if self._sending is not None and self._sending[0].code is not None:
             (job, sent), self._sending = self._sending, None
             notifier.on_sent(sent, now_s) if job.value else notifier.on_failed()
         faults = ["no_disk"] if problems else () if serving else notifier.state.last_sent.faults
         remind = bool(problems and notifier.state.last_sent.faults) and notifier.is_reminder_due(now_s, 0)
-        if news := notifier.evaluate(faults, {}, now_s, 0, remind=remind):
-            self._sending = self._children.job(partial(_tell, options, problems, remind)), news
+        if notification := notifier.evaluate(faults, {}, now_s, 0, remind=remind):
+            self._sending = self._children.job(partial(_send, options, problems, remind)), notification
 
-    def last_word(self, options: PeerConfig, problems: Sequence[str]) -> Child:
-        """Tell it at once, as the supervisor is about to end. Returns the job to wait for."""
+    def send_final_alert(self, options: PeerConfig, problems: Sequence[str]) -> Child:
+        """Send the alert at once, because the supervisor is about to exit. Return the child to wait for."""
         command = "sudo systemctl start atoll" if is_service() else "atoll serve"
         problems = [*problems, f"Atoll has ended. Start it again afterwards, with `{command}`."]
-        return self._children.job(partial(_tell, options, problems))
+        return self._children.job(partial(_send, options, problems))
 
 
-def _tell(options: PeerConfig, problems: Sequence[str], is_reminder: bool = False) -> bool:
-    """Whether any receiver has got the message."""
+def _send(options: PeerConfig, problems: Sequence[str], is_reminder: bool = False) -> bool:
+    """Return False if there are receivers, and the message has reached none of them."""
     if is_reminder:
         message = Message(f"Reminder: No disk of {options.zone} can be used", problems)
     elif problems:
@@ -61,7 +67,7 @@ def _tell(options: PeerConfig, problems: Sequence[str], is_reminder: bool = Fals
     else:
         message = Message(f"{options.zone} is serving again", ["See `atoll status`."], over=["no_disk"])
 
-    async def send(receiver: Receiver) -> bool:
+    async def send_to(receiver: Receiver) -> bool:
         for pause_s in PAUSES_S:
             await asyncio.sleep(pause_s)
             if not (problem := await receiver.send(message, time.time_ns() // 1000)):
@@ -72,6 +78,6 @@ def _tell(options: PeerConfig, problems: Sequence[str], is_reminder: bool = Fals
 
     async def send_all() -> bool:
         receivers = receivers_of(options, Journal(lambda: 0, 0))
-        return not receivers or any(await asyncio.gather(*map(send, receivers)))
+        return not receivers or any(await asyncio.gather(*map(send_to, receivers)))
 
     return uvloop.run(send_all())

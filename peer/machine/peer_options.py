@@ -1,4 +1,9 @@
-"""The names, zones, ports and other options of a machine's peers. Pure."""
+"""Chooses the name, zone, ports and other options of each peer of a machine. It writes nothing.
+
+The options come from the command line, from what each disk remembers, and from the roster (the machine's list of its
+disks). Members keep their names and ports, and a new disk inherits the options of the first member. All peers share one S3
+port and one API port, but each has its own peer port.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +19,10 @@ from typing import Any
 
 from gossip.record import NAME_BYTES
 from peer.machine.disk_scan import DiskScan
-from peer.machine.first_epoch import unheeded
+from peer.machine.first_epoch import ignored_code_warning
 from peer.machine.network_identity import NetworkIdentity
-from peer.machine.roster import Entry
-from peer.machine.roster_check import LEAST_SIZE, RosterCheck
+from peer.machine.roster import RosterEntry
+from peer.machine.roster_check import MIN_SIZE_RATIO, RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.runtime.advertise import Readdressed
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, merged
@@ -26,183 +31,234 @@ SHARED = (
     "host", "advertise", "tls", "tls_cert", "tls_key", "insecure", "domain", "site_domain", "public_url",
     "trusted_proxies", "metrics_public",
 )  # fmt: skip
-"""The options that are the same for all peers behind one port."""
-_PORTS = ("s3_port", "api_port", "peer_port")
-_OWN = ("name", "capacity_bytes")
+"""The options that must be the same for all peers, because they serve clients on the same ports."""
+_PORT_OPTIONS = ("s3_port", "api_port", "peer_port")
+_NOT_INHERITED = ("name", "capacity_bytes")
 _SUFFIX_BYTES = len("-disk999-0000")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OwnPortsConfig(Readdressed):
-    """A peer that `atoll peer` made with other ports than the machine's. DIR/peer.json keeps them, for a way back."""
+    """The options of a peer that `atoll peer` created with other S3 and API ports than the machine's.
+
+    It serves on the machine's ports. DIR/peer.json keeps `own_ports`, so that `atoll peer` can run it as before.
+    """
 
     own_ports: tuple[int, int]
 
     def to_json(self) -> dict[str, Any]:
-        return PeerConfig.to_json(self) | dict(zip(_PORTS, self.own_ports, strict=False))
+        return PeerConfig.to_json(self) | dict(zip(_PORT_OPTIONS, self.own_ports, strict=False))
 
 
-class Naming:
-    """What the peers of the paths in `served` are. New disks take after the first member."""
+class PeerOptions:
+    """The options for the paths in `served`, which get a peer. `replaces` maps a new disk to the dead one it replaces."""
 
     def __init__(
-        self, machine: MachineConfig, where: NetworkIdentity, roll: RosterCheck, served: Mapping[Path, DiskScan],
-        replaces: Mapping[Path, Entry],
-    ) -> None:  # fmt: skip
-        self._machine, self._roll, self._served, self._replaces = machine, roll, served, replaces
-        first = next((roll.seen[path] for path in roll.present), DiskScan())
-        self._inherited = {name: value for name, value in first.options.items() if name not in _OWN}
-        self._address = where.option_overrides(first.options, machine.given)
-        self.zone: str = self._choose_zone(host_name(machine, where))
-        kept = roll.before.ports or [
-            first.options.get(name, DEFAULT_PORT + n) for n, name in enumerate(_PORTS)
+        self,
+        machine: MachineConfig,
+        identity: NetworkIdentity,
+        check: RosterCheck,
+        served: Mapping[Path, DiskScan],
+        replaces: Mapping[Path, RosterEntry],
+    ) -> None:
+        self._machine, self._check, self._served, self._replaces = machine, check, served, replaces
+        first_member = next((check.scans[path] for path in check.present), DiskScan())
+        self._inherited = {
+            name: value for name, value in first_member.options.items() if name not in _NOT_INHERITED
+        }
+        self._address_options = identity.option_overrides(first_member.options, machine.given)
+        self.zone: str = self._choose_zone(default_machine_name(machine, identity))
+        stored_ports = check.previous.ports or [
+            first_member.options.get(name, DEFAULT_PORT + offset) for offset, name in enumerate(_PORT_OPTIONS)
         ]
-        s3, api, peer = (machine.given.get(name, port) for name, port in zip(_PORTS, kept, strict=True))
-        self.ports: tuple[int, int, int] = s3, api, peer
-        """For S3, for the API, and the first one for peers."""
-        self._peer_ports = self._choose_ports(anew=peer != kept[2])
+        s3, api, first_peer = (
+            machine.given.get(name, port) for name, port in zip(_PORT_OPTIONS, stored_ports, strict=True)
+        )
+        self.ports: tuple[int, int, int] = s3, api, first_peer
+        self._peer_ports = self._choose_peer_ports(renumber=first_peer != stored_ports[2])
         self._names = self._choose_names()
 
-    def _choose_zone(self, own: str) -> str:
-        """A machine keeps its name, whatever its host is called and whichever disks it gets, until the ring gives all
-        its disks another zone. Backups name the machine that writes their folder. Setup checks those, and `forces_zone`."""
-        roll = self._roll
-        disks = [roll.seen[path] for path, entry in roll.present.items() if not entry.retired]
-        zones = list(dict.fromkeys(seen.zone for seen in disks if seen.zone))
-        if own in zones or self._machine.forces_zone or (not zones and self._machine.given.get("zone")):
-            return own
-        changed = any(roll.entry(seen) and seen.zone != seen.options.get("zone") for seen in disks)
-        if len(zones) == 1 and (changed or not (roll.absent or len(disks) < len(roll.present))):
+    def _choose_zone(self, default: str) -> str:
+        """Choose the machine's zone, which is also its name.
+
+        A machine keeps it under a new host name and with other disks, until the ring gives all its disks another zone. The
+        reason is that a backup names the machine that writes its folder. `atoll setup` checks the backups, and may then
+        set `forces_zone`.
+        """
+        check = self._check
+        active = [check.scans[path] for path, entry in check.present.items() if not entry.retired]
+        zones = list(dict.fromkeys(scan.zone for scan in active if scan.zone))
+        if default in zones or self._machine.forces_zone or (not zones and self._machine.given.get("zone")):
+            return default
+        changed_in_ring = any(
+            check.previous_entry(scan) and scan.zone != scan.options.get("zone") for scan in active
+        )
+        if len(zones) == 1 and (changed_in_ring or not (check.absent or len(active) < len(check.present))):
             return zones[0]
-        return roll.before.zone or next(iter(zones), own)
+        return check.previous.zone or next(iter(zones), default)
 
     def common(self) -> PeerConfig:
-        """The options of the machine."""
-        return PeerConfig(data=self._machine.paths[0], **self._options(self._inherited))
+        return PeerConfig(data=self._machine.paths[0], **self._with_machine_options(self._inherited))
 
-    def peer(self, path: Path) -> PeerConfig:
-        """The options of the peer at a path in `served`."""
-        seen, given = self._served[path], self._machine.given
-        own = {name: value for name, value in seen.options.items() if name not in SHARED}
-        shared = {name: value for name, value in self._inherited.items() if name in SHARED or not seen.member}
-        options = self._options(own | shared)
+    def for_peer(self, path: Path) -> PeerConfig:
+        scan, given = self._served[path], self._machine.given
+        own = {name: value for name, value in scan.options.items() if name not in SHARED}
+        inherited = {
+            name: value for name, value in self._inherited.items() if name in SHARED or not scan.member
+        }
+        options = self._with_machine_options(own | inherited)
         options |= {"data": path, "name": self._names[path], "peer_port": self._peer_ports[path]}
-        options["zone"] = seen.zone or self.zone
-        if (sharing := self._sharing(seen)) > 1 and (not seen.member or "capacity_bytes" in given):
+        options["zone"] = scan.zone or self.zone
+        # Peers that share a file system divide its capacity.
+        if (peer_count := self._peers_on_file_system(scan)) > 1 and (
+            not scan.member or "capacity_bytes" in given
+        ):
             options["capacity_bytes"] = max(
-                (given.get("capacity_bytes") or seen.known_location.total_bytes) // sharing, 1
+                (given.get("capacity_bytes") or scan.known_location.total_bytes) // peer_count, 1
             )
-        had = tuple(own.get(name, port) for name, port in zip(_PORTS[:2], self.ports, strict=False))
-        lodges = had != self.ports[:2] and (len(self._roll.seen) > 1 or not given.keys() & set(_PORTS))
-        config = OwnPortsConfig(**options, own_ports=(had[0], had[1])) if lodges else PeerConfig(**options)
-        # When the machine's address changes, all its peers move at once.
-        members = [one for one, other in self._served.items() if other.member and one != path]
-        siblings = ((config.advertised_host, self._peer_ports[one]) for one in members)
+        own_ports = tuple(
+            own.get(name, port) for name, port in zip(_PORT_OPTIONS[:2], self.ports, strict=False)
+        )
+        # A port that is given for a machine's only disk is meant to replace the stored one.
+        keeps_own_ports = own_ports != self.ports[:2] and (
+            len(self._check.scans) > 1 or not given.keys() & set(_PORT_OPTIONS)
+        )
+        config = (
+            OwnPortsConfig(**options, own_ports=(own_ports[0], own_ports[1]))
+            if keeps_own_ports
+            else PeerConfig(**options)
+        )
+        # The machine's other members are seeds: when its address changes, all its peers move at once.
+        siblings = [
+            other_path for other_path, other in self._served.items() if other.member and other_path != path
+        ]
+        seeds = ((config.advertised_host, self._peer_ports[other_path]) for other_path in siblings)
         return replace(
-            config, join=tuple(dict.fromkeys((*config.join, *siblings))), replace=self._replaced(path)
+            config, join=tuple(dict.fromkeys((*config.join, *seeds))), replace=self._member_to_replace(path)
         )
 
-    def _options(self, kept: Mapping[str, Any]) -> dict[str, Any]:
-        now = {**self._machine.given, **self._address, **dict(zip(_PORTS, self.ports, strict=True))}
-        return merged(now | {"zone": self.zone, "join": self._machine.join, "replace": ""}, kept)
+    def _with_machine_options(self, stored: Mapping[str, Any]) -> dict[str, Any]:
+        overrides = {
+            **self._machine.given,
+            **self._address_options,
+            **dict(zip(_PORT_OPTIONS, self.ports, strict=True)),
+        }
+        return merged(overrides | {"zone": self.zone, "join": self._machine.join, "replace": ""}, stored)
 
-    def _replaced(self, path: Path) -> str:
-        """By name, as the id of a peer changes when it comes back. `--replace` is for the first disk that is new."""
+    def _member_to_replace(self, path: Path) -> str:
+        """Return a name, because a peer's id changes when it rejoins. `--replace` applies to the first new disk."""
         if path in self._replaces:
             return self._replaces[path].name
-        new = [one for one, seen in self._served.items() if not seen.member and one not in self._replaces]
-        return str(self._machine.given.get("replace", "")) if new[:1] == [path] else ""
+        new_paths = [
+            other for other, scan in self._served.items() if not scan.member and other not in self._replaces
+        ]
+        return str(self._machine.given.get("replace", "")) if new_paths[:1] == [path] else ""
 
-    def _sharing(self, seen: DiskScan) -> int:
-        return sum(other.known_location.pool == seen.known_location.pool for other in self._served.values())
+    def _peers_on_file_system(self, scan: DiskScan) -> int:
+        return sum(other.known_location.pool == scan.known_location.pool for other in self._served.values())
 
-    def _earlier(self, path: Path) -> tuple[str, int] | None:
-        """The name and the peer port that are decided for this path already."""
-        one = self._roll.present.get(path) or self._served[path].claim or self._replaces.get(path)
-        return (one.name, one.peer_port) if one else None
+    def _assigned(self, path: Path) -> tuple[str, int] | None:
+        """The name and the peer port that this path has already."""
+        source = self._check.present.get(path) or self._served[path].pending_join or self._replaces.get(path)
+        return (source.name, source.peer_port) if source else None
 
-    def _choose_ports(self, *, anew: bool) -> dict[Path, int]:
-        """Peers keep their ports, unless another first one is given (`anew`)."""
-        roll, first, shared = self._roll, self.ports[2], self.ports[:2]
+    def _choose_peer_ports(self, *, renumber: bool) -> dict[Path, int]:
+        """Peers keep their ports. If the first peer port has changed (`renumber`), only running peers do."""
+        check, first_port, client_ports = self._check, self.ports[2], self.ports[:2]
         ports: dict[Path, int] = {}
         for path in self._served:
-            earlier = self._earlier(path)
+            assigned = self._assigned(path)
             if (
-                earlier
-                and (not anew or path in roll.running)
-                and earlier[1] not in (*shared, *ports.values())
+                assigned
+                and (not renumber or path in check.running)
+                and assigned[1] not in (*client_ports, *ports.values())
             ):
-                ports[path] = earlier[1]
-        # Other machines know only the first port, so it does not stay with a disk that is no longer given.
-        away = [one for one in roll.living if one.peer_port != first or Path(one.path) in roll.seen]
-        taken = {*shared, *ports.values(), *(one.peer_port for one in away if not anew)}
-        free = (port for port in itertools.count(first) if port not in taken)
-        ports |= {path: next(free) for path in sorted(self._served.keys() - ports.keys(), key=self._order)}
-        movable = [path for path in ports if path in roll.present and path not in roll.running]
-        if movable and first not in (*taken, *ports.values()):
-            ports[max(movable, key=ports.__getitem__)] = first
+                ports[path] = assigned[1]
+        # Absent disks keep their ports, too. But other machines know only the first port, so a disk whose path is no
+        # longer given loses that one.
+        reserved = [
+            entry
+            for entry in check.active
+            if entry.peer_port != first_port or Path(entry.path) in check.scans
+        ]
+        taken = {*client_ports, *ports.values(), *(entry.peer_port for entry in reserved if not renumber)}
+        free = (port for port in itertools.count(first_port) if port not in taken)
+        ports |= {path: next(free) for path in sorted(self._served.keys() - ports.keys(), key=self._sort_key)}
+        # If the first port is still unused, the stopped member with the highest port moves there.
+        movable = [path for path in ports if path in check.present and path not in check.running]
+        if movable and first_port not in (*taken, *ports.values()):
+            ports[max(movable, key=ports.__getitem__)] = first_port
         return ports
 
-    def _order(self, path: Path) -> tuple[int, list[int], Path]:
-        earlier = self._earlier(path)
-        return earlier[1] if earlier else 1 << 16, self._number(path) or [1000], path
+    def _sort_key(self, path: Path) -> tuple[int, list[int], Path]:
+        """Order paths by their former port, and then by their disk number. Those without one come last."""
+        assigned = self._assigned(path)
+        return assigned[1] if assigned else 1 << 16, self._disk_number(path) or [1000], path
 
-    def _number(self, path: Path) -> list[int]:
+    def _disk_number(self, path: Path) -> list[int]:
         return trailing_number(path.name, self._served[path].known_location.mount.name)
 
     def _choose_names(self) -> dict[Path, str]:
-        label = self._machine.given.get("name", "")
-        names = {path: earlier[0] for path in self._served if (earlier := self._earlier(path))}
-        for path in sorted(self._served.keys() - names.keys(), key=self._order):
-            taken = {*(one.name for one in self._roll.living), *names.values()}
-            whole = label and len(self._roll.seen) == 1 and label not in taken
-            names[path] = label if whole else new_name(label or self.zone, self._number(path), taken)
+        given_name = self._machine.given.get("name", "")
+        names = {path: assigned[0] for path in self._served if (assigned := self._assigned(path))}
+        for path in sorted(self._served.keys() - names.keys(), key=self._sort_key):
+            taken = {*(entry.name for entry in self._check.active), *names.values()}
+            needs_no_number = given_name and len(self._check.scans) == 1 and given_name not in taken
+            names[path] = (
+                given_name
+                if needs_no_number
+                else new_name(given_name or self.zone, self._disk_number(path), taken)
+            )
         return names
 
     def warnings(self) -> Iterator[str]:
-        """Where the ring's idea of a member or of the code differs from the machine's, each with its command."""
-        known = next(
-            (seen.known for seen in self._served.values() if seen.member and seen.known.cluster_id), None
+        """Warn where the ring has another erasure code, zone or capacity than the machine would choose."""
+        cluster = next(
+            (scan.known for scan in self._served.values() if scan.member and scan.known.cluster_id), None
         )
-        if known is not None and (warning := unheeded(self._machine.code, known.code)):
+        if cluster is not None and (warning := ignored_code_warning(self._machine.code, cluster.code)):
             yield warning
-        for path, seen in self._served.items():
-            command, share = (
-                f"atoll node set {shlex.quote(seen.name)}",
-                seen.known_location.total_bytes // self._sharing(seen),
+        for path, scan in self._served.items():
+            command, share_bytes = (
+                f"atoll node set {shlex.quote(scan.name)}",
+                scan.known_location.total_bytes // self._peers_on_file_system(scan),
             )
-            if seen.zone not in ("", zone := self._machine.given.get("zone") or self.zone):
-                how = "Atoll changes that when it is safe, or you do" if zone == self.zone else "change that"
+            if scan.zone not in ("", zone := self._machine.given.get("zone") or self.zone):
+                remedy = (
+                    "Atoll changes that when it is safe, or you do" if zone == self.zone else "change that"
+                )
                 yield (
-                    f"{path} is in zone {seen.zone}, but this machine is {zone}; {how} with"
+                    f"{path} is in zone {scan.zone}, but this machine is {zone}; {remedy} with"
                     f" `{command} --zone {shlex.quote(zone)}`"
                 )
-            if self._sharing(seen) > 1 and seen.known.weight * LEAST_SIZE > share:
+            if self._peers_on_file_system(scan) > 1 and scan.known.weight * MIN_SIZE_RATIO > share_bytes:
                 yield (
                     f"{path} shares its file system, but counts with more than its share; change that with"
-                    f" `{command} --capacity {share}`"
+                    f" `{command} --capacity {share_bytes}`"
                 )
 
 
-def host_name(machine: MachineConfig, where: NetworkIdentity) -> str:
-    """The name that the machine would get if it were new."""
-    return machine.given.get("zone") or where.name or socket.gethostname()
+def default_machine_name(machine: MachineConfig, identity: NetworkIdentity) -> str:
+    """Return the name that the machine would get if it were new."""
+    return machine.given.get("zone") or identity.name or socket.gethostname()
 
 
-def new_name(machine: str, wanted: list[int], taken: Collection[str]) -> str:
-    """MACHINE-diskN, with a `wanted` number if that is free, and otherwise the lowest free one."""
-    names = (f"{_short(machine)}-disk{number}" for number in itertools.chain(wanted, itertools.count(1)))
+def new_name(machine: str, preferred: list[int], taken: Collection[str]) -> str:
+    """Return MACHINE-diskN, with a `preferred` number if that is free, and otherwise with the lowest free one."""
+    names = (
+        f"{_short_name(machine)}-disk{number}" for number in itertools.chain(preferred, itertools.count(1))
+    )
     return next(name for name in names if name not in taken)
 
 
 def trailing_number(*names: str) -> list[int]:
-    """The first number with which one of the names ends; empty if there is none."""
-    found = (re.search(r"(?<![0-9])[0-9]{1,3}$", part) for part in names)
-    return [int(one[0]) for one in found if one][:1]
+    """Return [N] for the first name that ends in a number N of up to three digits, such as "disk2"; otherwise []."""
+    matches = (re.search(r"(?<![0-9])[0-9]{1,3}$", name) for name in names)
+    return [int(match[0]) for match in matches if match][:1]
 
 
-def _short(machine: str) -> str:
-    """Without a domain. What begins with an IP address stays whole."""
+def _short_name(machine: str) -> str:
+    """Drop the domain, unless the name begins with an IP address, and leave space for the suffix."""
     try:
         ipaddress.ip_address(re.split("[-:]", machine)[0])
     except ValueError:

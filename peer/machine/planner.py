@@ -1,4 +1,7 @@
-"""Looks at the disks of a machine through jobs, so that one that hangs keeps nothing else waiting for long."""
+"""Scans the disks of a machine, and keeps the supervisor's plan for them up to date.
+
+Every scan and every write runs in a child process, so a disk that hangs delays the others only until a deadline.
+"""
 
 from __future__ import annotations
 
@@ -20,83 +23,92 @@ from peer.machine.settings import MachineConfig
 
 log = logging.getLogger("atoll.serve")
 
-AGAIN_S = 3.0
-"""How often the paths without a peer are looked at."""
+RESCAN_INTERVAL_S = 3.0
 
 
 class Planner:
-    """The latest `plan` of the disks. `wait(jobs)` returns when these have ended, or are late."""
+    """`wait_for_jobs` must return when the given children have ended, or at a deadline."""
 
     plan: MachinePlan
 
     def __init__(
-        self, config: MachineConfig, where: NetworkIdentity, children: Children, wait: Callable[[Sequence[Child]], None]
-    ) -> None:  # fmt: skip
-        self.where = where
-        self.seen: dict[Path, DiskScan | None] = {}
+        self,
+        config: MachineConfig,
+        identity: NetworkIdentity,
+        children: Children,
+        wait_for_jobs: Callable[[Sequence[Child]], None],
+    ) -> None:
+        self.identity = identity
+        self.scans: dict[Path, DiskScan | None] = {}
         self.failed: dict[Path, DiskScan] = {}
-        """What a peer was started from, if it ended with an I/O error."""
-        self._children, self._wait = children, wait
-        self._looks: dict[Path, Child] = {}
-        self._writes: dict[Path, Child] = {}
-        self._earlier: MachinePlan | None = None
-        self._late: set[Child] = set()
-        self._looked_s = 0.0
-        self._warned: set[str] = set()
-        self.renew(config, (), ())
+        """For each peer that ended with an I/O error, the scan from which it was started."""
+        self._children, self._wait_for_jobs = children, wait_for_jobs
+        self._scan_jobs: dict[Path, Child] = {}
+        self._write_jobs: dict[Path, Child] = {}
+        self._previous_plan: MachinePlan | None = None
+        self._overdue_jobs: set[Child] = set()
+        self._last_scan_s = 0.0
+        self._logged_warnings: set[str] = set()
+        self.replan(config, (), ())
 
-    def renew(self, config: MachineConfig, running: Collection[Path], opening: Collection[Path]) -> None:
-        """Look at the directories, and plan anew; if that raises, the plan stays. Those that a child is `opening` are left
-        alone, as a look takes their lock for a moment."""
+    def replan(self, config: MachineConfig, running: Collection[Path], opening: Collection[Path]) -> None:
+        """Scan the directories, and make a new plan. If that raises, the old plan stays.
+
+        Directories that a child is `opening` are not scanned, because a scan takes their lock for a moment.
+        """
         if len(config.paths) > SLOTS:
             raise Invalid(f"{len(config.paths)} directories are given; a machine can have {SLOTS}")
         paths = [path for path in config.paths if path not in opening]
-        self._look(config, paths)
-        looks = [self._looks[path] for path in paths if self._looks[path] not in self._late]
-        self._wait(looks)
-        self._late = {look for look in self._looks.values() if look.code is None}
-        for look in self._late:
-            look.send(signal.SIGKILL)  # one that hangs in the kernel ends when the disk answers
+        self._start_scans(config, paths)
+        jobs = [self._scan_jobs[path] for path in paths if self._scan_jobs[path] not in self._overdue_jobs]
+        self._wait_for_jobs(jobs)
+        self._overdue_jobs = {job for job in self._scan_jobs.values() if job.code is None}
+        for job in self._overdue_jobs:
+            job.send_signal(signal.SIGKILL)  # if it hangs in the kernel, it ends only when the disk answers
         for path in paths:
-            found = self._looks[path].value
-            if found is not None or path not in running:
-                self.seen[path] = found
-        busy = {*running, *opening}
-        self.plan = self._earlier = disks.make_plan(
-            config, self.where, self.seen, self.failed, busy, self._earlier
+            scan = self._scan_jobs[path].value
+            if scan is not None or path not in running:  # a running peer keeps its last scan after a timeout
+                self.scans[path] = scan
+        in_use = {*running, *opening}
+        self.plan = self._previous_plan = disks.make_plan(
+            config, self.identity, self.scans, self.failed, in_use, self._previous_plan
         )
         for disk in self.plan.disks:
             if disk.peer is not None:
                 self.failed.pop(disk.path, None)
 
-    def _look(self, config: MachineConfig, paths: Iterable[Path]) -> None:
-        self._looked_s = time.monotonic()
-        free = [path for path in paths if path not in self._looks or self._looks[path].code is not None]
-        self._looks |= {path: self._children.job(partial(disks.scan_disk, path, config)) for path in free}
+    def _start_scans(self, config: MachineConfig, paths: Iterable[Path]) -> None:
+        self._last_scan_s = time.monotonic()
+        without_job = [
+            path for path in paths if path not in self._scan_jobs or self._scan_jobs[path].code is not None
+        ]
+        self._scan_jobs |= {
+            path: self._children.job(partial(disks.scan_disk, path, config)) for path in without_job
+        }
 
-    def has_changed(self) -> bool:
-        """Whether a path without a peer looks different now, as after a mount. Never waits."""
-        idle = [disk.path for disk in self.plan.disks if disk.peer is None]
-        changed = any(self._looks[path].value not in (None, self.seen[path]) for path in idle)
-        if time.monotonic() > self._looked_s + AGAIN_S:
-            self._look(self.plan.machine, idle)
-        return changed
+    def poll_unserved(self) -> bool:
+        """Rescan the paths without a peer in the background. Return whether one has changed, as it does by a mount."""
+        unserved = [disk.path for disk in self.plan.disks if disk.peer is None]
+        has_changed = any(self._scan_jobs[path].value not in (None, self.scans[path]) for path in unserved)
+        if time.monotonic() > self._last_scan_s + RESCAN_INTERVAL_S:
+            self._start_scans(self.plan.machine, unserved)
+        return has_changed
 
     def publish(self) -> None:
-        """Log what is new in the plan, and write it to the disks on which no peer starts now."""
+        """Log the plan's new warnings, and update the files of outdated disks. A starting peer updates its own."""
         plan = self.plan
         problems = [disk.message for disk in plan.disks if disk.problem]
         problems += Budget(memory_bytes(), len(plan.disks)).warnings()
         for text in (*plan.warnings, *problems):
-            if text not in self._warned:
+            if text not in self._logged_warnings:
                 log.warning("%s", text)
-        self._warned = {*plan.warnings, *problems}
+        self._logged_warnings = {*plan.warnings, *problems}
         for disk in plan.outdated:
-            if disk.path not in self._writes or self._writes[disk.path].code is not None:
-                self._writes[disk.path] = self._children.job(partial(_update, disk, plan))
+            if disk.path not in self._write_jobs or self._write_jobs[disk.path].code is not None:
+                self._write_jobs[disk.path] = self._children.job(partial(_update_files, disk, plan))
 
 
-def _update(disk: DiskPlan, plan: MachinePlan) -> None:
+def _update_files(disk: DiskPlan, plan: MachinePlan) -> None:
     try:
         disks.prepare(disk, plan)
     except (AtollError, OSError) as error:

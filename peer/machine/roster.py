@@ -1,6 +1,7 @@
-"""What a machine remembers of its disks: DIR/machine.json on each of them, and the note in its state directory.
+"""The roster: a machine's list of its disks, and the files that store it.
 
-Every copy lists all disks, so any one of them tells which others are missing. The ring does not depend on these files.
+Each disk has a copy in DIR/machine.json, and the machine's state directory has one in disks.json. Every copy lists all
+disks, so any one of them shows which others are missing. The ring does not depend on these files.
 """
 
 from __future__ import annotations
@@ -13,15 +14,15 @@ import msgspec
 from peer.storage.durable import write_file
 
 NOTE_FILE = "disks.json"
-ABSENT_MOST = 64
-"""How many disks that are no longer there are remembered."""
+MAX_ABSENT = 64
+"""The roster remembers this many disks that are no longer there."""
 
 
-class Entry(msgspec.Struct, frozen=True):
+class RosterEntry(msgspec.Struct, frozen=True):
     """A disk that is or was a member."""
 
     key: str
-    """The member id with which it was first seen. It stays when the peer comes back under a new id."""
+    """Its first member id. Unlike `member`, this stays when the peer rejoins under a new id."""
     member: str
     name: str
     peer_port: int
@@ -35,58 +36,59 @@ class Entry(msgspec.Struct, frozen=True):
 
 
 class Roster(msgspec.Struct, frozen=True):
-    """The disks of one machine. Of two copies, that with the higher `serial` is newer."""
+    """The disks of one machine. Of two copies, the one with the higher `serial` is newer."""
 
     machine: str = ""
+    """The machine's id: the key of one of its first disks."""
     cluster: str = ""
     serial: int = 0
     zone: str = ""
     ports: tuple[int, int, int] | None = None
-    """For S3, for the API, and the first one for peers."""
-    disks: tuple[Entry, ...] = ()
+    """The S3 port, the API port, and the first peer port."""
+    disks: tuple[RosterEntry, ...] = ()
     mounts: dict[str, str] = {}
-    """For each path, the mount point below which it lay."""
+    """The mount point that each path had."""
 
 
 class PendingJoin(msgspec.Struct, frozen=True):
-    """What a new disk joins as. The ring admits an interrupted join again only under the same name and port."""
+    """The name and port with which a new disk joins. The ring resumes an interrupted join only if both are the same."""
 
     name: str
     peer_port: int
     replaces: str = ""
-    """The key of the disk whose place it takes."""
+    """The key of the disk that it replaces."""
 
 
-class Record(msgspec.Struct, frozen=True):
-    """The content of DIR/machine.json: `claim` until the disk has been started as a member, then `key`."""
+class DiskRecord(msgspec.Struct, frozen=True):
+    """The content of DIR/machine.json. It has `claim` until the disk has been started as a member, and `key` after that."""
 
     roster: Roster
     key: str = ""
     claim: PendingJoin | None = None
 
 
-def united(copies: Iterable[Roster]) -> Roster:
-    """The newest of these copies, with the disks and mount points that only older ones know."""
-    ordered = sorted(copies, key=lambda one: (one.serial, msgspec.json.encode(one, order="sorted")))
-    if not ordered:
+def merge(copies: Iterable[Roster]) -> Roster:
+    """Return the newest copy, with the disks and mount points added that only older copies have."""
+    oldest_first = sorted(copies, key=lambda copy: (copy.serial, msgspec.json.encode(copy, order="sorted")))
+    if not oldest_first:
         return Roster()
-    disks = {entry.key: entry for one in ordered for entry in one.disks}
-    mounts = {path: mount for one in ordered for path, mount in one.mounts.items()}
-    newest = [entry.key for entry in ordered[-1].disks]
-    keys = (*sorted(disks.keys() - set(newest)), *newest)
-    return msgspec.structs.replace(ordered[-1], disks=tuple(disks[key] for key in keys), mounts=mounts)
+    disks = {entry.key: entry for copy in oldest_first for entry in copy.disks}
+    mounts = {path: mount for copy in oldest_first for path, mount in copy.mounts.items()}
+    newest_keys = [entry.key for entry in oldest_first[-1].disks]
+    keys = (*sorted(disks.keys() - set(newest_keys)), *newest_keys)
+    return msgspec.structs.replace(oldest_first[-1], disks=tuple(disks[key] for key in keys), mounts=mounts)
 
 
-def read_record(file: Path) -> Record | None:
-    """None if the file is missing or damaged: the next start writes it anew. Raises OSError."""
+def read_record(file: Path) -> DiskRecord | None:
+    """Return None if the file is missing or damaged. The next start rewrites it."""
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Record)
+        return msgspec.json.decode(file.read_bytes(), type=DiskRecord)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
         return None
 
 
-def read_note(state: Path | None) -> Roster | None:
-    """None if there is no note. One that cannot be read is an empty roster: it still shows that a cluster was here."""
+def read_state_copy(state: Path | None) -> Roster | None:
+    """Read the copy in the state directory. An unreadable one counts as empty: it still shows that a cluster was here."""
     if state is None:
         return None
     try:
@@ -97,6 +99,5 @@ def read_note(state: Path | None) -> Roster | None:
         return Roster()
 
 
-def write(file: Path, content: Record | Roster) -> None:
-    """Replace the file durably. Raises OSError."""
+def write(file: Path, content: DiskRecord | Roster) -> None:
     write_file(file, msgspec.json.format(msgspec.json.encode(content, order="deterministic")) + b"\n")

@@ -1,4 +1,8 @@
-"""Compares what the paths hold with the machine's roster: which disks are present, and which are absent. Pure."""
+"""Compares the scans of a machine's directories with its roster, to find which disks are present and which are absent.
+
+The roster is the machine's stored list of its disks. A disk is *retired* if it was replaced, or removed on request. This
+module also computes the next roster, and does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -11,137 +15,176 @@ from msgspec.structs import replace
 from peer.machine import roster
 from peer.machine.disk_scan import DiskScan
 from peer.machine.mounts import Location
-from peer.machine.roster import Entry, Roster
+from peer.machine.roster import Roster, RosterEntry
 from peer.runtime.settings import DEFAULT_PORT
 
-LEAST_SIZE = 0.9
-"""The part of a disk's size that counts as that size."""
+MIN_SIZE_RATIO = 0.9
+"""A size counts as equal to another if it is at least this fraction of it."""
 
 
 class RosterCheck:
-    """`present` and `absent` are filled by `call`, once it is clear which members are this machine's."""
+    """Use it in three steps: create it, call `record_present` with the accepted paths, then get the `updated_roster`."""
 
     def __init__(
-        self, seen: Mapping[Path, DiskScan], running: Collection[Path], own: Collection[Roster]
+        self, scans: Mapping[Path, DiskScan], running: Collection[Path], own_copies: Collection[Roster]
     ) -> None:
-        """`own` are copies of the roster that lie on no disk: the note, and that of an earlier plan."""
+        """`own_copies` are rosters that are surely this machine's: from the state directory, or from the previous plan."""
         self.running = running
-        ours, self.is_certain = _machine_of(seen, own)
-        copies = (*own, *(one.record.roster for one in seen.values() if one.record))
-        self.before = roster.united(one for one in copies if one.machine == ours)
-        self.seen = dict(sorted(seen.items(), key=lambda item: self._rank(*item)))
-        """Of two paths that exclude each other, the earlier one here is kept."""
-        self.present: dict[Path, Entry] = {}
-        self.absent: dict[str, Entry] = {}
+        machine_id, self.is_machine_certain = _identify_machine(scans, own_copies)
+        copies = (*own_copies, *(scan.record.roster for scan in scans.values() if scan.record))
+        self.previous = roster.merge(copy for copy in copies if copy.machine == machine_id)
+        self.scans = dict(sorted(scans.items(), key=lambda item: self._priority(*item)))
+        """In order of priority: if two paths conflict, the earlier one is served."""
+        self.present: dict[Path, RosterEntry] = {}
+        self.absent: dict[str, RosterEntry] = {}
+        """By `RosterEntry.key`."""
 
-    def entry(self, seen: DiskScan) -> Entry | None:
-        """What the roster said of this member."""
+    def previous_entry(self, scan: DiskScan) -> RosterEntry | None:
         return next(
-            (one for one in self.before.disks if one.key == seen.key or one.member == seen.member), None
+            (entry for entry in self.previous.disks if entry.key == scan.key or entry.member == scan.member),
+            None,
         )
 
-    def _rank(self, path: Path, seen: DiskScan) -> tuple[object, ...]:
-        entry = self.entry(seen)
-        serial = seen.record.roster.serial if seen.record and entry else 0
-        stranger, moved = entry is None or entry.retired, entry is None or entry.path != str(path)
-        port = seen.options.get("peer_port", 0)
-        return path not in self.running, not seen.member, stranger, -serial, port, seen.member, moved, path
+    def _priority(self, path: Path, scan: DiskScan) -> tuple[object, ...]:
+        """Sort running peers first, then members, then disks that the roster expects, then those with newer rosters."""
+        entry = self.previous_entry(scan)
+        serial = scan.record.roster.serial if scan.record and entry else 0
+        is_unexpected, has_moved = entry is None or entry.retired, entry is None or entry.path != str(path)
+        port = scan.options.get("peer_port", 0)
+        return (
+            path not in self.running,
+            not scan.member,
+            is_unexpected,
+            -serial,
+            port,
+            scan.member,
+            has_moved,
+            path,
+        )
 
-    def call(self, paths: Collection[Path]) -> None:
-        """Take the members at `paths` as present. An absent disk whose path another has taken is expected at the path
-        which that one has left."""
-        members = {path: seen for path, seen in self.seen.items() if seen.member and path in paths}
-        replaced = {seen.claim.replaces for seen in members.values() if seen.claim}
+    def record_present(self, paths: Collection[Path]) -> None:
+        """Put the members at `paths` into `present`, and the other disks of the roster into `absent`."""
+        members = {path: scan for path, scan in self.scans.items() if scan.member and path in paths}
+        replaced_keys = {scan.pending_join.replaces for scan in members.values() if scan.pending_join}
         came_from = {}
-        for path, seen in members.items():
-            entry = self.entry(seen)
+        for path, scan in members.items():
+            entry = self.previous_entry(scan)
             came_from[str(path)] = entry.path if entry else ""
-            now = _entry_of(path, seen, entry, path in self.running)
-            retired = now.key in replaced or self._is_retired(seen, entry)
-            self.present[path] = replace(now, retired=retired and path not in self.running)
-        here = {entry.key for entry in self.present.values()}
-        for entry in self.before.disks:
-            if entry.key not in here:
-                at, moves = entry.path, dict(came_from)
-                while at in moves and not entry.retired:
-                    at = moves.pop(at)
-                retired = entry.retired or entry.key in replaced
-                self.absent[entry.key] = replace(entry, path="" if at in came_from else at, retired=retired)
+            updated = _updated_entry(path, scan, entry, path in self.running)
+            retired = updated.key in replaced_keys or self._is_retired(scan, entry)
+            self.present[path] = replace(updated, retired=retired and path not in self.running)
+        present_keys = {entry.key for entry in self.present.values()}
+        for entry in self.previous.disks:
+            if entry.key not in present_keys:
+                # If another disk has taken its path, expect it at the path which that disk has left.
+                expected, moves = entry.path, dict(came_from)
+                while expected in moves and not entry.retired:
+                    expected = moves.pop(expected)
+                retired = entry.retired or entry.key in replaced_keys
+                self.absent[entry.key] = replace(
+                    entry, path="" if expected in came_from else expected, retired=retired
+                )
 
-    def _is_retired(self, seen: DiskScan, entry: Entry | None) -> bool:
-        """A disk that has left may come back, by `atoll peer` or at the operator's word, unless another has its name."""
-        noted = entry is not None and entry.retired
-        if noted and any(one.name == seen.name and not one.retired for one in self.before.disks):
+    def _is_retired(self, scan: DiskScan, entry: RosterEntry | None) -> bool:
+        """A disk that has left may return, unless another has its name: when the operator approves, or when `atoll peer`
+        has joined it again under a new id."""
+        was_retired = entry is not None and entry.retired
+        if was_retired and any(
+            other.name == scan.name and not other.retired for other in self.previous.disks
+        ):
             return True
-        if seen.known.left:
-            return not seen.approved
-        return noted and entry is not None and entry.member == seen.member
+        if scan.known.left:
+            return not scan.approved
+        return was_retired and entry is not None and entry.member == scan.member
 
     @property
-    def living(self) -> list[Entry]:
-        """The disks that may still be in the ring."""
-        return [one for one in (*self.present.values(), *self.absent.values()) if not one.retired]
+    def active(self) -> list[RosterEntry]:
+        """The disks, present or absent, that may still be in the ring."""
+        return [entry for entry in (*self.present.values(), *self.absent.values()) if not entry.retired]
 
-    def missing_at(self, path: Path) -> Entry | None:
-        return next((one for one in self.absent.values() if one.path == str(path) and not one.retired), None)
-
-    def was_used(self, path: Path) -> bool:
-        return any(one.path == str(path) for one in self.before.disks)
-
-    def unmounted(self, path: Path, place: Location | None) -> str:
-        """The mount point below which the path lay, or lies by /etc/fstab, if nothing is mounted there; else ""."""
-        if place is None:
-            return ""
-        points = (Path(one) for one in (self.before.mounts.get(str(path)), place.listed_mount) if one)
+    def missing_at(self, path: Path) -> RosterEntry | None:
         return next(
-            (str(one) for one in points if place.real.is_relative_to(one) and place.mount in one.parents), ""
+            (entry for entry in self.absent.values() if entry.path == str(path) and not entry.retired), None
         )
 
-    def after(self, zone: str, ports: tuple[int, int, int], rows: Path | None) -> Roster:
-        """The roster as it is now. Its serial rises only if something has changed."""
-        before = self.before
+    def was_used(self, path: Path) -> bool:
+        return any(entry.path == str(path) for entry in self.previous.disks)
+
+    def missing_mount(self, path: Path, location: Location | None) -> str:
+        """Return the mount point that the roster or /etc/fstab expects for the path, if nothing is mounted there."""
+        if location is None:
+            return ""
+        expected = (
+            Path(point) for point in (self.previous.mounts.get(str(path)), location.listed_mount) if point
+        )
+        return next(
+            (
+                str(point)
+                for point in expected
+                if location.real.is_relative_to(point) and location.mount in point.parents
+            ),
+            "",
+        )
+
+    def updated_roster(self, zone: str, ports: tuple[int, int, int], rows: Path | None) -> Roster:
+        """Its serial rises only if something has changed. `rows` is the directory of `--rows`."""
+        previous = self.previous
         if not self.present:
-            return before
-        absent = list(self.absent.values())[-roster.ABSENT_MOST :]
-        now = {entry.key: entry for entry in (*absent, *self.present.values())}
-        keys = dict.fromkeys((*(entry.key for entry in before.disks), *sorted(now)))
-        disks = tuple(now[key] for key in keys if key in now)
-        mounts = dict(before.mounts)
+            return previous
+        absent = list(self.absent.values())[-roster.MAX_ABSENT :]
+        entries = {entry.key: entry for entry in (*absent, *self.present.values())}
+        ordered_keys = dict.fromkeys((*(entry.key for entry in previous.disks), *sorted(entries)))
+        disks = tuple(entries[key] for key in ordered_keys if key in entries)
+        mounts = dict(previous.mounts)
         for path in self.present:
-            seen = self.seen[path]
-            mounts[str(path)] = str(seen.known_location.mount)
-            if rows and seen.rows and not seen.lost_rows:
-                mounts[str(rows)] = str(seen.rows.mount)
-        wanted = {*(entry.path for entry in disks), *map(str, (*self.seen, rows))}
-        clusters = (self.seen[path].known.cluster_id for path in self.present)
-        after = Roster(
-            machine=before.machine or min(now), cluster=before.cluster or next(filter(None, clusters), ""),
-            serial=before.serial, zone=zone, ports=ports, disks=disks,
-            mounts={path: mount for path, mount in mounts.items() if path in wanted},
-        )  # fmt: skip
-        return after if after == before else replace(after, serial=before.serial + 1)
+            scan = self.scans[path]
+            mounts[str(path)] = str(scan.known_location.mount)
+            if rows and scan.rows and not scan.lost_rows:
+                mounts[str(rows)] = str(scan.rows.mount)
+        relevant_paths = {*(entry.path for entry in disks), *map(str, (*self.scans, rows))}
+        cluster_ids = (self.scans[path].known.cluster_id for path in self.present)
+        updated = Roster(
+            machine=previous.machine or min(entries),
+            cluster=previous.cluster or next(filter(None, cluster_ids), ""),
+            serial=previous.serial,
+            zone=zone,
+            ports=ports,
+            disks=disks,
+            mounts={path: mount for path, mount in mounts.items() if path in relevant_paths},
+        )
+        return updated if updated == previous else replace(updated, serial=previous.serial + 1)
 
 
-def _machine_of(seen: Mapping[Path, DiskScan], own: Collection[Roster]) -> tuple[str, bool]:
-    """The id of this machine's roster, and whether that is certain. A disk of another machine brings that one's."""
-    if ours := next((one.machine for one in own if one.machine), ""):
-        return ours, True
+def _identify_machine(scans: Mapping[Path, DiskScan], own_copies: Collection[Roster]) -> tuple[str, bool]:
+    """Return this machine's id, and whether that is certain.
+
+    A disk that was moved here carries the roster of its former machine. So without an own copy, the disks vote. A tie goes
+    to a roster that lists the path at which it was read.
+    """
+    if machine_id := next((copy.machine for copy in own_copies if copy.machine), ""):
+        return machine_id, True
     copies = [
-        (path, one.record.roster) for path, one in seen.items() if one.record and one.record.roster.machine
+        (path, scan.record.roster)
+        for path, scan in scans.items()
+        if scan.record and scan.record.roster.machine
     ]
     votes = Counter(copy.machine for _, copy in copies)
-    at_home = {copy.machine for path, copy in copies if any(one.path == str(path) for one in copy.disks)}
-    ours = max(votes, key=lambda one: (votes[one], one in at_home, one), default="")
-    return ours, 2 * votes[ours] > sum(bool(one.member) for one in seen.values())
+    at_listed_path = {
+        copy.machine for path, copy in copies if any(entry.path == str(path) for entry in copy.disks)
+    }
+    machine_id = max(
+        votes, key=lambda machine: (votes[machine], machine in at_listed_path, machine), default=""
+    )
+    return machine_id, 2 * votes[machine_id] > sum(bool(scan.member) for scan in scans.values())
 
 
-def _entry_of(path: Path, seen: DiskScan, before: Entry | None, runs: bool) -> Entry:
-    port, size = int(seen.options.get("peer_port", DEFAULT_PORT + 2)), seen.known_location.total_bytes
-    if before is not None:
-        port = before.peer_port if runs else port  # the look is older than the start
-        if LEAST_SIZE * before.total_bytes <= size <= before.total_bytes / LEAST_SIZE:
-            size = before.total_bytes  # that of a ZFS dataset changes all the time
-    key, hardware = (before.key, before.hardware) if before else (seen.key, "")
-    return Entry(
-        key, seen.member, seen.name, port, size, str(path), hardware=seen.known_location.hardware or hardware
+def _updated_entry(path: Path, scan: DiskScan, previous: RosterEntry | None, is_running: bool) -> RosterEntry:
+    port, size = int(scan.options.get("peer_port", DEFAULT_PORT + 2)), scan.known_location.total_bytes
+    if previous is not None:
+        port = previous.peer_port if is_running else port  # the scan may be older than the peer's start
+        if MIN_SIZE_RATIO * previous.total_bytes <= size <= previous.total_bytes / MIN_SIZE_RATIO:
+            size = previous.total_bytes  # the size of a ZFS dataset changes all the time
+    key, hardware = (previous.key, previous.hardware) if previous else (scan.key, "")
+    return RosterEntry(
+        key, scan.member, scan.name, port, size, str(path), hardware=scan.known_location.hardware or hardware
     )

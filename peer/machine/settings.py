@@ -1,4 +1,4 @@
-"""The options of one machine: `atoll serve` (tools/cli/machine/serve_command.py) makes them, `supervisor` runs them."""
+"""The options of one machine. `atoll serve` (tools/cli/machine/serve_command.py) builds them for the supervisor."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ring.wishes import understood
 
 
 def parse_code(text: str | None) -> str:
-    """`MachineConfig.code` for the value of `--code`. Raises Invalid."""
+    """Validate the value of `--code`, and return it as `MachineConfig.code`."""
     try:
         return "" if text is None else understood(text)
     except ValueError as error:
@@ -21,21 +21,21 @@ def parse_code(text: str | None) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineConfig:
-    """The disks of a machine, and what its peers have in common."""
+    """The disks of a machine, and the options that its peers have in common."""
 
     paths: tuple[Path, ...]
-    """Absolute, but otherwise as they were given."""
+    """One data directory for each disk. They are absolute, but otherwise as they were given."""
     given: Mapping[str, Any] = field(default_factory=dict, repr=False)
-    """The fields of PeerConfig that were given for this start, without `data`, `found` and `join`."""
+    """The fields of PeerConfig that the operator gave for this start, without `data`, `found` and `join`."""
     join: tuple[tuple[str, int], ...] = ()
     """The machines of the cluster, each with its first peer port. They may include this one."""
     rows: Path | None = None
     """A directory on a fast disk, for the databases of new peers."""
     trial: bool = False
-    """Allow two copies on one disk."""
+    """Allow two copies of an object on one disk."""
     code: str = ""
-    """The erasure code of a cluster that it founds: `auto`, `off` or as in `4+2`; "" if none is named."""
+    """The erasure code for a new cluster: `auto`, `off`, or one such as `4+2`; "" if none is given."""
     state: Path | None = None
-    """A directory of the machine that lies on none of its disks."""
+    """A directory outside the data disks, where the machine keeps a copy of its list of disks."""
     forces_zone: bool = False
-    """The given zone holds also for disks that the ring has in another one. They are strays, and Atoll moves them."""
+    """Use the given zone even if the ring has the disks in another one. Atoll then moves them to the given zone."""

@@ -1,4 +1,10 @@
-"""Decides which paths of a machine get a peer, and says of the others why not, and what to do. Pure."""
+"""Decides which directories of a machine get a peer. For each of the others it gives the problem and a remedy.
+
+The inputs are a scan of each directory, and the roster (the machine's list of its disks). The checks protect data: they
+exclude a directory if a peer there might write to a bare mount point, serve a stale copy, or put two copies on one disk.
+The operator overrides many of them by creating DIR/use-this-disk (`DiskScan.approved`). This module does no I/O. The rules
+DISK-1 to DISK-6 are in `disks`.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +17,8 @@ from peer.base.uncoded import DISK_READS
 from peer.errors import StartupError, invalid_argument
 from peer.machine.disk_scan import DiskScan
 from peer.machine.mounts import Location
-from peer.machine.roster import Entry
-from peer.machine.roster_check import LEAST_SIZE, RosterCheck
+from peer.machine.roster import RosterEntry
+from peer.machine.roster_check import MIN_SIZE_RATIO, RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.reports.advice import advice, step
 from peer.runtime.cluster_file import left_behind
@@ -20,7 +26,8 @@ from peer.storage.datadir import KEY_FILE, MIRRORED_FILE, USE_FILE
 from ring.wishes import OFF
 
 ExcludedState = Literal["not_mounted", "failed", "waiting", "left"]
-_CHECK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
+"""A disk is "waiting" for the operator. It has "left" if it was replaced, or removed on request."""
+_CHECK_DISK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
 _RESTORE = advice(step("restore", otherwise="all disks of the cluster are lost for good"))["remedy"].rstrip(
     "."
 )
@@ -35,341 +42,398 @@ class Exclusion(NamedTuple):
 
 
 class Triage:
-    """Each step moves paths from `served` to `idle`."""
+    """All paths start in `served`, and each check of `decide` moves some to `excluded`."""
 
-    def __init__(self, machine: MachineConfig, roll: RosterCheck, listed: bool, note: Path | None) -> None:
-        """`listed`: `--join` names this machine. `note` is the machine's note, if there is one."""
-        self._machine, self._roll, self._listed, self._note = machine, roll, listed, note
-        self.served = dict(roll.seen)
-        self.idle: dict[Path, Exclusion] = {}
-        self.replaces: dict[Path, Entry] = {}
+    def __init__(
+        self, machine: MachineConfig, check: RosterCheck, is_listed: bool, state_file: Path | None
+    ) -> None:
+        """`is_listed` means that `--join` names this machine. `state_file` is the roster in its state directory, if any."""
+        self._machine, self._check, self._is_listed, self._state_file = machine, check, is_listed, state_file
+        self.served = dict(check.scans)
+        self.excluded: dict[Path, Exclusion] = {}
+        self.replaces: dict[Path, RosterEntry] = {}
+        """For a new disk, the dead one that it replaces."""
         self.shares: dict[Path, Path] = {}
-        """For a member on the disk of an earlier one, the path of that one. It is served all the same."""
+        """For a member on the same disk as an earlier one, the path of that one. Both are served."""
         self.may_bootstrap = False
-        self.doubt = ""
-        """For a machine that remembers no disk: why its directories may be bare mount points, and what to do."""
+        self.mount_warning = ""
+        """For a machine that remembers no disk: why its directories may be bare mount points, with the remedy."""
         self._refused: set[Path] = set()
-        self._doubted: list[Path] = []
-        self._bad: list[Path] = []
+        self._unconfirmed_replacements: list[Path] = []
+        self._fatal: list[Path] = []
         """The paths that keep the machine from starting."""
 
     def decide(self, failed: Mapping[Path, DiskScan]) -> None:
-        """Raises as `disks.make_plan` says."""
-        roll = self._roll
+        """For each peer that met an I/O error, `failed` has the scan from which it was started."""
+        check = self._check
         self._refuse_overlaps()
-        self._refuse_strangers()
-        roll.call(self.served)
-        for path, seen in list(self.served.items()):
-            if not seen.member:
-                self._judge_empty(path, seen)
-            elif path not in roll.running:
-                self._judge_member(path, seen, failed.get(path))
-        self._refuse_forks()
+        self._refuse_foreign_and_copied()
+        check.record_present(self.served)
+        for path, scan in list(self.served.items()):
+            if not scan.member:
+                self._check_empty(path, scan)
+            elif path not in check.running:
+                self._check_member(path, scan, failed.get(path))
+        self._exclude_split_brain()
         self._refuse_shared_disks()
-        virgin = self._note is None and not roll.before.disks and not roll.present
-        self.may_bootstrap = virgin and not self.idle  # DISK-3
-        if virgin and not self._machine.trial and not any(seen.approved for seen in self.served.values()):
-            doubts = ((path, self._doubt(path, seen, 0)) for path, seen in self.served.items())
-            self.doubt = next((_unsure(path, doubt) for path, doubt in doubts if doubt), "")
+        is_fresh = self._state_file is None and not check.previous.disks and not check.present
+        self.may_bootstrap = is_fresh and not self.excluded  # DISK-3
+        if is_fresh and not self._machine.trial and not any(scan.approved for scan in self.served.values()):
+            suspicions = (
+                (path, self._why_not_a_new_disk(path, scan, 0)) for path, scan in self.served.items()
+            )
+            self.mount_warning = next(
+                (_mount_warning(path, suspicion) for path, suspicion in suspicions if suspicion), ""
+            )
         if not (
-            self.may_bootstrap or self._machine.join or any(seen.member for seen in self.served.values())
+            self.may_bootstrap or self._machine.join or any(scan.member for scan in self.served.values())
         ):
-            self._hold_back()
-        if virgin:
-            self._bad += [path for path, idle in self.idle.items() if idle.state == "not_mounted"]
-        if not self.served and all(idle.state == "waiting" for idle in self.idle.values()):
-            self._bad += self.idle
-        for path, idle in self.idle.items():
-            if not (self.served or virgin or idle.state == "left" or path in self._refused):
-                remedy = idle.remedy.replace(_CHECK, f"{_CHECK} if other machines have the data")
-                if DISK_READS.match(idle.problem):
+            self._exclude_for_lack_of_cluster()
+        if is_fresh:
+            self._fatal += [
+                path for path, exclusion in self.excluded.items() if exclusion.state == "not_mounted"
+            ]
+        if not self.served and all(exclusion.state == "waiting" for exclusion in self.excluded.values()):
+            self._fatal += self.excluded
+        for path, exclusion in self.excluded.items():
+            if not (self.served or is_fresh or exclusion.state == "left" or path in self._refused):
+                remedy = exclusion.remedy.replace(
+                    _CHECK_DISK, f"{_CHECK_DISK} if other machines have the data"
+                )
+                if DISK_READS.match(exclusion.problem):
                     remedy += ". If it stays read-only, copy all of it to a new disk (`cp -a`), and mount that in its place"
-                self.idle[path] = idle._replace(remedy=f"{remedy}. {_RESTORE}")
-        if self._bad and not roll.running:
-            path = self._bad[0]
-            message = f"{about(path, self.idle[path].problem)}; {self.idle[path].remedy}"
-            lasts = path in self._refused and not roll.seen[path].in_use
-            raise invalid_argument(message) if lasts else StartupError(message)
+                self.excluded[path] = exclusion._replace(remedy=f"{remedy}. {_RESTORE}")
+        if self._fatal and not check.running:
+            path = self._fatal[0]
+            message = f"{with_path(path, self.excluded[path].problem)}; {self.excluded[path].remedy}"
+            is_permanent = path in self._refused and not check.scans[path].in_use
+            raise invalid_argument(message) if is_permanent else StartupError(message)
 
-    def _set_aside(self, path: Path, state: ExcludedState, problem: str, remedy: str = "") -> None:
+    def _exclude(self, path: Path, state: ExcludedState, problem: str, remedy: str = "") -> None:
         if not remedy:  # a message of the form "PATH is ...; remedy"
-            problem, _, remedy = problem.rpartition("; ") if "; " in problem else (problem, "", _CHECK)
+            problem, _, remedy = problem.rpartition("; ") if "; " in problem else (problem, "", _CHECK_DISK)
             problem = f"it{problem.removeprefix(str(path))}" if problem.startswith(f"{path} ") else problem
-        self.idle[path] = Exclusion(state, problem, remedy)
+        self.excluded[path] = Exclusion(state, problem, remedy)
         self.served.pop(path, None)
 
-    def _refuse(self, path: Path, problem: str, remedy: str = "", *, always: bool = False) -> None:
-        """At a path that has served before, the cause is rather a disk than the command line (DISK-5)."""
+    def _refuse(self, path: Path, problem: str, remedy: str = "", *, always_fatal: bool = False) -> None:
+        """Exclude a path as bad input, which keeps the machine from starting.
+
+        If the path has served before, a disk is the likelier cause, so the other disks start (DISK-5).
+        """
         self._refused.add(path)
-        if always or not self._roll.was_used(path):
-            self._bad.append(path)
-        self._set_aside(path, "waiting", problem, remedy)
+        if always_fatal or not self._check.was_used(path):
+            self._fatal.append(path)
+        self._exclude(path, "waiting", problem, remedy)
 
     def _refuse_overlaps(self) -> None:
         kept: dict[Path, Location] = {}
-        for path, seen in list(self.served.items()):
-            if (place := seen.location) is None:
+        for path, scan in list(self.served.items()):
+            if (location := scan.location) is None:
                 continue
-            other = next((one for one, at in kept.items() if at.contains(place) or place.contains(at)), None)
+            other = next(
+                (
+                    earlier
+                    for earlier, there in kept.items()
+                    if there.contains(location) or location.contains(there)
+                ),
+                None,
+            )
             if other is None:
-                kept[path] = place
-            elif kept[other].contains(place) and place.contains(kept[other]):
+                kept[path] = location
+            elif kept[other].contains(location) and location.contains(kept[other]):
                 self._refuse(path, f"it is the same directory as {other}", "give each directory once")
             else:
-                problem = f"it lies inside {other}" if kept[other].contains(place) else f"it contains {other}"
+                problem = (
+                    f"it lies inside {other}" if kept[other].contains(location) else f"it contains {other}"
+                )
                 self._refuse(path, problem, "give directories that lie side by side")
 
-    def _refuse_strangers(self) -> None:
-        """Refuse members of other clusters, and copies."""
-        roll = self._roll
+    def _refuse_foreign_and_copied(self) -> None:
+        check = self._check
         kept: dict[Path, DiskScan] = {}
-        for path, seen in [(path, seen) for path, seen in self.served.items() if seen.member]:
-            ours, theirs, entry = roll.before.cluster, seen.known.cluster_id, roll.entry(seen)
-            foreign = [one for one, other in kept.items() if _of_two_clusters(seen, other)]
+        for path, scan in [(path, scan) for path, scan in self.served.items() if scan.member]:
+            ours, theirs, entry = check.previous.cluster, scan.known.cluster_id, check.previous_entry(scan)
+            foreign = [earlier for earlier, other in kept.items() if _in_different_clusters(scan, other)]
             copied = [
-                one for one, other in kept.items()
-                if other.member == seen.member or other.key == seen.key or (entry and entry == roll.entry(other))
-            ]  # fmt: skip
+                earlier
+                for earlier, other in kept.items()
+                if other.member == scan.member
+                or other.key == scan.key
+                or (entry and entry == check.previous_entry(other))
+            ]
             if foreign:
                 problem = f"it belongs to another cluster than {foreign[0]}"
-                self._refuse(path, problem, "give only the disks of one cluster", always=not roll.is_certain)
+                self._refuse(
+                    path,
+                    problem,
+                    "give only the disks of one cluster",
+                    always_fatal=not check.is_machine_certain,
+                )
             elif ours and theirs and ours != theirs:
-                forget = (
-                    f", or remove {self._note} if this machine is to serve that cluster" if self._note else ""
+                alternative = (
+                    f", or remove {self._state_file} if this machine is to serve that cluster"
+                    if self._state_file
+                    else ""
                 )
                 self._refuse(
                     path,
                     f"it belongs to cluster {theirs}, and this machine to {ours}",
-                    f"leave it out{forget}",
+                    f"leave it out{alternative}",
                 )
             elif copied:
-                problem = f"it holds the same peer as {copied[0]}, {seen.name}, so one is a copy"
+                problem = f"it holds the same peer as {copied[0]}, {scan.name}, so one is a copy"
                 self._refuse(path, problem, "leave the older one out")
             else:
-                kept[path] = seen
+                kept[path] = scan
 
-    def _judge_member(self, path: Path, seen: DiskScan, at_failure: DiskScan | None) -> None:
-        retired = self._roll.present[path].retired
-        has_failed = at_failure is not None and _is_unchanged(seen, at_failure)
-        if retired and seen.known.left and not seen.approved:
-            remedy = f"leave it out; or let it join again: {_approval_command(path, key_from=self._newer_key(seen))}"
-            self._set_aside(path, "left", f"its peer {seen.name} was removed on request", remedy)
-        elif retired and self._may_hold_more(seen):  # DISK-6
+    def _check_member(self, path: Path, scan: DiskScan, scan_before_error: DiskScan | None) -> None:
+        retired = self._check.present[path].retired
+        has_failed = scan_before_error is not None and _is_same_disk_and_mount(scan, scan_before_error)
+        if retired and scan.known.left and not scan.approved:
+            remedy = f"leave it out; or let it join again: {_approval_command(path, key_from=self._newer_key_source(scan))}"
+            self._exclude(path, "left", f"its peer {scan.name} was removed on request", remedy)
+        elif retired and self._may_have_unique_writes(scan):  # DISK-6
             self._keep_for_export(path)
         elif retired:
             remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
-            self._set_aside(path, "left", f"its peer {seen.name} was replaced by another disk", remedy)
-        elif seen.in_use or (seen.refusal and (seen.approved or not has_failed)):
-            self._refuse(path, seen.refusal or seen.in_use)
-        elif seen.damage:
-            self._set_aside(path, "failed", seen.damage)
-        elif seen.approved:
+            self._exclude(path, "left", f"its peer {scan.name} was replaced by another disk", remedy)
+        elif scan.in_use or (scan.refusal and (scan.approved or not has_failed)):
+            self._refuse(path, scan.refusal or scan.in_use)
+        elif scan.damage:
+            self._exclude(path, "failed", scan.damage)
+        elif scan.approved:
             return
-        elif seen.lost_rows:
-            remedy = f"mount their disk; if that is lost, {self._without_rows(path, seen)}"
-            self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
-        elif seen.marked_failed or has_failed:  # DISK-4
-            remedy = f"{_CHECK}; to go on with it as it is: {_approval_command(path)}"
+        elif scan.lost_rows:
+            remedy = f"mount their disk; if that is lost, {self._remedy_for_lost_rows(path, scan)}"
+            self._exclude(path, "not_mounted", f"its rows are missing at {scan.lost_rows}", remedy)
+        elif scan.marked_failed or has_failed:  # DISK-4
+            remedy = f"{_CHECK_DISK}; to go on with it as it is: {_approval_command(path)}"
             where = ""
-            if seen.rows:
-                where = f", here or at its rows in {seen.rows.real.parent}"
+            if scan.rows:
+                where = f", here or at its rows in {scan.rows.real.parent}"
                 remedy = f"see in `dmesg` which disk has failed, and mount it again; then {_approval_command(path)}"
-            self._set_aside(path, "failed", f"its peer {seen.name} has met an I/O error{where}", remedy)
+            self._exclude(path, "failed", f"its peer {scan.name} has met an I/O error{where}", remedy)
 
-    def _without_rows(self, path: Path, seen: DiskScan) -> str:
-        """The way on for a member whose rows are lost for good."""
-        ring = seen.known
-        lost = ring.members & {one.member for one in self._roll.seen.values() if one.lost_rows}
+    def _remedy_for_lost_rows(self, path: Path, scan: DiskScan) -> str:
+        ring = scan.known
+        lost = ring.members & {other.member for other in self._check.scans.values() if other.lost_rows}
         if lost and lost == ring.members:
             return "no other disk has the rows, so no object can be read: restore a backup into a new cluster"
         if len(lost) > 1 and ring.zones < ring.replicas:
             return 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md'
         return f"let the peer copy them from the others: {_approval_command(path)}"
 
-    def _newer_key(self, seen: DiskScan) -> Path | None:
-        """A disk with the cluster key in use, if `seen` has missed a replacement."""
+    def _newer_key_source(self, scan: DiskScan) -> Path | None:
+        """If the scanned disk has missed a rotation of the cluster key, return a disk that has the current key."""
         newest = max(self.served, key=lambda path: self.served[path].known.order)
-        theirs = self.served[newest].key_digests
-        return newest if theirs and theirs.isdisjoint(seen.key_digests) else None
+        current_keys = self.served[newest].key_digests
+        return newest if current_keys and current_keys.isdisjoint(scan.key_digests) else None
 
-    def _refuse_forks(self) -> None:
-        """DISK-6. Of two rings without a common member, the one that answers clients stays, or else the newer one. The
-        other is merely stale if it has no majority here, and no override was ever made."""
-        roll = self._roll
-        rings = {path: seen.known for path, seen in self.served.items() if seen.member in seen.known.members}
-        here = {seen.member for seen in self.served.values()}
-        able = {path for path, ring in rings.items() if 2 * len(ring.members & here) > len(ring.members)}
+    def _exclude_split_brain(self) -> None:
+        """If two disks remember rings without a common member, serve only one side (DISK-6)."""
+        check = self._check
+        rings = {path: scan.known for path, scan in self.served.items() if scan.member in scan.known.members}
+        local_members = {scan.member for scan in self.served.values()}
+        with_majority = {
+            path for path, ring in rings.items() if 2 * len(ring.members & local_members) > len(ring.members)
+        }
         if not rings:
             return
-        kept = max(rings, key=lambda path: (path in able and path in roll.running, rings[path].order))
+        # The ring that is answering clients wins, or else the newest one.
+        winner = max(
+            rings, key=lambda path: (path in with_majority and path in check.running, rings[path].order)
+        )
         for path, ring in rings.items():
-            may_fork = path in able or ring.generation or rings[kept].generation
-            if may_fork and path not in roll.running and ring.members.isdisjoint(rings[kept].members):
+            # Another ring is merely stale if it has no majority here, and no operator has ever overridden a lost
+            # majority, which raises the generation.
+            may_diverge = path in with_majority or ring.generation or rings[winner].generation
+            if may_diverge and path not in check.running and ring.members.isdisjoint(rings[winner].members):
                 self._keep_for_export(path)
 
-    def _may_hold_more(self, seen: DiskScan) -> bool:
-        """Whether a replaced disk may have writes that the others lack. Only an override replaces a ring's last member."""
-        own = seen.known
-        others = (self._roll.seen[path].known for path in self._roll.present)
-        return own.members == {seen.member} or any(
-            one.generation != own.generation or (own.generation and own.members.isdisjoint(one.members))
-            for one in others
+    def _may_have_unique_writes(self, scan: DiskScan) -> bool:
+        """Whether a replaced disk may have writes that the others lack, because an operator has overridden its ring.
+
+        An override raises the ring's generation, and is the only way to replace a ring's last member.
+        """
+        ring = scan.known
+        other_rings = (self._check.scans[path].known for path in self._check.present)
+        return ring.members == {scan.member} or any(
+            other.generation != ring.generation
+            or (ring.generation and ring.members.isdisjoint(other.members))
+            for other in other_rings
         )
 
     def _keep_for_export(self, path: Path) -> None:
-        seen = self._roll.seen[path]
-        self._set_aside(path, "waiting", *left_behind(path, alone=seen.known.members == {seen.member}))
+        scan = self._check.scans[path]
+        self._exclude(path, "waiting", *left_behind(path, alone=scan.known.members == {scan.member}))
 
-    def _judge_empty(self, path: Path, seen: DiskScan) -> None:
-        roll, rows = self._roll, self._machine.rows
-        dead = roll.missing_at(path)
-        # A claim that ignores the dead disk was left in the bare mount point, while all disks were away.
-        claim = seen.claim if seen.claim and (dead is None or seen.claim.replaces) else None
-        meant = seen.approved or claim is not None
-        if not meant and (mount := roll.unmounted(path, seen.location)):  # DISK-2
+    def _check_empty(self, path: Path, scan: DiskScan) -> None:
+        check, rows = self._check, self._machine.rows
+        dead = check.missing_at(path)
+        # A pending join that ignores the dead disk was written to the bare mount point while no disk was mounted.
+        pending_join = (
+            scan.pending_join if scan.pending_join and (dead is None or scan.pending_join.replaces) else None
+        )
+        is_intended = scan.approved or pending_join is not None
+        if not is_intended and (mount := check.missing_mount(path, scan.location)):  # DISK-2
             where = "there" if mount == str(path) else f"at {mount}"
-            self._set_aside(path, "not_mounted", f"no disk is mounted {where}", _mounting(mount))
-        elif seen.damage:
-            self._set_aside(path, "failed", seen.damage)
-        elif seen.refusal or seen.in_use:
-            self._refuse(path, seen.refusal or seen.in_use)
-        elif not seen.exists and self._machine.join:
+            self._exclude(path, "not_mounted", f"no disk is mounted {where}", _mount_remedy(mount))
+        elif scan.damage:
+            self._exclude(path, "failed", scan.damage)
+        elif scan.refusal or scan.in_use:
+            self._refuse(path, scan.refusal or scan.in_use)
+        elif not scan.exists and self._machine.join:
             remedy = (
                 f"mount its disk, or create it, which --join never does: `mkdir -p {shlex.quote(str(path))}`"
             )
-            self._set_aside(path, "not_mounted", "it does not exist", remedy)
-        elif rows and not meant and (mount := roll.unmounted(rows, seen.rows)):
-            self._set_aside(
-                path, "not_mounted", f"no disk is mounted at {mount}, for its rows", _mounting(mount)
+            self._exclude(path, "not_mounted", "it does not exist", remedy)
+        elif rows and not is_intended and (mount := check.missing_mount(rows, scan.rows)):
+            self._exclude(
+                path, "not_mounted", f"no disk is mounted at {mount}, for its rows", _mount_remedy(mount)
             )
-        elif claim is not None:
-            if claim.replaces in roll.absent:
-                self.replaces[path] = roll.absent[claim.replaces]
-        elif dead is not None and not meant and (doubt := self._doubt(path, seen, dead.total_bytes)):
-            command = _approval_command(path, create=not seen.exists)
+        elif pending_join is not None:
+            if pending_join.replaces in check.absent:
+                self.replaces[path] = check.absent[pending_join.replaces]
+        elif (
+            dead is not None
+            and not is_intended
+            and (suspicion := self._why_not_a_new_disk(path, scan, dead.total_bytes))
+        ):
+            command = _approval_command(path, create=not scan.exists)
             remedy = (
                 f"mount the disk of {dead.name}; if that is lost, replace it by this directory: {command}"
             )
-            self._doubted.append(path)
-            self._set_aside(path, "waiting", f"it is empty where {dead.name} was, but {doubt}", remedy)
+            self._unconfirmed_replacements.append(path)
+            self._exclude(path, "waiting", f"it is empty where {dead.name} was, but {suspicion}", remedy)
         elif dead is not None:
             self.replaces[path] = dead
 
-    def _doubt(self, path: Path, seen: DiskScan, dead_bytes: int) -> str:
-        """Why an empty directory may not be a disk that was put in for a dead one. In a container it is a mount point in
-        any case."""
-        for other, sibling in self._roll.seen.items():
-            if other != path and sibling.location and sibling.location.pool == seen.known_location.pool:
-                return f"shares its file system with {other}"
-        if not seen.has_own_file_system:
+    def _why_not_a_new_disk(self, path: Path, scan: DiskScan, dead_bytes: int) -> str:
+        """Return a sign that an empty directory is not a new disk in place of a dead one, or "".
+
+        Being a mount point proves nothing, because in a container the directory always is one.
+        """
+        for other_path, other in self._check.scans.items():
+            if other_path != path and other.location and other.location.pool == scan.known_location.pool:
+                return f"shares its file system with {other_path}"
+        if not scan.has_own_file_system:
             return "its file system holds other files"
-        if seen.known_location.total_bytes < LEAST_SIZE * dead_bytes:
-            return f"has only {seen.known_location.total_bytes * 100 // dead_bytes} % of that disk's size"
+        if scan.known_location.total_bytes < MIN_SIZE_RATIO * dead_bytes:
+            return f"has only {scan.known_location.total_bytes * 100 // dead_bytes} % of that disk's size"
         return ""
 
     def _refuse_shared_disks(self) -> None:
-        """Refuse a new directory if it could hold a copy of what another on its disk holds. With as many zones as
-        replicas, a machine has one copy at most, but it may have several fragments."""
-        machine, roll = self._machine, self._roll
-        members = {path: roll.seen[path] for path, entry in roll.present.items() if not entry.retired}
-        known = [seen.known for seen in members.values()]
-        replicas = max([machine.given.get("replicas", 3), *(one.replicas for one in known)])
-        zones = max([len(set(machine.join)) + (not self._listed), *(one.zones for one in known)])
-        codes = [one.code for one in known] or [machine.code]
+        """Refuse a new directory if one disk could then hold two copies, or two fragments, of the same data."""
+        machine, check = self._machine, self._check
+        members = {path: check.scans[path] for path, entry in check.present.items() if not entry.retired}
+        rings = [scan.known for scan in members.values()]
+        replicas = max([machine.given.get("replicas", 3), *(ring.replicas for ring in rings)])
+        zones = max([len(set(machine.join)) + (not self._is_listed), *(ring.zones for ring in rings)])
+        codes = [ring.code for ring in rings] or [machine.code]
         coded = any(code not in ("", OFF) for code in codes) and not machine.trial
-        stores = {disk: path for path, seen in members.items() for disk in _disks(seen.location)}
-        users = {disk: path for path, seen in members.items() for disk in _disks(seen.location, seen.rows)}
+        data_on = {disk: path for path, scan in members.items() for disk in _disks(scan.location)}
+        data_or_rows_on = {
+            disk: path for path, scan in members.items() for disk in _disks(scan.location, scan.rows)
+        }
         if not machine.trial and (coded or zones < replicas):
-            self.shares = _sharing({path: members[path] for path in members if path in self.served})
-        for path, seen in [(path, seen) for path, seen in self.served.items() if not seen.member]:
-            own, disks = (
-                _disks(seen.location),
-                _disks(seen.location, None if seen.mirrored_rows else seen.rows),
+            self.shares = _find_shared({path: members[path] for path in members if path in self.served})
+        for path, scan in [(path, scan) for path, scan in self.served.items() if not scan.member]:
+            data_disks, all_disks = (
+                _disks(scan.location),
+                _disks(scan.location, None if scan.mirrored_rows else scan.rows),
             )
-            shared = next((disk for disk in disks if disk in users), None)
-            outer = [
-                one
-                for one, other in roll.seen.items()
-                if seen.rows and other.location and other.known_location.contains(seen.rows)
+            shared = next((disk for disk in all_disks if disk in data_or_rows_on), None)
+            around_rows = [
+                other_path
+                for other_path, other in check.scans.items()
+                if scan.rows and other.location and other.known_location.contains(scan.rows)
             ]
-            if outer:
+            if around_rows:
                 self._refuse(
-                    path, f"--rows {machine.rows} lies inside {outer[0]}", "give a directory beside the disks"
+                    path,
+                    f"--rows {machine.rows} lies inside {around_rows[0]}",
+                    "give a directory beside the disks",
                 )
-            elif coded and (first := next((stores[disk] for disk in own if disk in stores), None)):
-                problem = f"it shares a disk with {first}, so two fragments could be lost at once"
+            elif coded and (
+                neighbour := next((data_on[disk] for disk in data_disks if disk in data_on), None)
+            ):
+                problem = f"it shares a disk with {neighbour}, so two fragments could be lost at once"
                 self._refuse(path, problem, "give each its own disk, or accept that with --trial")
             elif shared is None or machine.trial or zones >= replicas:
-                users |= dict.fromkeys(disks, path)
-                stores |= dict.fromkeys(own, path)
+                data_or_rows_on |= dict.fromkeys(all_disks, path)
+                data_on |= dict.fromkeys(data_disks, path)
             else:
-                what = "it shares a disk" if shared in own else "its rows would share a disk"
+                subject = "it shares a disk" if shared in data_disks else "its rows would share a disk"
                 remedy = f"give each its own disk, name {replicas} machines with --join, or accept that with --trial"
-                if shared not in own and machine.rows:
+                if shared not in data_disks and machine.rows:
                     remedy = (
                         f"if {machine.rows} is a mirror, say so: `touch {shlex.quote(str(machine.rows / MIRRORED_FILE))}`."
                         " Otherwise its failure can lose every object: leave out --rows, or accept that with --trial"
                     )
                 self._refuse(
-                    path, f"{what} with {users[shared]}, so two copies could be lost at once", remedy
+                    path,
+                    f"{subject} with {data_or_rows_on[shared]}, so two copies could be lost at once",
+                    remedy,
                 )
 
-    def _hold_back(self) -> None:
-        """New disks have nobody to join, and may not found."""
-        for path in (*self.served, *self._doubted):
-            if self._note is not None:
-                problem = f"it is empty, but {self._note} says that this machine has served a cluster"
+    def _exclude_for_lack_of_cluster(self) -> None:
+        """The new disks have no cluster to join, and may not create one."""
+        for path in (*self.served, *self._unconfirmed_replacements):
+            if self._state_file is not None:
+                problem = f"it is empty, but {self._state_file} says that this machine has served a cluster"
                 remedy = "mount its disks, or name another machine with --join; to found a new cluster, remove that file"
             else:
                 problem = "it is empty, and the cluster may be on a disk that cannot be used now"
                 remedy = "mend the other disks first, or name another machine with --join"
-            self._set_aside(path, "waiting", problem, remedy)
+            self._exclude(path, "waiting", problem, remedy)
 
 
-def about(path: Path, problem: str) -> str:
-    """The problem, with the path as its subject."""
+def with_path(path: Path, problem: str) -> str:
+    """Make the path the subject of the problem."""
     return f"{path}{problem.removeprefix('it')}" if problem.startswith("it ") else f"{path}: {problem}"
 
 
-def _disks(*places: Location | None) -> list[str]:
-    return [disk for place in places if place for disk in sorted(place.disks)]
+def _disks(*locations: Location | None) -> list[str]:
+    return [disk for location in locations if location for disk in sorted(location.disks)]
 
 
-def _sharing(members: Mapping[Path, DiskScan]) -> dict[Path, Path]:
+def _find_shared(members: Mapping[Path, DiskScan]) -> dict[Path, Path]:
     first_on: dict[str, Path] = {}
     shares: dict[Path, Path] = {}
-    for path, seen in sorted(members.items()):
-        for disk in _disks(seen.location):
+    for path, scan in sorted(members.items()):
+        for disk in _disks(scan.location):
             if (first := first_on.setdefault(disk, path)) != path:
                 shares[path] = shares.get(first, first)
     return shares
 
 
-def _unsure(path: Path, doubt: str) -> str:
+def _mount_warning(path: Path, suspicion: str) -> str:
     remedy = (
         f"mount the disks; if they are lost, replace them by these directories: {_approval_command(path)}"
     )
-    return f"{path} is empty, and {doubt}; {remedy}"
+    return f"{path} is empty, and {suspicion}; {remedy}"
 
 
-def _of_two_clusters(one: DiskScan, other: DiskScan) -> bool:
-    """The keys count only without ids, because a disk may have missed a replacement of the key."""
-    if one.known.cluster_id and other.known.cluster_id:
-        return one.known.cluster_id != other.known.cluster_id
-    return bool(one.key_digests and other.key_digests) and one.key_digests.isdisjoint(other.key_digests)
+def _in_different_clusters(first: DiskScan, second: DiskScan) -> bool:
+    """Keys are compared only if an id is missing, because a disk may have missed a key rotation."""
+    if first.known.cluster_id and second.known.cluster_id:
+        return first.known.cluster_id != second.known.cluster_id
+    return bool(first.key_digests and second.key_digests) and first.key_digests.isdisjoint(second.key_digests)
 
 
-def _is_unchanged(now: DiskScan, then: DiskScan) -> bool:
-    return now.key == then.key and not now.known_location.stamp.is_remount_of(then.known_location.stamp)
+def _is_same_disk_and_mount(now: DiskScan, before: DiskScan) -> bool:
+    return now.key == before.key and not now.known_location.stamp.is_remount_of(before.known_location.stamp)
 
 
-def _mounting(point: str) -> str:
+def _mount_remedy(point: str) -> str:
     return f"mount it: `mount {shlex.quote(point)}`"
 
 
 def _approval_command(path: Path, *, create: bool = False, key_from: Path | None = None) -> str:
-    first = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
+    """The shell command that approves a directory, after creating it or copying the cluster key of `key_from` into it."""
+    preparation = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
     if key_from is not None:
         script = f"1e cat {shlex.quote(str(key_from / KEY_FILE))}"
-        first += f"{shlex.join(['sed', '-i', script, str(path / KEY_FILE)])} && "
-    return f"`{first}touch {shlex.quote(str(path / USE_FILE))}`"
+        preparation += f"{shlex.join(['sed', '-i', script, str(path / KEY_FILE)])} && "
+    return f"`{preparation}touch {shlex.quote(str(path / USE_FILE))}`"

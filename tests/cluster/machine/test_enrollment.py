@@ -135,7 +135,7 @@ def test_a_machine_founds_nothing_alone_if_a_cluster_may_exist(tmp_path: Path) -
 
     async def accept() -> None:
         with closing(NewDisk(LoopEnv(asyncio.get_running_loop()), config)) as disk:
-            await disk.accept(ring_of(disk.member, member(2)))
+            await disk.store_accepted(ring_of(disk.member, member(2)))
 
     asyncio.run(accept())
     with pytest.raises(StartupError, match=r"has agreed to found cluster .* give the same --join"):
