@@ -25,6 +25,8 @@ Planning
     disks             makes the plan from the scans, and prepares a directory for its peer
     roster_check      compares the scans with the roster: which disks are present, and which are absent
     triage            decides which directories get a peer
+    disk_sharing      finds directories that share a physical disk, and must not
+    exclusions        the messages for directories that get no peer
     peer_options      chooses the names, ports and other options of the peers
 
 Adding new disks

@@ -45,6 +45,8 @@ class DiskScan:
     """Why the directory is unsuitable, if the cause is in the configuration: wrong permissions, for example."""
     damage: str = ""
     """Why the directory cannot be used, if the cause may be in the disk."""
+    is_read_only: bool = False
+    """The `damage` is that a member's disk refuses writes. It can still be copied."""
     in_use: str = ""
     """Set if a peer is running there."""
     record: DiskRecord | None = None
@@ -121,7 +123,7 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
         if scan.exists and exists(path / datadir.PEER_FILE):
             scan = _scan_member(scan, path)
             if not scan.in_use and _refuses_writes(path / datadir.PEER_FILE):
-                return replace(scan, refusal="", damage=f"{path} is read-only")
+                return replace(scan, refusal="", damage=f"{path} is read-only", is_read_only=True)
             return replace(scan, refusal=_key_mismatch(scan, path, machine) or _peer_refusal(scan, path))
         return _scan_non_member(scan, path, machine)
     except PermissionError:

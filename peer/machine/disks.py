@@ -32,13 +32,14 @@ from peer.base.words import with_hardware
 from peer.errors import invalid_argument
 from peer.machine import roster
 from peer.machine.disk_scan import DiskScan, scan_disk
+from peer.machine.exclusions import ExcludedState, Exclusion, with_path
 from peer.machine.mounts import MountStamp, location_of
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.peer_options import PeerOptions
 from peer.machine.roster import DiskRecord, PendingJoin, Roster
 from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
-from peer.machine.triage import ExcludedState, Exclusion, Triage, with_path
+from peer.machine.triage import Triage
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory

@@ -1,44 +1,26 @@
-"""Decides which directories of a machine get a peer. For each of the others it gives the problem and a remedy.
+"""Decides which directories of a machine get a peer. `exclusions` has the messages for those that do not.
 
 The inputs are a scan of each directory, and the roster (the machine's list of its disks). The checks protect data: they
 exclude a directory if a peer there might write to a bare mount point, serve a stale copy, or put two copies on one disk.
-The operator overrides many of them by creating DIR/use-this-disk (`DiskScan.approved`). This module does no I/O. The rules
-DISK-1 to DISK-6 are in `disks`.
+The operator overrides several of them by creating DIR/use-this-disk (`DiskScan.approved`). "Rows" are a peer's database,
+which may be on another disk. This module does no I/O. The rules DISK-1 to DISK-6 are in `disks`.
 """
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Literal
 
-from peer.base.uncoded import DISK_READS
 from peer.errors import StartupError, invalid_argument
+from peer.machine import exclusions
 from peer.machine.disk_scan import DiskScan
+from peer.machine.disk_sharing import DiskSharing
+from peer.machine.exclusions import Exclusion
 from peer.machine.mounts import Location
 from peer.machine.roster import RosterEntry
 from peer.machine.roster_check import MIN_SIZE_RATIO, RosterCheck
 from peer.machine.settings import MachineConfig
-from peer.reports.advice import advice, step
-from peer.runtime.cluster_file import left_behind
-from peer.storage.datadir import KEY_FILE, MIRRORED_FILE, USE_FILE
-from ring.wishes import OFF
-
-ExcludedState = Literal["not_mounted", "failed", "waiting", "left"]
-"""A disk is "waiting" for the operator. It has "left" if it was replaced, or removed on request."""
-_CHECK_DISK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
-_RESTORE = advice(step("restore", otherwise="all disks of the cluster are lost for good"))["remedy"].rstrip(
-    "."
-)
-
-
-class Exclusion(NamedTuple):
-    """Why a path gets no peer. `problem` calls the path "it"."""
-
-    state: ExcludedState
-    problem: str
-    remedy: str
 
 
 class Triage:
@@ -56,6 +38,7 @@ class Triage:
         self.shares: dict[Path, Path] = {}
         """For a member on the same disk as an earlier one, the path of that one. Both are served."""
         self.may_bootstrap = False
+        """Whether the machine may create a new cluster."""
         self.mount_warning = ""
         """For a machine that remembers no disk: why its directories may be bare mount points, with the remedy."""
         self._refused: set[Path] = set()
@@ -64,7 +47,10 @@ class Triage:
         """The paths that keep the machine from starting."""
 
     def decide(self, failed: Mapping[Path, DiskScan]) -> None:
-        """For each peer that met an I/O error, `failed` has the scan from which it was started."""
+        """Run all checks. Raises if the machine must not start.
+
+        For each peer that met an I/O error, `failed` has the scan from which it was started.
+        """
         check = self._check
         self._refuse_overlaps()
         self._refuse_foreign_and_copied()
@@ -72,51 +58,32 @@ class Triage:
         for path, scan in list(self.served.items()):
             if not scan.member:
                 self._check_empty(path, scan)
+            elif check.present[path].retired:
+                self._exclude(path, self._why_retired(path, scan))
             elif path not in check.running:
                 self._check_member(path, scan, failed.get(path))
         self._exclude_split_brain()
-        self._refuse_shared_disks()
-        is_fresh = self._state_file is None and not check.previous.disks and not check.present
-        self.may_bootstrap = is_fresh and not self.excluded  # DISK-3
-        if is_fresh and not self._machine.trial and not any(scan.approved for scan in self.served.values()):
-            suspicions = (
-                (path, self._why_not_a_new_disk(path, scan, 0)) for path, scan in self.served.items()
-            )
-            self.mount_warning = next(
-                (_mount_warning(path, suspicion) for path, suspicion in suspicions if suspicion), ""
-            )
-        if not (
-            self.may_bootstrap or self._machine.join or any(scan.member for scan in self.served.values())
-        ):
-            self._exclude_for_lack_of_cluster()
-        if is_fresh:
-            self._fatal += [
-                path for path, exclusion in self.excluded.items() if exclusion.state == "not_mounted"
-            ]
-        if not self.served and all(exclusion.state == "waiting" for exclusion in self.excluded.values()):
-            self._fatal += self.excluded
-        for path, exclusion in self.excluded.items():
-            if not (self.served or is_fresh or exclusion.state == "left" or path in self._refused):
-                remedy = exclusion.remedy.replace(
-                    _CHECK_DISK, f"{_CHECK_DISK} if other machines have the data"
-                )
-                if DISK_READS.match(exclusion.problem):
-                    remedy += ". If it stays read-only, copy all of it to a new disk (`cp -a`), and mount that in its place"
-                self.excluded[path] = exclusion._replace(remedy=f"{remedy}. {_RESTORE}")
-        if self._fatal and not check.running:
-            path = self._fatal[0]
-            message = f"{with_path(path, self.excluded[path].problem)}; {self.excluded[path].remedy}"
-            is_permanent = path in self._refused and not check.scans[path].in_use
-            raise invalid_argument(message) if is_permanent else StartupError(message)
+        self._check_shared_disks()
 
-    def _exclude(self, path: Path, state: ExcludedState, problem: str, remedy: str = "") -> None:
-        if not remedy:  # a message of the form "PATH is ...; remedy"
-            problem, _, remedy = problem.rpartition("; ") if "; " in problem else (problem, "", _CHECK_DISK)
-            problem = f"it{problem.removeprefix(str(path))}" if problem.startswith(f"{path} ") else problem
-        self.excluded[path] = Exclusion(state, problem, remedy)
+        is_new_machine = self._state_file is None and not check.previous.disks and not check.present
+        if is_new_machine:
+            self.may_bootstrap = not self.excluded  # DISK-3
+            self.mount_warning = self._find_mount_warning()
+        self._exclude_if_no_cluster()
+        if is_new_machine:
+            self._fatal += self._paths_in_state("not_mounted")
+        elif not self.served:
+            self._add_last_resort()
+        if not self.served and self._paths_in_state("waiting") == list(self.excluded):
+            self._fatal += self.excluded
+        if self._fatal and not check.running:
+            self._raise_for(self._fatal[0])
+
+    def _exclude(self, path: Path, exclusion: Exclusion) -> None:
+        self.excluded[path] = exclusion
         self.served.pop(path, None)
 
-    def _refuse(self, path: Path, problem: str, remedy: str = "", *, always_fatal: bool = False) -> None:
+    def _refuse(self, path: Path, exclusion: Exclusion, *, always_fatal: bool = False) -> None:
         """Exclude a path as bad input, which keeps the machine from starting.
 
         If the path has served before, a disk is the likelier cause, so the other disks start (DISK-5).
@@ -124,105 +91,79 @@ class Triage:
         self._refused.add(path)
         if always_fatal or not self._check.was_used(path):
             self._fatal.append(path)
-        self._exclude(path, "waiting", problem, remedy)
+        self._exclude(path, exclusion)
+
+    # --- directories that conflict. Of two, the earlier one in `served` is kept.
 
     def _refuse_overlaps(self) -> None:
         kept: dict[Path, Location] = {}
         for path, scan in list(self.served.items()):
-            if (location := scan.location) is None:
+            if scan.location is None:
                 continue
-            other = next(
-                (
-                    earlier
-                    for earlier, there in kept.items()
-                    if there.contains(location) or location.contains(there)
-                ),
-                None,
-            )
-            if other is None:
-                kept[path] = location
-            elif kept[other].contains(location) and location.contains(kept[other]):
-                self._refuse(path, f"it is the same directory as {other}", "give each directory once")
+            if overlap := _find_overlap(scan.location, kept):
+                self._refuse(path, overlap)
             else:
-                problem = (
-                    f"it lies inside {other}" if kept[other].contains(location) else f"it contains {other}"
-                )
-                self._refuse(path, problem, "give directories that lie side by side")
+                kept[path] = scan.location
 
     def _refuse_foreign_and_copied(self) -> None:
-        check = self._check
         kept: dict[Path, DiskScan] = {}
-        for path, scan in [(path, scan) for path, scan in self.served.items() if scan.member]:
-            ours, theirs, entry = check.previous.cluster, scan.known.cluster_id, check.previous_entry(scan)
-            foreign = [earlier for earlier, other in kept.items() if _in_different_clusters(scan, other)]
-            copied = [
-                earlier
-                for earlier, other in kept.items()
-                if other.member == scan.member
-                or other.key == scan.key
-                or (entry and entry == check.previous_entry(other))
-            ]
+        for path, scan in list(self.served.items()):
+            if not scan.member:
+                continue
+            ours, theirs = self._check.previous.cluster, scan.known.cluster_id
+            foreign = [earlier for earlier in kept if _in_different_clusters(scan, kept[earlier])]
+            originals = [earlier for earlier in kept if self._is_same_member(scan, kept[earlier])]
             if foreign:
-                problem = f"it belongs to another cluster than {foreign[0]}"
-                self._refuse(
-                    path,
-                    problem,
-                    "give only the disks of one cluster",
-                    always_fatal=not check.is_machine_certain,
-                )
+                # If it is unclear which of the two belongs here, neither may start.
+                is_unclear = not self._check.is_machine_certain
+                self._refuse(path, exclusions.other_cluster_than_disk(foreign[0]), always_fatal=is_unclear)
             elif ours and theirs and ours != theirs:
-                alternative = (
-                    f", or remove {self._state_file} if this machine is to serve that cluster"
-                    if self._state_file
-                    else ""
-                )
-                self._refuse(
-                    path,
-                    f"it belongs to cluster {theirs}, and this machine to {ours}",
-                    f"leave it out{alternative}",
-                )
-            elif copied:
-                problem = f"it holds the same peer as {copied[0]}, {scan.name}, so one is a copy"
-                self._refuse(path, problem, "leave the older one out")
+                self._refuse(path, exclusions.other_cluster_than_machine(theirs, ours, self._state_file))
+            elif originals:
+                self._refuse(path, exclusions.copy_of(originals[0], scan.name))
             else:
                 kept[path] = scan
 
+    def _is_same_member(self, first: DiskScan, second: DiskScan) -> bool:
+        if first.member == second.member or first.key == second.key:
+            return True
+        entry = self._check.previous_entry(first)
+        return entry is not None and entry == self._check.previous_entry(second)
+
+    # --- members
+
     def _check_member(self, path: Path, scan: DiskScan, scan_before_error: DiskScan | None) -> None:
-        retired = self._check.present[path].retired
         has_failed = scan_before_error is not None and _is_same_disk_and_mount(scan, scan_before_error)
-        if retired and scan.known.left and not scan.approved:
-            remedy = f"leave it out; or let it join again: {_approval_command(path, key_from=self._newer_key_source(scan))}"
-            self._exclude(path, "left", f"its peer {scan.name} was removed on request", remedy)
-        elif retired and self._may_have_unique_writes(scan):  # DISK-6
-            self._keep_for_export(path)
-        elif retired:
-            remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
-            self._exclude(path, "left", f"its peer {scan.name} was replaced by another disk", remedy)
-        elif scan.in_use or (scan.refusal and (scan.approved or not has_failed)):
-            self._refuse(path, scan.refusal or scan.in_use)
+        # After an I/O error, the disk is the likely cause of a refusal, so report the error instead.
+        if scan.in_use or (scan.refusal and (scan.approved or not has_failed)):
+            self._refuse(path, exclusions.unusable(path, scan))
         elif scan.damage:
-            self._exclude(path, "failed", scan.damage)
+            self._exclude(path, exclusions.damaged(path, scan))
         elif scan.approved:
             return
         elif scan.lost_rows:
-            remedy = f"mount their disk; if that is lost, {self._remedy_for_lost_rows(path, scan)}"
-            self._exclude(path, "not_mounted", f"its rows are missing at {scan.lost_rows}", remedy)
+            self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks(scan)))
         elif scan.marked_failed or has_failed:  # DISK-4
-            remedy = f"{_CHECK_DISK}; to go on with it as it is: {_approval_command(path)}"
-            where = ""
-            if scan.rows:
-                where = f", here or at its rows in {scan.rows.real.parent}"
-                remedy = f"see in `dmesg` which disk has failed, and mount it again; then {_approval_command(path)}"
-            self._exclude(path, "failed", f"its peer {scan.name} has met an I/O error{where}", remedy)
+            self._exclude(path, exclusions.io_error(path, scan))
 
-    def _remedy_for_lost_rows(self, path: Path, scan: DiskScan) -> str:
+    def _rows_on_other_disks(self, scan: DiskScan) -> Literal["all", "some", "none"]:
+        """How much of a member's lost database the rest of the cluster surely has."""
         ring = scan.known
-        lost = ring.members & {other.member for other in self._check.scans.values() if other.lost_rows}
-        if lost and lost == ring.members:
-            return "no other disk has the rows, so no object can be read: restore a backup into a new cluster"
-        if len(lost) > 1 and ring.zones < ring.replicas:
-            return 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md'
-        return f"let the peer copy them from the others: {_approval_command(path)}"
+        without_rows = ring.members & {
+            other.member for other in self._check.scans.values() if other.lost_rows
+        }
+        if without_rows and without_rows == ring.members:
+            return "none"
+        if len(without_rows) > 1 and ring.zones < ring.replicas:
+            return "some"
+        return "all"
+
+    def _why_retired(self, path: Path, scan: DiskScan) -> Exclusion:
+        if scan.known.left and not scan.approved:
+            return exclusions.removed(path, scan.name, self._newer_key_source(scan))
+        if self._may_have_unique_writes(scan):  # DISK-6
+            return exclusions.diverged(path, scan)
+        return exclusions.replaced(scan.name)
 
     def _newer_key_source(self, scan: DiskScan) -> Path | None:
         """If the scanned disk has missed a rotation of the cluster key, return a disk that has the current key."""
@@ -230,189 +171,145 @@ class Triage:
         current_keys = self.served[newest].key_digests
         return newest if current_keys and current_keys.isdisjoint(scan.key_digests) else None
 
+    def _may_have_unique_writes(self, scan: DiskScan) -> bool:
+        """Whether a replaced disk may have writes that the others lack.
+
+        That takes an override: the operator has forced a new ring after a majority was lost. An override raises the ring's
+        generation, and is the only way to replace a ring's last member.
+        """
+        ring = scan.known
+        if ring.members == {scan.member}:
+            return True
+        other_rings = [self._check.scans[path].known for path in self._check.present]
+        if any(other.generation != ring.generation for other in other_rings):
+            return True
+        return bool(ring.generation) and any(ring.members.isdisjoint(other.members) for other in other_rings)
+
     def _exclude_split_brain(self) -> None:
         """If two disks remember rings without a common member, serve only one side (DISK-6)."""
-        check = self._check
+        running = self._check.running
         rings = {path: scan.known for path, scan in self.served.items() if scan.member in scan.known.members}
+        if not rings:
+            return
         local_members = {scan.member for scan in self.served.values()}
         with_majority = {
             path for path, ring in rings.items() if 2 * len(ring.members & local_members) > len(ring.members)
         }
-        if not rings:
-            return
         # The ring that is answering clients wins, or else the newest one.
-        winner = max(
-            rings, key=lambda path: (path in with_majority and path in check.running, rings[path].order)
-        )
+        winner = rings[
+            max(rings, key=lambda path: (path in with_majority and path in running, rings[path].order))
+        ]
         for path, ring in rings.items():
-            # Another ring is merely stale if it has no majority here, and no operator has ever overridden a lost
-            # majority, which raises the generation.
-            may_diverge = path in with_majority or ring.generation or rings[winner].generation
-            if may_diverge and path not in check.running and ring.members.isdisjoint(rings[winner].members):
-                self._keep_for_export(path)
+            # Another ring is merely stale if it has no majority here, and there has never been an override.
+            may_diverge = path in with_majority or ring.generation or winner.generation
+            if may_diverge and path not in running and ring.members.isdisjoint(winner.members):
+                self._exclude(path, exclusions.diverged(path, self._check.scans[path]))
 
-    def _may_have_unique_writes(self, scan: DiskScan) -> bool:
-        """Whether a replaced disk may have writes that the others lack, because an operator has overridden its ring.
-
-        An override raises the ring's generation, and is the only way to replace a ring's last member.
-        """
-        ring = scan.known
-        other_rings = (self._check.scans[path].known for path in self._check.present)
-        return ring.members == {scan.member} or any(
-            other.generation != ring.generation
-            or (ring.generation and ring.members.isdisjoint(other.members))
-            for other in other_rings
-        )
-
-    def _keep_for_export(self, path: Path) -> None:
-        scan = self._check.scans[path]
-        self._exclude(path, "waiting", *left_behind(path, alone=scan.known.members == {scan.member}))
+    # --- empty directories
 
     def _check_empty(self, path: Path, scan: DiskScan) -> None:
         check, rows = self._check, self._machine.rows
         dead = check.missing_at(path)
-        # A pending join that ignores the dead disk was written to the bare mount point while no disk was mounted.
-        pending_join = (
-            scan.pending_join if scan.pending_join and (dead is None or scan.pending_join.replaces) else None
-        )
+        pending_join = scan.pending_join
+        if pending_join and dead and not pending_join.replaces:
+            pending_join = None  # it ignores the dead disk, so it was written here while no disk was mounted
         is_intended = scan.approved or pending_join is not None
-        if not is_intended and (mount := check.missing_mount(path, scan.location)):  # DISK-2
-            where = "there" if mount == str(path) else f"at {mount}"
-            self._exclude(path, "not_mounted", f"no disk is mounted {where}", _mount_remedy(mount))
+        if not is_intended and (mount_point := check.missing_mount(path, scan.location)):  # DISK-2
+            self._exclude(path, exclusions.not_mounted(path, mount_point))
         elif scan.damage:
-            self._exclude(path, "failed", scan.damage)
+            self._exclude(path, exclusions.damaged(path, scan))
         elif scan.refusal or scan.in_use:
-            self._refuse(path, scan.refusal or scan.in_use)
+            self._refuse(path, exclusions.unusable(path, scan))
         elif not scan.exists and self._machine.join:
-            remedy = (
-                f"mount its disk, or create it, which --join never does: `mkdir -p {shlex.quote(str(path))}`"
-            )
-            self._exclude(path, "not_mounted", "it does not exist", remedy)
-        elif rows and not is_intended and (mount := check.missing_mount(rows, scan.rows)):
-            self._exclude(
-                path, "not_mounted", f"no disk is mounted at {mount}, for its rows", _mount_remedy(mount)
-            )
-        elif pending_join is not None:
+            self._exclude(path, exclusions.does_not_exist(path))
+        elif rows and not is_intended and (mount_point := check.missing_mount(rows, scan.rows)):
+            self._exclude(path, exclusions.rows_not_mounted(mount_point))
+        elif pending_join:
             if pending_join.replaces in check.absent:
                 self.replaces[path] = check.absent[pending_join.replaces]
-        elif (
-            dead is not None
-            and not is_intended
-            and (suspicion := self._why_not_a_new_disk(path, scan, dead.total_bytes))
-        ):
-            command = _approval_command(path, create=not scan.exists)
-            remedy = (
-                f"mount the disk of {dead.name}; if that is lost, replace it by this directory: {command}"
-            )
+        elif dead:
+            self._check_replacement(path, scan, dead)
+
+    def _check_replacement(self, path: Path, scan: DiskScan, dead: RosterEntry) -> None:
+        if not scan.approved and (suspicion := self._why_not_a_new_disk(path, scan, dead.total_bytes)):
             self._unconfirmed_replacements.append(path)
-            self._exclude(path, "waiting", f"it is empty where {dead.name} was, but {suspicion}", remedy)
-        elif dead is not None:
+            self._exclude(path, exclusions.unconfirmed_replacement(path, scan, dead.name, suspicion))
+        else:
             self.replaces[path] = dead
 
-    def _why_not_a_new_disk(self, path: Path, scan: DiskScan, dead_bytes: int) -> str:
+    def _why_not_a_new_disk(self, path: Path, scan: DiskScan, dead_bytes: int = 0) -> str:
         """Return a sign that an empty directory is not a new disk in place of a dead one, or "".
 
         Being a mount point proves nothing, because in a container the directory always is one.
         """
+        location = scan.known_location
         for other_path, other in self._check.scans.items():
-            if other_path != path and other.location and other.location.pool == scan.known_location.pool:
-                return f"shares its file system with {other_path}"
+            if other_path != path and other.location and other.location.pool == location.pool:
+                return exclusions.shares_file_system(other_path)
         if not scan.has_own_file_system:
-            return "its file system holds other files"
-        if scan.known_location.total_bytes < MIN_SIZE_RATIO * dead_bytes:
-            return f"has only {scan.known_location.total_bytes * 100 // dead_bytes} % of that disk's size"
+            return exclusions.HOLDS_OTHER_FILES
+        if location.total_bytes < MIN_SIZE_RATIO * dead_bytes:
+            return exclusions.too_small(location.total_bytes, dead_bytes)
         return ""
 
-    def _refuse_shared_disks(self) -> None:
-        """Refuse a new directory if one disk could then hold two copies, or two fragments, of the same data."""
-        machine, check = self._machine, self._check
+    def _check_shared_disks(self) -> None:
+        """Refuse a new directory that could fail together with another one. Members only get a warning."""
+        check = self._check
         members = {path: check.scans[path] for path, entry in check.present.items() if not entry.retired}
-        rings = [scan.known for scan in members.values()]
-        replicas = max([machine.given.get("replicas", 3), *(ring.replicas for ring in rings)])
-        zones = max([len(set(machine.join)) + (not self._is_listed), *(ring.zones for ring in rings)])
-        codes = [ring.code for ring in rings] or [machine.code]
-        coded = any(code not in ("", OFF) for code in codes) and not machine.trial
-        data_on = {disk: path for path, scan in members.items() for disk in _disks(scan.location)}
-        data_or_rows_on = {
-            disk: path for path, scan in members.items() for disk in _disks(scan.location, scan.rows)
-        }
-        if not machine.trial and (coded or zones < replicas):
-            self.shares = _find_shared({path: members[path] for path in members if path in self.served})
-        for path, scan in [(path, scan) for path, scan in self.served.items() if not scan.member]:
-            data_disks, all_disks = (
-                _disks(scan.location),
-                _disks(scan.location, None if scan.mirrored_rows else scan.rows),
-            )
-            shared = next((disk for disk in all_disks if disk in data_or_rows_on), None)
-            around_rows = [
-                other_path
-                for other_path, other in check.scans.items()
-                if scan.rows and other.location and other.known_location.contains(scan.rows)
-            ]
-            if around_rows:
-                self._refuse(
-                    path,
-                    f"--rows {machine.rows} lies inside {around_rows[0]}",
-                    "give a directory beside the disks",
-                )
-            elif coded and (
-                neighbour := next((data_on[disk] for disk in data_disks if disk in data_on), None)
-            ):
-                problem = f"it shares a disk with {neighbour}, so two fragments could be lost at once"
-                self._refuse(path, problem, "give each its own disk, or accept that with --trial")
-            elif shared is None or machine.trial or zones >= replicas:
-                data_or_rows_on |= dict.fromkeys(all_disks, path)
-                data_on |= dict.fromkeys(data_disks, path)
-            else:
-                subject = "it shares a disk" if shared in data_disks else "its rows would share a disk"
-                remedy = f"give each its own disk, name {replicas} machines with --join, or accept that with --trial"
-                if shared not in data_disks and machine.rows:
-                    remedy = (
-                        f"if {machine.rows} is a mirror, say so: `touch {shlex.quote(str(machine.rows / MIRRORED_FILE))}`."
-                        " Otherwise its failure can lose every object: leave out --rows, or accept that with --trial"
-                    )
-                self._refuse(
-                    path,
-                    f"{subject} with {data_or_rows_on[shared]}, so two copies could be lost at once",
-                    remedy,
-                )
+        sharing = DiskSharing(self._machine, members, is_listed=self._is_listed)
+        self.shares = sharing.members_at_risk(self.served)
+        for path, scan in list(self.served.items()):
+            if not scan.member and (exclusion := self._check_rows_location(scan) or sharing.add(path, scan)):
+                self._refuse(path, exclusion)
 
-    def _exclude_for_lack_of_cluster(self) -> None:
-        """The new disks have no cluster to join, and may not create one."""
+    def _check_rows_location(self, scan: DiskScan) -> Exclusion | None:
+        for other_path, other in self._check.scans.items():
+            if scan.rows and other.location and other.location.contains(scan.rows):
+                return exclusions.rows_inside(self._machine.rows, other_path)
+        return None
+
+    # --- the machine as a whole
+
+    def _find_mount_warning(self) -> str:
+        if self._machine.trial or any(scan.approved for scan in self.served.values()):
+            return ""
+        for path, scan in self.served.items():
+            if suspicion := self._why_not_a_new_disk(path, scan):
+                return exclusions.mount_warning(path, suspicion)
+        return ""
+
+    def _exclude_if_no_cluster(self) -> None:
+        """Exclude the new disks if they have no cluster to join, and may not create one."""
+        if self.may_bootstrap or self._machine.join or any(scan.member for scan in self.served.values()):
+            return
         for path in (*self.served, *self._unconfirmed_replacements):
-            if self._state_file is not None:
-                problem = f"it is empty, but {self._state_file} says that this machine has served a cluster"
-                remedy = "mount its disks, or name another machine with --join; to found a new cluster, remove that file"
-            else:
-                problem = "it is empty, and the cluster may be on a disk that cannot be used now"
-                remedy = "mend the other disks first, or name another machine with --join"
-            self._exclude(path, "waiting", problem, remedy)
+            self._exclude(path, exclusions.no_cluster_to_join(self._state_file))
+
+    def _add_last_resort(self) -> None:
+        for path, exclusion in self.excluded.items():
+            if exclusion.state != "left" and path not in self._refused:
+                self.excluded[path] = exclusions.with_last_resort(exclusion)
+
+    def _paths_in_state(self, state: exclusions.ExcludedState) -> list[Path]:
+        return [path for path, exclusion in self.excluded.items() if exclusion.state == state]
+
+    def _raise_for(self, path: Path) -> None:
+        """Raise Invalid for bad input, and StartupError if the cause may pass by itself."""
+        exclusion = self.excluded[path]
+        message = f"{exclusions.with_path(path, exclusion.problem)}; {exclusion.remedy}"
+        if path in self._refused and not self._check.scans[path].in_use:
+            raise invalid_argument(message)
+        raise StartupError(message)
 
 
-def with_path(path: Path, problem: str) -> str:
-    """Make the path the subject of the problem."""
-    return f"{path}{problem.removeprefix('it')}" if problem.startswith("it ") else f"{path}: {problem}"
-
-
-def _disks(*locations: Location | None) -> list[str]:
-    return [disk for location in locations if location for disk in sorted(location.disks)]
-
-
-def _find_shared(members: Mapping[Path, DiskScan]) -> dict[Path, Path]:
-    first_on: dict[str, Path] = {}
-    shares: dict[Path, Path] = {}
-    for path, scan in sorted(members.items()):
-        for disk in _disks(scan.location):
-            if (first := first_on.setdefault(disk, path)) != path:
-                shares[path] = shares.get(first, first)
-    return shares
-
-
-def _mount_warning(path: Path, suspicion: str) -> str:
-    remedy = (
-        f"mount the disks; if they are lost, replace them by these directories: {_approval_command(path)}"
-    )
-    return f"{path} is empty, and {suspicion}; {remedy}"
+def _find_overlap(location: Location, others: Mapping[Path, Location]) -> Exclusion | None:
+    for other_path, other in others.items():
+        is_inner, is_outer = other.contains(location), location.contains(other)
+        if is_inner and is_outer:
+            return exclusions.same_directory(other_path)
+        if is_inner or is_outer:
+            return exclusions.nested(other_path, is_inner=is_inner)
+    return None
 
 
 def _in_different_clusters(first: DiskScan, second: DiskScan) -> bool:
@@ -424,16 +321,3 @@ def _in_different_clusters(first: DiskScan, second: DiskScan) -> bool:
 
 def _is_same_disk_and_mount(now: DiskScan, before: DiskScan) -> bool:
     return now.key == before.key and not now.known_location.stamp.is_remount_of(before.known_location.stamp)
-
-
-def _mount_remedy(point: str) -> str:
-    return f"mount it: `mount {shlex.quote(point)}`"
-
-
-def _approval_command(path: Path, *, create: bool = False, key_from: Path | None = None) -> str:
-    """The shell command that approves a directory, after creating it or copying the cluster key of `key_from` into it."""
-    preparation = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
-    if key_from is not None:
-        script = f"1e cat {shlex.quote(str(key_from / KEY_FILE))}"
-        preparation += f"{shlex.join(['sed', '-i', script, str(path / KEY_FILE)])} && "
-    return f"`{preparation}touch {shlex.quote(str(path / USE_FILE))}`"

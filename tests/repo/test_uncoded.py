@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from peer.base import uncoded
+from peer.machine.exclusions import approval_command
 from peer.machine.supervisor import _HANGS
-from peer.machine.triage import _approval_command
 from tests import ROOT
 
 
@@ -51,4 +51,4 @@ def test_a_disk_that_hangs_is_recognised() -> None:
 
 
 def test_the_command_that_accepts_a_disk_is_recognised() -> None:
-    assert uncoded.DISK_CONSENT.fullmatch(_approval_command(Path("/mnt/disk 1"), create=True))
+    assert uncoded.DISK_CONSENT.fullmatch(approval_command(Path("/mnt/disk 1"), create=True))

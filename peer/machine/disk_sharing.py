@@ -1,0 +1,75 @@
+"""Finds directories of a machine that are on the same physical disk, if losing that disk would lose data twice.
+
+A machine is one zone. With at least as many zones as replicas it holds at most one copy of an object, so its directories
+may share a disk. With an erasure code it may still hold several fragments of one object. `--trial` accepts both risks.
+A directory's "rows" are its database, which `--rows` can put on another disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from peer.machine import exclusions
+from peer.machine.disk_scan import DiskScan
+from peer.machine.exclusions import Exclusion
+from peer.machine.mounts import Location
+from peer.machine.settings import MachineConfig
+from ring.wishes import OFF
+
+
+class DiskSharing:
+    """Tracks which directory uses which disk. It starts with the `members`, and new directories are added one by one."""
+
+    def __init__(self, machine: MachineConfig, members: Mapping[Path, DiskScan], *, is_listed: bool) -> None:
+        """`is_listed` means that `--join` names this machine."""
+        self._members, self._rows = members, machine.rows
+        rings = [scan.known for scan in members.values()]
+        self._replicas = max([machine.given.get("replicas", 3), *(ring.replicas for ring in rings)])
+        machine_count = len(set(machine.join)) + (not is_listed)
+        zones = max([machine_count, *(ring.zones for ring in rings)])
+        codes = [ring.code for ring in rings] or [machine.code]
+        self._separates_fragments = not machine.trial and any(code not in ("", OFF) for code in codes)
+        self._separates_copies = not machine.trial and zones < self._replicas
+        self._data_on: dict[str, Path] = {}
+        self._data_or_rows_on: dict[str, Path] = {}
+        for path, scan in members.items():
+            self._record(path, _disks(scan.location), _disks(scan.rows))
+
+    def members_at_risk(self, served: Collection[Path]) -> dict[Path, Path]:
+        """Map each served member that should not share its disk to the first member on that disk."""
+        if not (self._separates_fragments or self._separates_copies):
+            return {}
+        first_on: dict[str, Path] = {}
+        shares: dict[Path, Path] = {}
+        for path in sorted(self._members.keys() & served):
+            for disk in _disks(self._members[path].location):
+                if (first := first_on.setdefault(disk, path)) != path:
+                    shares[path] = shares.get(first, first)
+        return shares
+
+    def add(self, path: Path, scan: DiskScan) -> Exclusion | None:
+        """Add a new directory, or return why it must not be used."""
+        data_disks = _disks(scan.location)
+        rows_disks = [] if scan.mirrored_rows else _disks(scan.rows)
+        if self._separates_fragments and (other := _first_user(data_disks, self._data_on)):
+            return exclusions.fragments_share_disk(other)
+        if self._separates_copies:
+            if other := _first_user(data_disks, self._data_or_rows_on):
+                return exclusions.copies_share_disk(other, self._replicas)
+            if other := _first_user(rows_disks, self._data_or_rows_on):
+                return exclusions.rows_share_disk(other, self._replicas, self._rows)
+        self._record(path, data_disks, rows_disks)
+        return None
+
+    def _record(self, path: Path, data_disks: list[str], rows_disks: list[str]) -> None:
+        self._data_on |= dict.fromkeys(data_disks, path)
+        self._data_or_rows_on |= dict.fromkeys(data_disks + rows_disks, path)
+
+
+def _disks(location: Location | None) -> list[str]:
+    return sorted(location.disks) if location else []
+
+
+def _first_user(disks: list[str], users: Mapping[str, Path]) -> Path | None:
+    return next((users[disk] for disk in disks if disk in users), None)
