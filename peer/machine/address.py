@@ -13,7 +13,7 @@ ADDRESS-2  The new address is on the same interface as the old one. Failing that
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from peer.base.addresses import is_address, is_loopback
 from peer.machine.disk_scan import DiskScan
@@ -93,17 +93,17 @@ class AdvertisedAddress:
                 )
                 self._old_addresses = interface_of
                 return address
-        # The address is lost (ADDRESS-2). Right after a start its interface is known only if that is a VPN. Otherwise
-        # assume the interface that leads to the other machines.
-        interfaces = (
-            [self._interface]
-            if self._interface
-            else [interface_of.get(source_towards(ip)) for ip in self._other_machines]
-        )
-        on_same_interface = [ip for name in interfaces for ip in interface_of if interface_of[ip] == name]
-        appeared = [
-            ip for ip, name in interface_of.items() if ip not in self._old_addresses and not is_virtual(name)
-        ]
-        return next(
-            iter(on_same_interface if is_virtual(self._interface) else on_same_interface + appeared), ""
-        )
+        return self._find_successor(interface_of)
+
+    def _find_successor(self, interface_of: Mapping[str, str]) -> str:
+        """Choose a replacement for the lost address (ADDRESS-2)."""
+        # Right after a start, its interface is known only if that is a VPN. Otherwise assume the one that leads to the
+        # other machines.
+        interfaces: list[str | None] = [self._interface]
+        if not self._interface:
+            interfaces = [interface_of.get(source_towards(ip)) for ip in self._other_machines]
+        candidates = [ip for name in interfaces for ip in interface_of if interface_of[ip] == name]
+        if not is_virtual(self._interface):
+            appeared = [ip for ip in interface_of if ip not in self._old_addresses]
+            candidates += [ip for ip in appeared if not is_virtual(interface_of[ip])]
+        return candidates[0] if candidates else ""

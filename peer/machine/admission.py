@@ -49,35 +49,23 @@ async def wait_for_admission(
         ring, seeds = await bootstrap.find_cluster()
         if ring is not None and any(ring.member(disk.member.id) for disk in disks):
             return ring
-        former_members = [
-            member
-            for member in (ring.members if ring else ())
-            if _was_on_this_machine(member, disks, has_unique_zone)
-        ]
-        if mount_warning and guess_replacements and former_members:
-            names = ", ".join(sorted(member.name for member in former_members))
-            bootstrap.report_problems(
-                {seeds[0]: f"its cluster has {names} on this machine, but {mount_warning}"}
-            )
+        if ring is None:  # version 0.8.0 and older do not show their ring, and admit one disk at a time
+            arrivals = disks[:1]
+        elif (
+            mount_warning and guess_replacements and (names := _former_members(ring, disks, has_unique_zone))
+        ):
+            problem = f"its cluster has {', '.join(names)} on this machine, but {mount_warning}"
+            bootstrap.report_problems({seeds[0]: problem})
             await env.sleep(RETRY.most_s)
             continue
-        # Version 0.8.0 and older do not show their ring, and admit one disk at a time.
-        arrivals = (
-            disks[:1]
-            if ring is None
-            else plan_arrivals(
+        else:
+            arrivals = plan_arrivals(
                 disks, ring, guess_replacements=guess_replacements, has_unique_zone=has_unique_zone
             )
-        )
         problems: dict[HostPort, str] = {}
         try:
-            for seed in seeds:
-                answer = await join.ask(peers, *seed, join.request(arrivals), join.JOIN_CALL_S)
-                if isinstance(answer, Epoch):
-                    return answer
-                problems[seed] = f"it does not admit this machine's disks yet ({answer})"
-                if answer.code == join.UNDER_WAY:
-                    break
+            if (epoch := await _ask_seeds(peers, seeds, arrivals, problems)) is not None:
+                return epoch
         except join.NotAdmitted as error:
             # The member to replace is alive, or is no longer in the ring. Try again without replacing it.
             if error.why == "StillAlive" and guess_replacements:
@@ -92,6 +80,20 @@ async def wait_for_admission(
         await env.sleep(next(pauses))
 
 
+async def _ask_seeds(
+    peers: join.Caller, seeds: Sequence[HostPort], arrivals: Sequence[Arrival], problems: dict[HostPort, str]
+) -> Epoch | None:
+    """Ask one seed after the other to admit the disks. Add the answers of those that do not to `problems`."""
+    for seed in seeds:
+        answer = await join.ask(peers, *seed, join.request(arrivals), join.JOIN_CALL_S)
+        if isinstance(answer, Epoch):
+            return answer
+        problems[seed] = f"it does not admit this machine's disks yet ({answer})"
+        if answer.code == join.UNDER_WAY:  # the ring is changing, so the other seeds would refuse, too
+            break
+    return None
+
+
 def plan_arrivals(
     disks: Sequence[Arrival], ring: Epoch, *, guess_replacements: bool, has_unique_zone: bool
 ) -> list[Arrival]:
@@ -103,12 +105,10 @@ def plan_arrivals(
     unreplaced = list(ring.members)
     arrivals = []
     for new, name_or_id, _ in sorted(disks, key=lambda disk: not disk.instead):  # named replacements first
-        old = (
-            next((member for member in unreplaced if name_or_id in (member.id, member.name)), None)
-            if name_or_id
-            else None
-        )
-        if guess_replacements and not name_or_id:
+        old = None
+        if name_or_id:
+            old = next((member for member in unreplaced if name_or_id in (member.id, member.name)), None)
+        elif guess_replacements:
             old = next((member for member in unreplaced if _can_replace(new, member, has_unique_zone)), None)
         unreplaced = [member for member in unreplaced if member is not old]
         arrivals.append(Arrival(new, old.id if old else ""))
@@ -132,8 +132,13 @@ def _with_free_name(member: Member, taken_names: Collection[str]) -> Member:
     return replace(member, name=f"{stem}-{member.id[:_ID_DIGITS]}")
 
 
-def _was_on_this_machine(old: Member, disks: Sequence[Arrival], has_unique_zone: bool) -> bool:
-    return any(_has_address_or_name_of(disk.member, old, has_unique_zone) for disk in disks)
+def _former_members(ring: Epoch, disks: Sequence[Arrival], has_unique_zone: bool) -> list[str]:
+    """Return the names of the ring's members that seem to have been on this machine."""
+    return sorted(
+        old.name
+        for old in ring.members
+        if any(_has_address_or_name_of(disk.member, old, has_unique_zone) for disk in disks)
+    )
 
 
 def _can_replace(new: Member, old: Member, has_unique_zone: bool) -> bool:

@@ -122,50 +122,24 @@ def make_plan(
         path: scans.get(path) or DiskScan(damage=f"{path} does not answer") for path in machine.paths
     }
     state_copy = roster.read_state_copy(machine.state)
-    check = RosterCheck(
-        all_scans, running, [copy for copy in (previous and previous.roster, state_copy) if copy]
-    )
-    triage = Triage(
-        machine,
-        check,
-        identity.listed,
-        machine.state / roster.NOTE_FILE if machine.state and state_copy else None,
-    )
+    state_file = machine.state / roster.NOTE_FILE if machine.state and state_copy else None
+    own_rosters = [copy for copy in (previous and previous.roster, state_copy) if copy]
+    check = RosterCheck(all_scans, running, own_rosters)
+    triage = Triage(machine, check, identity.listed, state_file)
     triage.decide(failed)
     options = PeerOptions(machine, identity, check, triage.served, triage.replaces)
     peers = {path: options.for_peer(path) for path in triage.served}
     for path in peers.keys() & check.present.keys():
         check.present[path] = msgspec.structs.replace(check.present[path], peer_port=peers[path].peer_port)
     new_roster = check.updated_roster(options.zone, options.ports, machine.rows)
-
-    def plan_disk(path: Path) -> DiskPlan:
-        if path in triage.excluded:
-            return _plan_excluded(path, triage.excluded[path], check)
-        peer, replaced = peers[path], triage.replaces.get(path)
-        if path in check.present:
-            entry, shares = check.present[path], str(triage.shares.get(path, ""))
-            record = DiskRecord(new_roster, key=entry.key)
-            return DiskPlan(
-                path, "member", peer, entry.member, record=record, hardware=entry.hardware, shares=shares
-            )
-        pending_join = PendingJoin(peer.name, peer.peer_port, replaced.key if replaced else "")
-        return DiskPlan(
-            path,
-            "new",
-            peer,
-            replaced.member if replaced else "",
-            record=DiskRecord(new_roster, claim=pending_join),
-        )
-
-    def is_outdated(disk: DiskPlan) -> bool:
-        scan = all_scans[disk.path]
-        if disk.state == "failed":  # it still lacks the file DIR/failed
-            return bool(scan.member) and not (scan.marked_failed or scan.damage)
-        has_stale_files = previous is None or previous.roster != new_roster or scan.approved
-        return disk.path in running and disk.state == "member" and has_stale_files
-
-    disks = tuple(map(plan_disk, machine.paths))
-    outdated = tuple(filter(is_outdated, disks))
+    disks = tuple(
+        _plan_served(peers[path], triage, check, new_roster)
+        if path in peers
+        else _plan_excluded(path, triage.excluded[path], check)
+        for path in machine.paths
+    )
+    has_new_roster = previous is None or previous.roster != new_roster
+    outdated = tuple(disk for disk in disks if _is_outdated(disk, check, has_new_roster))
     warnings = (*options.warnings(), *(disk.warning for disk in disks if disk.shares))
     return MachinePlan(
         disks,
@@ -177,6 +151,19 @@ def make_plan(
         new_roster,
         triage.mount_warning,
     )
+
+
+def _plan_served(peer: PeerConfig, triage: Triage, check: RosterCheck, new_roster: Roster) -> DiskPlan:
+    path = peer.data
+    if entry := check.present.get(path):
+        record, shares = DiskRecord(new_roster, key=entry.key), str(triage.shares.get(path, ""))
+        return DiskPlan(
+            path, "member", peer, entry.member, record=record, hardware=entry.hardware, shares=shares
+        )
+    replaced = triage.replaces.get(path)
+    replaced_key, replaced_member = (replaced.key, replaced.member) if replaced else ("", "")
+    record = DiskRecord(new_roster, claim=PendingJoin(peer.name, peer.peer_port, replaced_key))
+    return DiskPlan(path, "new", peer, replaced_member, record=record)
 
 
 def _plan_excluded(path: Path, exclusion: Exclusion, check: RosterCheck) -> DiskPlan:
@@ -196,6 +183,13 @@ def _plan_excluded(path: Path, exclusion: Exclusion, check: RosterCheck) -> Disk
         stamp=stamp,
         hardware=hardware,
     )
+
+
+def _is_outdated(disk: DiskPlan, check: RosterCheck, has_new_roster: bool) -> bool:
+    scan = check.scans[disk.path]
+    if disk.state == "failed":  # does it still need the file DIR/failed?
+        return bool(scan.member) and not (scan.marked_failed or scan.damage)
+    return disk.state == "member" and disk.path in check.running and (has_new_roster or scan.approved)
 
 
 def prepare(disk: DiskPlan, plan: MachinePlan) -> None:

@@ -79,44 +79,53 @@ async def enroll(
             disk.check_cluster_key(keys)
         await asyncio.gather(*(disk.store_id() for disk in disks))
         master_fingerprints = masterkeys.masters_of(new[0]).fingerprints
-        accepted = next((disk.accepted for disk in disks if disk.accepted), None)
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)  # from an interrupted call
         if epoch is None and (machine.join or members):
-            candidate = Candidate(
-                members=tuple(disk.member for disk in disks),
-                terms=_bootstrap_terms(new[0], machine.code, keys[-1], master_fingerprints),
-                accepted=accepted,
-                code_problem=partial(code_problem, new[0], machine.code),
-                entries=tuple(
-                    dict.fromkeys(
-                        (*((peer.advertised_host, peer.peer_port) for peer in members), *machine.join)
-                    )
-                ),
-                may_bootstrap=may_bootstrap and not members,
-                store_accepted=partial(_store_accepted, disks),
-                first_epoch=lambda founders: first_epoch(new[0], machine.code, with_unique_names(founders)),
-                port_count_at=partial(_port_count_at, machine),
-            )
+            terms = _bootstrap_terms(new[0], machine.code, keys[-1], master_fingerprints)
+            candidate = _make_candidate(machine, disks, members, terms, may_bootstrap)
             joining = asyncio.ensure_future(
                 _join_or_bootstrap(env, machine, candidate, keys, disks, members, report, mount_warning)
             )
             while not joining.done() and _directory_states(new) == states_at_start:
                 await asyncio.wait([joining], timeout=POLL_INTERVAL_S)
             if _directory_states(new) != states_at_start:
-                os._exit(
-                    0
-                )  # no cleanup: it removes files by their paths, which may lead to a member's disk now
+                # Skip all cleanup. It removes files by their paths, which may lead to a member's disk now.
+                os._exit(0)
             epoch = joining.result()
-            other_zones = {
-                member.zone
-                for member in epoch.members
-                if all(member.id != own.id for own in candidate.members)
-            }
-            if len(other_zones) == 1 and not members:
-                log.warning("%s; add a third machine", TWO_MACHINES)
+            if not members:
+                _warn_if_two_machines(epoch, disks)
         elif epoch is None:
             epoch = _bootstrap_alone(disks, machine.code, may_bootstrap)
         await _install(disks, keys, epoch, encrypts=bool(master_fingerprints))
+
+
+def _make_candidate(
+    machine: MachineConfig,
+    disks: Sequence[NewDisk],
+    members: Sequence[PeerConfig],
+    terms: dict[str, str],
+    may_bootstrap: bool,
+) -> Candidate:
+    config = disks[0].config
+    own_peers = [(peer.advertised_host, peer.peer_port) for peer in members]
+    return Candidate(
+        members=tuple(disk.member for disk in disks),
+        terms=terms,
+        accepted=next((disk.accepted for disk in disks if disk.accepted), None),
+        code_problem=partial(code_problem, config, machine.code),
+        entries=tuple(dict.fromkeys((*own_peers, *machine.join))),
+        may_bootstrap=may_bootstrap and not members,
+        store_accepted=partial(_store_accepted, disks),
+        first_epoch=lambda founders: first_epoch(config, machine.code, with_unique_names(founders)),
+        port_count_at=partial(_port_count_at, machine),
+    )
+
+
+def _warn_if_two_machines(epoch: Epoch, disks: Sequence[NewDisk]) -> None:
+    own_ids = {disk.member.id for disk in disks}
+    other_zones = {member.zone for member in epoch.members if member.id not in own_ids}
+    if len(other_zones) == 1:
+        log.warning("%s; add a third machine", TWO_MACHINES)
 
 
 def _directory_states(new: Sequence[PeerConfig]) -> list[tuple[int, int, bool]]:
@@ -224,11 +233,8 @@ async def _join_or_bootstrap(
 
     peers = Peers(lambda: hello, lambda: keys, answer, lambda _: None)
     listener = Listener(lambda: hello, lambda: keys, {"calls": peers})
-    if (
-        not (members or candidate.may_bootstrap)
-        and machine.state is not None
-        and exists(state_file := machine.state / NOTE_FILE)
-    ):
+    state_file = machine.state / NOTE_FILE if machine.state else None
+    if not (members or candidate.may_bootstrap) and state_file and exists(state_file):
         log.warning(
             "the directories are empty, but %s says that this machine has served a cluster, so it only joins; if its"
             " disks are not mounted, stop it and mount them. To found a new cluster, remove that file",

@@ -72,12 +72,7 @@ def find_identity(machine: MachineConfig) -> NetworkIdentity:
     )
     entry = _own_entry(machine, given_address, addresses)
     all_loopback = all(is_loopback(_normalize(listed_host)) for listed_host in listed_hosts)
-    if _non_loopback(addresses) and addresses.get(host) and all(map(is_loopback, addresses[host])):
-        log.warning(
-            "--host %s is %s, which the machines of --join cannot reach; leave it out",
-            host,
-            addresses[host][0],
-        )
+    _warn_if_unreachable(host, addresses)
     if entry is not None:
         host = host or (entry[0] if all_loopback else _wildcard(addresses))
         advertise = advertise or ("" if host == given_address else entry[0])
@@ -87,6 +82,12 @@ def find_identity(machine: MachineConfig) -> NetworkIdentity:
     if is_wildcard(host) and not advertise:
         advertise = _guess_own_address(host, addresses)
     return NetworkIdentity(host, advertise, "", False)
+
+
+def _warn_if_unreachable(host: str, addresses: AddressesByHost) -> None:
+    ips = addresses.get(host)
+    if ips and all(map(is_loopback, ips)) and _non_loopback(addresses):
+        log.warning("--host %s is %s, which the machines of --join cannot reach; leave it out", host, ips[0])
 
 
 def _normalize(host: str) -> str:
@@ -109,11 +110,9 @@ def _own_entry(machine: MachineConfig, given_address: str, addresses: AddressesB
         if len({ip for host in matches if is_loopback(_normalize(host)) for ip in addresses[host][:1]}) > 1:
             names = " and ".join(address_text(host, first_port(machine)) for host in matches)
             raise Invalid(f"--join: {names} could each be this machine; say which one with --host")
-    return (
-        (min(matches, key=lambda host: is_loopback(_normalize(host))), first_port(machine))
-        if matches
-        else None
-    )
+    if not matches:
+        return None
+    return min(matches, key=lambda host: is_loopback(_normalize(host))), first_port(machine)
 
 
 def _match_host_name(hosts: Collection[str], addresses: AddressesByHost) -> list[str]:

@@ -45,8 +45,15 @@ class Outage:
         now_s, notifier = time.monotonic(), self._notifier
         if self._sending is not None and self._sending[0].code is not None:
             (job, sent), self._sending = self._sending, None
-            notifier.on_sent(sent, now_s) if job.value else notifier.on_failed()
-        faults = ["no_disk"] if problems else () if serving else notifier.state.last_sent.faults
+            if job.value:
+                notifier.on_sent(sent, now_s)
+            else:
+                notifier.on_failed()
+        faults: Sequence[str] = notifier.state.last_sent.faults
+        if problems:
+            faults = ["no_disk"]
+        elif serving:
+            faults = ()
         remind = bool(problems and notifier.state.last_sent.faults) and notifier.is_reminder_due(now_s, 0)
         if notification := notifier.evaluate(faults, {}, now_s, 0, remind=remind):
             self._sending = self._children.job(partial(_send, options, problems, remind)), notification

@@ -93,7 +93,8 @@ class PeerOptions:
         changed_in_ring = any(
             check.previous_entry(scan) and scan.zone != scan.options.get("zone") for scan in active
         )
-        if len(zones) == 1 and (changed_in_ring or not (check.absent or len(active) < len(check.present))):
+        has_all_disks = not check.absent and len(active) == len(check.present)
+        if len(zones) == 1 and (changed_in_ring or has_all_disks):
             return zones[0]
         return check.previous.zone or next(iter(zones), default)
 
@@ -109,33 +110,23 @@ class PeerOptions:
         options = self._with_machine_options(own | inherited)
         options |= {"data": path, "name": self._names[path], "peer_port": self._peer_ports[path]}
         options["zone"] = scan.zone or self.zone
-        # Peers that share a file system divide its capacity.
-        if (peer_count := self._peers_on_file_system(scan)) > 1 and (
-            not scan.member or "capacity_bytes" in given
-        ):
-            options["capacity_bytes"] = max(
-                (given.get("capacity_bytes") or scan.known_location.total_bytes) // peer_count, 1
-            )
-        own_ports = tuple(
-            own.get(name, port) for name, port in zip(_PORT_OPTIONS[:2], self.ports, strict=False)
-        )
-        # A port that is given for a machine's only disk is meant to replace the stored one.
-        keeps_own_ports = own_ports != self.ports[:2] and (
-            len(self._check.scans) > 1 or not given.keys() & set(_PORT_OPTIONS)
-        )
-        config = (
-            OwnPortsConfig(**options, own_ports=(own_ports[0], own_ports[1]))
-            if keeps_own_ports
-            else PeerConfig(**options)
-        )
+        peer_count = self._peers_on_file_system(scan)
+        if peer_count > 1 and (not scan.member or "capacity_bytes" in given):
+            total_bytes = given.get("capacity_bytes") or scan.known_location.total_bytes
+            options["capacity_bytes"] = max(total_bytes // peer_count, 1)
+        own_ports = self._ports_to_remember(own)
+        config = OwnPortsConfig(**options, own_ports=own_ports) if own_ports else PeerConfig(**options)
         # The machine's other members are seeds: when its address changes, all its peers move at once.
-        siblings = [
-            other_path for other_path, other in self._served.items() if other.member and other_path != path
-        ]
-        seeds = ((config.advertised_host, self._peer_ports[other_path]) for other_path in siblings)
-        return replace(
-            config, join=tuple(dict.fromkeys((*config.join, *seeds))), replace=self._member_to_replace(path)
-        )
+        siblings = [other for other in self._served if other != path and self._served[other].member]
+        seeds = (*config.join, *((config.advertised_host, self._peer_ports[other]) for other in siblings))
+        return replace(config, join=tuple(dict.fromkeys(seeds)), replace=self._member_to_replace(path))
+
+    def _ports_to_remember(self, stored: Mapping[str, Any]) -> tuple[int, int] | None:
+        """Return the S3 and API ports that a disk has stored, if they differ from the machine's and should be kept."""
+        if len(self._check.scans) == 1 and self._machine.given.keys() & set(_PORT_OPTIONS):
+            return None  # ports that are given for a machine's only disk replace the stored ones
+        ports = stored.get("s3_port", self.ports[0]), stored.get("api_port", self.ports[1])
+        return ports if ports != self.ports[:2] else None
 
     def _with_machine_options(self, stored: Mapping[str, Any]) -> dict[str, Any]:
         overrides = {
@@ -167,13 +158,10 @@ class PeerOptions:
         check, first_port, client_ports = self._check, self.ports[2], self.ports[:2]
         ports: dict[Path, int] = {}
         for path in self._served:
-            assigned = self._assigned(path)
-            if (
-                assigned
-                and (not renumber or path in check.running)
-                and assigned[1] not in (*client_ports, *ports.values())
-            ):
-                ports[path] = assigned[1]
+            if (assigned := self._assigned(path)) and (path in check.running or not renumber):
+                _, port = assigned
+                if port not in (*client_ports, *ports.values()):
+                    ports[path] = port
         # Absent disks keep their ports, too. But other machines know only the first port, so a disk whose path is no
         # longer given loses that one.
         reserved = [
@@ -219,10 +207,8 @@ class PeerOptions:
         if cluster is not None and (warning := ignored_code_warning(self._machine.code, cluster.code)):
             yield warning
         for path, scan in self._served.items():
-            command, share_bytes = (
-                f"atoll node set {shlex.quote(scan.name)}",
-                scan.known_location.total_bytes // self._peers_on_file_system(scan),
-            )
+            command = f"atoll node set {shlex.quote(scan.name)}"
+            share_bytes = scan.known_location.total_bytes // self._peers_on_file_system(scan)
             if scan.zone not in ("", zone := self._machine.given.get("zone") or self.zone):
                 remedy = (
                     "Atoll changes that when it is safe, or you do" if zone == self.zone else "change that"

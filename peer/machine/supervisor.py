@@ -344,26 +344,8 @@ class Machine:
 
     def _handle_children(self) -> int | None:
         """React to children that have reported, hung or ended. Return an exit code if no disk is left."""
-        last_ended = None
-        for path, peer in self._peers.items():
-            if (child := peer.pop_ended_child()) is not None:
-                if self._board.standing[slot := self._launches[path].slot] == Standing.RESIGNED:
-                    self._resignations[path] = _RESIGNED[self._board.hangs[slot]]
-                self._board.clear(slot)
-                self._on_peer_ended(path, peer, last_ended := child)
-            elif peer.child is not None and _is_stuck_in_disk(peer.child):
-                self._kill_stuck_peer(path, peer.child)
-            elif peer.child is not None and peer.is_ready and peer.child.silent_s > WATCHDOG_S:
-                log.error("the peer of %s has not answered for %g s, and is killed", path, WATCHDOG_S)
-                peer.child.silent_s = 0.0
-                peer.child.send_signal(signal.SIGKILL)
-        if (child := self._enrollment.pop_ended_child()) is not None:
-            self._enrolling, self._needs_replan = [], True
-            if failure := child.failure():
-                if not self._peers:
-                    raise failure
-                self._enrollment.pause()
-                log.error("%s; the new disks try again in %g s", failure, self._enrollment.pause_s)
+        last_ended = self._check_peers()
+        self._check_enrollment()
         for task in (*self._peers.values(), self._enrollment):
             self._needs_replan |= task.end_pause(at_once=False)
         serving = {child for child in self._children if child.reported.get("SERVING")}
@@ -377,15 +359,47 @@ class Machine:
         self._close_ports()  # so that clients go to another machine, rather than wait here
         return None if self._enrollment.child is not None else self._exit_code(last_ended)
 
+    def _check_peers(self) -> Child | None:
+        """Handle the peers that have ended, and kill those that hang. Return the last one that has ended."""
+        last_ended = None
+        for path, peer in self._peers.items():
+            if (child := peer.pop_ended_child()) is not None:
+                self._on_peer_ended(path, peer, child)
+                last_ended = child
+            elif peer.child is not None and _is_stuck_in_disk(peer.child):
+                self._kill_stuck_peer(path, peer.child)
+            elif peer.child is not None and peer.is_ready and peer.child.silent_s > WATCHDOG_S:
+                log.error("the peer of %s has not answered for %g s, and is killed", path, WATCHDOG_S)
+                peer.child.silent_s = 0.0
+                peer.child.send_signal(signal.SIGKILL)
+        return last_ended
+
+    def _check_enrollment(self) -> None:
+        if (child := self._enrollment.pop_ended_child()) is None:
+            return
+        self._enrolling, self._needs_replan = [], True
+        if failure := child.failure():
+            if not self._peers:
+                raise failure
+            self._enrollment.pause()
+            log.error("%s; the new disks try again in %g s", failure, self._enrollment.pause_s)
+
+    def _has_resigned(self, path: Path) -> bool:
+        return self._board.standing[self._launches[path].slot] == Standing.RESIGNED
+
     def _kill_stuck_peer(self, path: Path, child: Child) -> None:
         """The process ends only when its disk answers. Then it is started again."""
-        if self._board.standing[slot := self._launches[path].slot] != Standing.RESIGNED:
+        if not self._has_resigned(path):
             log.error("%s: %s. %s", path, _HANGS, _RESIGNED_REMEDY)
             child.send_signal(signal.SIGKILL)
-            self._board.resign(slot, hangs=True)
+            self._board.resign(self._launches[path].slot, hangs=True)
 
     def _on_peer_ended(self, path: Path, peer: Task, child: Child) -> None:
-        if child.code == EXIT_IO_ERROR and (scan := self._launches[path].scan) is not None:
+        _, scan, slot = self._launches[path]
+        if self._has_resigned(path):
+            self._resignations[path] = _RESIGNED[self._board.hangs[slot]]
+        self._board.clear(slot)
+        if child.code == EXIT_IO_ERROR and scan is not None:
             self._planner.failed[path] = scan
         if child.code in (0, EXIT_IO_ERROR) and time.monotonic() - peer.started_s > TICK_S:
             self._needs_replan = True  # no pause: the next plan decides whether it starts again
@@ -483,11 +497,8 @@ class Machine:
 
     def _disk_notice(self, disk: DiskPlan) -> DiskNotice:
         task = self._enrollment if disk.state == "new" else self._peers.get(disk.path, Task())
-        if (
-            disk.state == "member"
-            and task.child
-            and self._board.standing[self._launches[disk.path].slot] == Standing.RESIGNED
-        ):  # its process has not ended yet, so the plan does not know of the failure
+        if disk.state == "member" and task.child and self._has_resigned(disk.path):
+            # Its process has not ended yet, so the plan does not know of the failure.
             problem = _HANGS if self._board.hangs[self._launches[disk.path].slot] else _RESIGNED[False]
             return DiskNotice(str(disk.path), "failed", disk.member, problem, _RESIGNED_REMEDY, disk.hardware)
         if disk.state == "failed":
