@@ -156,9 +156,8 @@ def _refuses_writes(file: Path) -> bool:
 
 def _in_use_message(path: Path) -> str:
     try:
-        if exists(
-            path / datadir.PID_FILE
-        ):  # otherwise testing the lock could disturb a peer that is starting
+        # Without a pid file, testing the lock could disturb a peer that is starting.
+        if exists(path / datadir.PID_FILE):
             DataDir.refuse_used(path)
     except StartupError as error:
         return str(error)
@@ -213,11 +212,8 @@ def _is_marked_failed(scan: DiskScan, path: Path) -> bool:
         )
     except FileNotFoundError:
         return False
-    except (
-        msgspec.DecodeError,
-        UnicodeDecodeError,
-    ):  # the failing disk stored the file's name, but not its content
-        return True
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return True  # the failing disk stored the file's name, but not its content
 
 
 def _scan_non_member(scan: DiskScan, path: Path, machine: MachineConfig) -> DiskScan:

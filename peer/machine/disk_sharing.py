@@ -1,4 +1,4 @@
-"""Finds directories of a machine that are on the same physical disk, if losing that disk would lose data twice.
+"""Finds directories of a machine that are on the same physical disk, which could then hold two copies of the same data.
 
 A machine is one zone. With at least as many zones as replicas it holds at most one copy of an object, so its directories
 may share a disk. With an erasure code it may still hold several fragments of one object. `--trial` accepts both risks.

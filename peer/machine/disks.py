@@ -201,9 +201,8 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
         if disk.record is None:
             return
         if disk.state == "new":
-            _make_directories(
-                path / "segments"
-            )  # first, so that what a crash leaves does not count as foreign files
+            # Create this first, so that what a crash leaves does not count as foreign files.
+            _make_directories(path / "segments")
         if disk.state == "new" or exists(path / USE_FILE):
             _link_rows(disk, plan.machine.rows)
         _write_record(disk, disk.record)

@@ -23,9 +23,8 @@ def first_epoch(config: PeerConfig, code: str, members: Sequence[Member]) -> Epo
     """Raises Invalid if the code does not suit these disks and options. With `auto` it falls back to plain copies."""
     epoch = join.founding_epoch(config, *members, grows=True)
     try:
-        return replace(
-            with_wish(epoch, code or OFF), number=epoch.number
-        )  # setting a code makes the next epoch
+        # `with_wish` returns the next epoch, but this must stay the first.
+        return replace(with_wish(epoch, code or OFF), number=epoch.number)
     except ChangeRefused as error:
         if code == AUTO:
             return epoch

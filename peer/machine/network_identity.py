@@ -46,9 +46,8 @@ class NetworkIdentity(NamedTuple):
     def option_overrides(self, stored: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
         """Return the values of `host` and `advertise` that replace those `stored` on a disk."""
         overrides = {"host": self.host, "advertise": self.advertise}
-        if (
-            not self.listed
-        ):  # the values are guesses, so they replace only a loopback host and an advertised IP address
+        # For an unlisted machine the values are guesses. They replace only a loopback host and an advertised IP address.
+        if not self.listed:
             stored_host, stored_advertise = stored.get("host", "localhost"), stored.get("advertise", "")
             if not given.get("host") and not is_loopback(stored_host):
                 return {}

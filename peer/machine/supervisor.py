@@ -129,7 +129,7 @@ class Machine:
         self._board = Board()
         self._inboxes = inboxes()
         self._outage = Outage(self._children)
-        self._systemd = Supervisor()
+        self._systemd = Supervisor()  # a connection to the process above
         os.environ.pop("NOTIFY_SOCKET", None)  # only this process reports to systemd
         self._had_terminal = sys.stderr.isatty()
         self._client_sockets: tuple[socket.socket, ...] = ()
@@ -512,9 +512,8 @@ class Machine:
 
     def _close_ports(self) -> None:
         for listener in self._client_sockets:
-            listener.shutdown(
-                socket.SHUT_RDWR
-            )  # also closes it for a peer that is stuck and cannot be killed
+            # A shutdown also closes the port for a peer that is stuck and cannot be killed.
+            listener.shutdown(socket.SHUT_RDWR)
             listener.close()
         self._client_sockets = ()
 
@@ -532,9 +531,8 @@ class Machine:
             child.send_signal(signal.SIGKILL)
         self._wait_for_all_children(TICK_S)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(
-                number, signal.SIG_IGN
-            )  # otherwise Python restores their default action as it exits
+            # As Python exits, it restores the default action of a signal that has a handler.
+            signal.signal(number, signal.SIG_IGN)
 
     def _wait_for_all_children(self, timeout_s: float) -> None:
         deadline_s = time.monotonic() + timeout_s
