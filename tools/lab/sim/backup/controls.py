@@ -274,7 +274,7 @@ BACKUP_CONTROLS = by_name(
     ),
     _control(
         "pruned_by_own_clock", "a peer's wrong clock deletes what is to be kept", clocks_ahead,
-        Replaced(Marks, "pruning", _by_own_clock),
+        Replaced(Marks, "begin_pruning", _by_own_clock),
     ),
     _control(
         "stale_inventory", "a key that an older version has pruned is called lost", older_version_prunes,
