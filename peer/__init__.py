@@ -44,9 +44,8 @@ with suppress(FileNotFoundError):  # NEIGHBOUR-1
 __version__ = "0.28.1"
 """Atoll's version; pyproject.toml takes it from here."""
 
-moved.keep(
-    "peer", "base", "accepting addresses buffers caches durations etag failures logs remedies requestid"
-)
+moved.keep("peer", "base", "accepting addresses buffers caches durations etag failures logs requestid")
 moved.keep("peer", "base", "system textfile times")
+moved.MOVED["peer.remedies"] = "peer.status.health_texts"
 moved.MOVED["peer.s3.policy"] = "peer.access.policy"
 moved.MOVED["peer.notifications.guard"] = "peer.outgoing.guard"

@@ -11,13 +11,13 @@ from typing import Final, NamedTuple
 
 from peer.alerts.early_warnings import DISK_WARNINGS, SHORT_DAYS
 from peer.alerts.faults import used_fractions
-from peer.base.remedies import remedy
 from peer.base.words import counted, names, with_verb
 from peer.reports.records import Cluster
+from peer.status.health_texts import remedy
 from peer.status.members import Snapshot
 from peer.status.node_status import FILLING, NEARLY_FULL
-from peer.status.verdict.answers import leading
-from peer.status.verdict.causes import disks, places
+from peer.status.summary.causes import disks, places
+from peer.status.summary.title import leading_causes
 
 PHRASES: Final = {
     "objects_damaged": "at least {} of the objects cannot be read",
@@ -72,7 +72,7 @@ def compose_message(
     if (
         shortage
         and cluster["verdict"] == "healthy"
-        and not any(cause.is_serious for cause in leading(cluster))
+        and not any(cause.is_serious for cause in leading_causes(cluster))
     ):
         title = f"Working, but {shortage}"
     lines = [

@@ -14,7 +14,7 @@ import socket
 import struct
 import zlib
 from enum import IntEnum
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, TypedDict
 
 from peer.base.accepting import resolve, unusable_port
 from peer.base.remedies import SERVICE_CONFIG
@@ -56,6 +56,20 @@ class Standing(IntEnum):
     """Its disk has failed, and its process ends."""
 
 
+class DiskFault(TypedDict, total=False):
+    """What status needs to know of a disk's problem to choose the steps."""
+
+    mount_point: str
+    """Where the disk belongs, if nothing is mounted there."""
+    approval: str
+    """The command by which the operator accepts the directory as it is."""
+    broken: bool
+    """The disk itself is the likely cause."""
+    hangs: bool
+    readable: bool
+    """It is read-only, so it can still be copied."""
+
+
 class DiskNotice(NamedTuple):
     """One disk as the supervisor sees it. `member`: the id of the member that is or was there, or "". `problem` and
     `remedy` are "" if all is well. `hardware` and `shares` are those of `peer.machine.disks.DiskPlan`."""
@@ -67,6 +81,7 @@ class DiskNotice(NamedTuple):
     remedy: str
     hardware: str = ""
     shares: str = ""
+    fault: DiskFault = {}  # noqa: RUF012
 
 
 class Notice(NamedTuple):
@@ -145,7 +160,14 @@ class Board:
     def post(self, notice: Notice) -> None:
         """Replace the notice. Only the supervisor calls this."""
         waits = [text[:TEXT_LETTERS] for text in notice.waits[:SLOTS]]
-        disks = [[text[:TEXT_LETTERS] for text in disk] for disk in notice.disks[:SLOTS]]
+        # A path or command in a fault would be wrong if it were cut, so it is left out instead.
+        disks = [
+            [
+                *(text[:TEXT_LETTERS] for text in texts),
+                {key: value for key, value in fault.items() if len(str(value)) <= TEXT_LETTERS},
+            ]
+            for *texts, fault in notice.disks[:SLOTS]
+        ]
         parts = [waits, disks, notice.absent[:SLOTS], notice.machine, notice.ports]
         body = json.dumps(parts, ensure_ascii=False).encode(errors="backslashreplace")
         whole = _HEAD.pack(len(body), zlib.crc32(body)) + body

@@ -1,7 +1,7 @@
-"""The only words by which Atoll recognises a message. Everything else goes by codes, fields and types of exceptions.
+"""The patterns by which Atoll recognises messages that have no code. Elsewhere, codes, fields and types decide.
 
-The page has its own few in `console/web/link/uncoded.js`. A pattern belongs here only if its sender cannot be given a
-code: another program, or a released peer.
+A pattern belongs here only if its sender cannot be given a code: another program, or a released peer. The web UI has
+its own in `console/web/link/uncoded.js`. Two phrases that backups store serve as codes, too (`marks`, `reports.backups`).
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ DISK_HANGS: Final = re.compile("it hangs")
 """Begins its problem with a disk whose peer has resigned, and cannot end."""
 DISK_READS: Final = re.compile("it (is|became) read-only")
 """Begins its problem with a disk that can still be copied."""
+ROWS_READ_ONLY: Final = re.compile("rows/")
+"""Begins the cause of a read-only peer if that is the disk of its database."""
 REWIND_MAKE_ROOM: Final = re.compile("delete something, old versions and unfinished uploads too, or ")
 """Advice of peers before 0.21 for a rewind. It is cut out, because old versions may be the only copies."""
 CODER_WAITS: Final = re.compile("waits ")

@@ -27,6 +27,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from peer.base.machine import DiskFault
 from peer.base.system import exists
 from peer.base.words import with_hardware
 from peer.errors import invalid_argument
@@ -69,6 +70,7 @@ class DiskPlan(NamedTuple):
     """Model and serial number of the disk of `member`."""
     shares: str = ""
     """The path of another member on the same disk, if both could be lost at once."""
+    fault: DiskFault = {}  # noqa: RUF012
 
     @property
     def message(self) -> str:
@@ -182,6 +184,7 @@ def _plan_excluded(path: Path, exclusion: Exclusion, check: RosterCheck) -> Disk
         absent=absent,
         stamp=stamp,
         hardware=hardware,
+        fault=exclusion.fault,
     )
 
 

@@ -1,7 +1,7 @@
 """The messages that tell the operator why a directory gets no peer, and what to do. `triage` decides which one applies.
 
 Most functions are named after the problem that they describe. "Rows" are a peer's database, which `--rows` can put on
-another disk. Status and released clients recognise some of these texts by their words (`peer.base.uncoded`).
+another disk. Older peers recognise some of these texts by their words (`peer.base.uncoded`).
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import shlex
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from peer.base.machine import DiskFault
 from peer.machine.disk_scan import DiskScan
 from peer.reports.advice import advice, step
 from peer.runtime.cluster_file import left_behind
@@ -28,7 +29,7 @@ class Exclusion(NamedTuple):
     state: ExcludedState
     problem: str
     remedy: str
-    is_read_only: bool = False
+    fault: DiskFault = {}  # noqa: RUF012
 
 
 def with_path(path: Path, problem: str) -> str:
@@ -39,7 +40,7 @@ def with_path(path: Path, problem: str) -> str:
 def with_last_resort(exclusion: Exclusion) -> Exclusion:
     """Extend the remedy for a machine that has no usable disk, where this disk may hold the only copy."""
     remedy = exclusion.remedy.replace(_CHECK_DISK, f"{_CHECK_DISK} if other machines have the data")
-    if exclusion.is_read_only:
+    if exclusion.fault.get("readable"):
         remedy += (
             ". If it stays read-only, copy all of it to a new disk (`cp -a`), and mount that in its place"
         )
@@ -55,26 +56,31 @@ def approval_command(path: Path, *, create: bool = False, key_from: Path | None 
     if key_from is not None:
         script = f"1e cat {shlex.quote(str(key_from / KEY_FILE))}"
         preparation += f"{shlex.join(['sed', '-i', script, str(path / KEY_FILE)])} && "
-    return f"`{preparation}touch {shlex.quote(str(path / USE_FILE))}`"
+    return f"{preparation}touch {shlex.quote(str(path / USE_FILE))}"
 
 
 # --- problems that the scan has found
 
 
 def damaged(path: Path, scan: DiskScan) -> Exclusion:
-    return Exclusion("failed", *_split_message(path, scan.damage), is_read_only=scan.is_read_only)
+    exclusion = _from_message("failed", path, scan.damage)
+    return exclusion._replace(fault=exclusion.fault | {"readable": scan.is_read_only})
 
 
 def unusable(path: Path, scan: DiskScan) -> Exclusion:
-    return Exclusion("waiting", *_split_message(path, scan.refusal or scan.in_use))
+    return _from_message("waiting", path, scan.refusal or scan.in_use)
 
 
-def _split_message(path: Path, message: str) -> tuple[str, str]:
-    """Split an error message of the form "PATH is ...; remedy" into problem and remedy. The remedy may be missing."""
-    problem, remedy = message.rsplit("; ", 1) if "; " in message else (message, _CHECK_DISK)
-    if problem.startswith(f"{path} "):
-        problem = f"it{problem.removeprefix(str(path))}"
-    return problem, remedy
+def _from_message(state: ExcludedState, path: Path, message: str) -> Exclusion:
+    """Split an error message of the form "PATH is ...; remedy". An error without a remedy is put down to the disk."""
+    if message.startswith(f"{path} "):
+        message = f"it{message.removeprefix(str(path))}"
+    problem, separator, remedy = message.rpartition("; ")
+    return (
+        Exclusion(state, problem, remedy)
+        if separator
+        else Exclusion(state, message, _CHECK_DISK, {"broken": True})
+    )
 
 
 # --- directories that conflict
@@ -112,7 +118,7 @@ def copy_of(other: Path, peer_name: str) -> Exclusion:
 
 
 def removed(path: Path, peer_name: str, key_from: Path | None) -> Exclusion:
-    remedy = f"leave it out; or let it join again: {approval_command(path, key_from=key_from)}"
+    remedy = f"leave it out; or let it join again: `{approval_command(path, key_from=key_from)}`"
     return Exclusion("left", f"its peer {peer_name} was removed on request", remedy)
 
 
@@ -126,23 +132,24 @@ def diverged(path: Path, scan: DiskScan) -> Exclusion:
 
 
 def io_error(path: Path, scan: DiskScan) -> Exclusion:
-    problem = f"its peer {scan.name} has met an I/O error"
+    problem, approval = f"its peer {scan.name} has met an I/O error", approval_command(path)
     if scan.rows:
         problem += f", here or at its rows in {scan.rows.real.parent}"
-        remedy = f"see in `dmesg` which disk has failed, and mount it again; then {approval_command(path)}"
+        remedy = f"see in `dmesg` which disk has failed, and mount it again; then `{approval}`"
     else:
-        remedy = f"{_CHECK_DISK}; to go on with it as it is: {approval_command(path)}"
-    return Exclusion("failed", problem, remedy)
+        remedy = f"{_CHECK_DISK}; to go on with it as it is: `{approval}`"
+    return Exclusion("failed", problem, remedy, {"approval": approval, "broken": not scan.rows})
 
 
 def rows_missing(path: Path, scan: DiskScan, others_have: Literal["all", "some", "none"]) -> Exclusion:
     recovery = {
-        "all": f"let the peer copy them from the others: {approval_command(path)}",
+        "all": f"let the peer copy them from the others: `{approval_command(path)}`",
         "some": 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md',
         "none": "no other disk has the rows, so no object can be read: restore a backup into a new cluster",
     }
     remedy = f"mount their disk; if that is lost, {recovery[others_have]}"
-    return Exclusion("not_mounted", f"its rows are missing at {scan.lost_rows}", remedy)
+    fault: DiskFault = {"approval": approval_command(path)} if others_have == "all" else {}
+    return Exclusion("not_mounted", f"its rows are missing at {scan.lost_rows}", remedy, fault)
 
 
 # --- empty directories
@@ -150,7 +157,9 @@ def rows_missing(path: Path, scan: DiskScan, others_have: Literal["all", "some",
 
 def not_mounted(path: Path, mount_point: str) -> Exclusion:
     where = "there" if mount_point == str(path) else f"at {mount_point}"
-    return Exclusion("not_mounted", f"no disk is mounted {where}", _mount_remedy(mount_point))
+    return Exclusion(
+        "not_mounted", f"no disk is mounted {where}", _mount_remedy(mount_point), {"mount_point": mount_point}
+    )
 
 
 def rows_not_mounted(mount_point: str) -> Exclusion:
@@ -194,12 +203,16 @@ def too_small(size_bytes: int, dead_bytes: int) -> str:
 
 def unconfirmed_replacement(path: Path, scan: DiskScan, dead_name: str, suspicion: str) -> Exclusion:
     command = approval_command(path, create=not scan.exists)
-    remedy = f"mount the disk of {dead_name}; if that is lost, replace it by this directory: {command}"
-    return Exclusion("waiting", f"it is empty where {dead_name} was, but {suspicion}", remedy)
+    remedy = f"mount the disk of {dead_name}; if that is lost, replace it by this directory: `{command}`"
+    return Exclusion(
+        "waiting", f"it is empty where {dead_name} was, but {suspicion}", remedy, {"approval": command}
+    )
 
 
 def mount_warning(path: Path, suspicion: str) -> str:
-    remedy = f"mount the disks; if they are lost, replace them by these directories: {approval_command(path)}"
+    remedy = (
+        f"mount the disks; if they are lost, replace them by these directories: `{approval_command(path)}`"
+    )
     return f"{path} is empty, and {suspicion}; {remedy}"
 
 

@@ -33,7 +33,7 @@ import uvloop
 
 from peer.base import logs
 from peer.base.addresses import address_text
-from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, Standing, inboxes, listen
+from peer.base.machine import SLOTS, Board, DiskFault, DiskNotice, Notice, Shared, Standing, inboxes, listen
 from peer.errors import AtollError, StartupError, invalid_argument
 from peer.machine import disks, enrollment, network_identity
 from peer.machine.address import AdvertisedAddress
@@ -136,7 +136,7 @@ class Machine:
         self._address: AdvertisedAddress | None = None
         self._peers: dict[Path, Task] = {}
         self._launches: dict[Path, Launch] = {}
-        self._resignations: dict[Path, str] = {}
+        self._resignations: dict[Path, bool] = {}  # whether the disk hung
         """Why the last peer at a path resigned."""
         self._enrollment, self._apply_task = Task(), Task()
         self._serving: set[Child] = set()
@@ -397,7 +397,7 @@ class Machine:
     def _on_peer_ended(self, path: Path, peer: Task, child: Child) -> None:
         _, scan, slot = self._launches[path]
         if self._has_resigned(path):
-            self._resignations[path] = _RESIGNED[self._board.hangs[slot]]
+            self._resignations[path] = bool(self._board.hangs[slot])
         self._board.clear(slot)
         if child.code == EXIT_IO_ERROR and scan is not None:
             self._planner.failed[path] = scan
@@ -499,13 +499,24 @@ class Machine:
         task = self._enrollment if disk.state == "new" else self._peers.get(disk.path, Task())
         if disk.state == "member" and task.child and self._has_resigned(disk.path):
             # Its process has not ended yet, so the plan does not know of the failure.
-            problem = _HANGS if self._board.hangs[self._launches[disk.path].slot] else _RESIGNED[False]
-            return DiskNotice(str(disk.path), "failed", disk.member, problem, _RESIGNED_REMEDY, disk.hardware)
-        if disk.state == "failed":
-            disk = disk._replace(problem=self._resignations.get(disk.path, disk.problem))
+            hangs = bool(self._board.hangs[self._launches[disk.path].slot])
+            problem = _HANGS if hangs else _RESIGNED[False]
+            fault: DiskFault = {"broken": True, "hangs": hangs, "readable": not hangs}
+            return DiskNotice(
+                str(disk.path), "failed", disk.member, problem, _RESIGNED_REMEDY, disk.hardware, fault=fault
+            )
+        if disk.state == "failed" and (hung := self._resignations.get(disk.path)) is not None:
+            disk = disk._replace(problem=_RESIGNED[hung], fault=disk.fault | {"readable": not hung})
         problem = disk.problem or ("" if task.is_ready else task.problem)
         return DiskNotice(
-            str(disk.path), disk.state, disk.member, problem, disk.remedy, disk.hardware, disk.shares
+            str(disk.path),
+            disk.state,
+            disk.member,
+            problem,
+            disk.remedy,
+            disk.hardware,
+            disk.shares,
+            disk.fault,
         )
 
     # --- stopping

@@ -73,6 +73,8 @@ class Advice(TypedDict, total=False):
     machine: str
     removable: bool
     refused: bool
+    subject: str
+    case: str
 
 
 _SENTENCES: Final[dict[Action, str]] = {

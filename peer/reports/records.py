@@ -282,6 +282,11 @@ class Reason(TypedDict):
     """True if the cluster can go on without this peer or machine, which is down; otherwise absent."""
     refused: NotRequired[bool]
     """True if clients refuse the certificate that it is about; otherwise absent."""
+    subject: NotRequired[str]
+    """Without `node`: the peer or disk that it is about, as the message names it."""
+    case: NotRequired[str]
+    """Tells some forms of a fault apart: `all_files` or `encrypted_files` if no peer has the master key, `comparing`
+    for two mirrored disks that have yet to compare their data."""
 
 
 class Partitions(TypedDict):

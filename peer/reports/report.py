@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
+from peer.base.machine import DiskFault
 from peer.reports.backups import BackupReport, RestoreReport
 from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
 
@@ -159,6 +160,7 @@ class DiskReport(TypedDict):
     remedy: str
     hardware: NotRequired[str]
     shares: NotRequired[str]
+    fault: NotRequired[DiskFault]
 
 
 class MachineReport(TypedDict):
@@ -273,6 +275,8 @@ class Report(TypedDict, total=False):
     setback: tuple[float, float] | None
     """`setbacks.Setback`."""
     condition: Condition
+    rows_read_only: bool
+    """Whether its database is on a disk of its own (`--rows`) that is read-only."""
     network: Network | None
     tls: Certificate | None
     encryption: MasterKeys | None

@@ -11,12 +11,14 @@ node_status      sums up one peer's state in a word and a severity
 backups          the state of each backup, with warnings and remedies
 precautions      notes that no backup or alert is set up
 restores         the status of an unfinished restore
-reasons          a sentence for each fault of a peer
+reasons          the health rules that need only the peers' own reports
+health_texts     the wording of every health code
 distances        the round-trip times between machines
 endpoints        the addresses at which clients reach the members
 workers          lists and controls the background workers of all peers
 
 verdict/         whether the cluster is healthy, why, and what to do
+summary/         the title, the four questions and the advice that `atoll status` shows
 tolerance/       which disks, machines and links may fail
 capacity/        free space, now and after a change of the ring
 placement/       which peers own what, and changes of the ring

@@ -14,13 +14,14 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from peer.base.remedies import PUBLIC_KEY, remedy
+from peer.base.remedies import PUBLIC_KEY
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
+from peer.status.health_texts import remedy
 from peer.status.node_status import ACT, FINE, MIND
 
 FAILURE_GRACE_S: Final = 60

@@ -33,18 +33,18 @@ from peer.status.tolerance.reach import cut_from
 from peer.status.tolerance.spread import for_good
 from peer.status.tolerance.zones import RealZonesEpoch, find_strays
 from peer.status.verdict import answers, machines, opinions
-from peer.status.verdict.health import Partitions, moves, verdict
+from peer.status.verdict.assessment import Partitions
+from peer.status.verdict.health import verdict
 from peer.status.verdict.keyless import Keyless
 from peer.status.verdict.losses import all_answer, losses
 from peer.status.verdict.redundancy import Redundancy
+from peer.status.verdict.rules import moves
 from ring.changes import staying
 from ring.epoch import Epoch
 from ring.eviction import sees_majority
 from ring.members import DRAINING, Member
 from ring.zones import Quorum
 
-DISK_FULL = "the disk is below its free-space floor"
-DISK_READ_ONLY = "the disk is read-only"
 PAUSE_FACTOR, MAX_PAUSE_S = 20, 30.0
 """A loop that computes verdicts may spend 1/PAUSE_FACTOR of its time on them, but pauses at most MAX_PAUSE_S."""
 
@@ -214,15 +214,15 @@ class ClusterView:
 
     # --- health
 
-    def ready(self) -> tuple[bool, list[str]]:
+    def ready(self, *, for_reads: bool = False) -> tuple[bool, list[str]]:
         """Return whether this peer is ready to serve clients, and the reasons why not."""
         reasons, info = self.inactive_reasons(), self._own_report()
         if (epoch := self._replica.epochs.current) is not None:
             reasons += self._minority_reasons(epoch, cut_from(info))
-        if info.get("full"):
-            reasons.append(DISK_FULL)
-        if read_only(info):
-            reasons.append(DISK_READ_ONLY)
+        if info.get("full") and not for_reads:
+            reasons.append("the disk is below its free-space floor")
+        if read_only(info) and not for_reads:
+            reasons.append("the disk is read-only")
         if info.get("healing", {}).get("recovering"):
             reasons.append("merging the data of the other surviving peers")
         if problem := lacks_master(info):
@@ -426,8 +426,8 @@ class ClusterView:
         # Gossip is slow to declare a distant member dead. Its polls have a generous deadline, so its silence is significant.
         overdue = set(filter(self._replica.preference.is_far, snapshot.silent)) - snapshot.dead
         if overdue and self._partitions.count(snapshot, overdue, coded)[0]["unavailable"]:
-            cluster = answers.in_doubt(cluster, snapshot.display_names(overdue))
-        return answers.of_drill(cluster, snapshot.paused_workers) if snapshot.is_drill else cluster
+            cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
+        return answers.as_drill(cluster, snapshot.paused_workers) if snapshot.is_drill else cluster
 
     def _refused_writes(self, snapshot: Snapshot) -> answers.Refused:
         """Which writes fail because disks are full, read-only or hanging: none, those of chunks, of some partitions, or all.

@@ -180,7 +180,12 @@ class Snapshot:
         """
         recovering = {m.id for m in self.epoch.members if self.healing(m.id).get("recovering")}
         silent_suspects = {member for member in self.silent if self.state(member) == "suspect"}
-        return self.dead | recovering | silent_suspects | set(filter(self.disks.ails, self.disks.of_member))
+        return (
+            self.dead
+            | recovering
+            | silent_suspects
+            | set(filter(self.disks.is_unusable, self.disks.of_member))
+        )
 
     @cached_property
     def lacking_changes(self) -> frozenset[str]:
@@ -413,7 +418,7 @@ class Snapshot:
         """(name, report, gossip flags) for each living member. The report of a silent one is stale, so it is {}."""
         reports: list[reasons.Reported] = []
         for member in self.living:
-            if self.disks.ails(member.id):  # its process has exited, which gossip learns later
+            if self.disks.is_unusable(member.id):  # its process has exited, which gossip learns later
                 continue
             view = self.views.get(member.id)
             info: Report = {} if member.id in self.silent else self.info(member.id)

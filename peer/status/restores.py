@@ -1,33 +1,33 @@
-"""What status says of an unfinished restore. Viewers see the warnings, so these name no bucket."""
+"""Reports an unfinished restore from a backup. Its buckets stay closed to clients until they are complete."""
 
 from __future__ import annotations
 
-from peer.base.words import counted
 from peer.reports.backups import RestoreReport
 from peer.reports.records import Reason
+from peer.status import health_texts as texts
 from peer.status.members import Snapshot
 
 
-def conditions(snapshot: Snapshot, *, runs: bool) -> list[Reason]:
-    """A restore that runs is a warning. One that has stopped is a reason."""
-    if (report := _report(snapshot)) is None or report["runs"] != runs:
+def unfinished(snapshot: Snapshot, *, is_running: bool) -> list[Reason]:
+    """The health rule for a restore that is running, or else for one that has stopped. Viewers see the result, so it
+    names no bucket."""
+    if (report := _report(snapshot)) is None or report["runs"] != is_running:
         return []
-    if not report["closed"] and snapshot.backups:  # the way out if the former target is gone
+    # If the old backup is gone, the restore can never finish. Opening all buckets and adding a backup ends the warning.
+    if not report["closed"] and snapshot.backups:
         return []
-    closed = f"{counted(report['closed'], 'bucket')} closed" if report["closed"] else "no bucket closed"
-    if runs:
-        return [{"code": "restoring", "message": f"a restore is {report['percent']} % done, with {closed}"}]
-    return [{"code": "restore_stopped", "message": f"a restore has stopped, with {closed}"}]
+    return [texts.unfinished_restore(report["percent"], report["closed"], is_running=is_running)]
 
 
 def closed_names(snapshot: Snapshot) -> str:
+    """The closed buckets, as in "a, b and 3 more"."""
     if (report := _report(snapshot)) is None:
         return ""
-    more = report["closed"] - len(report["names"])
-    return ", ".join(report["names"]) + (f" and {more:,} more" if more else "")
+    unnamed = report["closed"] - len(report["names"])
+    return ", ".join(report["names"]) + (f" and {unnamed:,} more" if unnamed else "")
 
 
 def _report(snapshot: Snapshot) -> RestoreReport | None:
-    """A peer that has just started has seen no pulse, so one that has seen one counts."""
+    """Prefer a peer that sees the restore running: one that has just started has not seen a heartbeat of it yet."""
     reports = (snapshot.info(member.id).get("restore") for member in snapshot.answering)
     return max(filter(None, reports), key=lambda report: (report["runs"], report["closed"]), default=None)

@@ -13,9 +13,8 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.base.remedies import REMEDIES
 from peer.replication import messages
-from peer.status.node_status import DISK_CODES
+from peer.status.health_texts import CODES
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
 from tests.support.sources import assert_none, sources
@@ -167,35 +166,19 @@ def test_documented_exit_codes_match_the_code() -> None:
 
 def test_every_health_code_is_explained() -> None:
     """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
-    codes = {*DISK_CODES.values(), *(code for code in REMEDIES if code.startswith("backup_"))}
-    for name in (
-        "answers",
-        "health",
-        "reasons",
-        "redundancy",
-        "members",
-        "service",
-        "machines",
-        "coding",
-        "losses",
-        "restores",
-        "links",
-    ):
-        for node in ast.walk(ast.parse(next((ROOT / "peer" / "status").rglob(f"{name}.py")).read_text())):
-            codes |= set(_codes_in(node))
-    assert {"peer_down", "disk_full", "no_failures_tolerated", "ring_changing"} <= codes, "they are found"
-    told = [code for code, text in health_codes() if re.fullmatch(r".+ \*To do:\* .+", text)]
-    assert sorted(told) == sorted(codes)
+    explained = [code for code, text in health_codes() if re.fullmatch(r".+ \*To do:\* .+", text)]
+    assert sorted(explained) == sorted(CODES)
 
 
-def _codes_in(node: ast.AST) -> Iterator[str]:
-    """Yield the codes that this node assigns: {"code": "x"} or _sentence("x", ...)."""
-    if isinstance(node, ast.Dict):
-        for key, value in zip(node.keys, node.values, strict=True):
-            if isinstance(key, ast.Constant) and key.value == "code" and isinstance(value, ast.Constant):
-                yield str(value.value)
-    elif isinstance(node, ast.Call) and getattr(node.func, "id", "") == "_sentence":
-        yield from (str(word.value) for word in node.args[:1] if isinstance(word, ast.Constant))
+def test_no_rule_words_its_own_reason() -> None:
+    """Goal: health codes come from `health_texts`, so the test above sees them all. The other literals are notes."""
+    literals = {
+        code
+        for file, text in sources().items()
+        if file.startswith("peer/status/")
+        for code in re.findall(r'"code": "(\w+)"', text)
+    }
+    assert literals.isdisjoint(CODES)
 
 
 def test_named_tests_exist() -> None:

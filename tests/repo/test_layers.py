@@ -16,7 +16,8 @@ BASE = ("peer.errors", "peer.base", "peer.reports")
 JUDGES = (
     "peer.status.node_status",
     "peer.status.verdict.answers",
-    "peer.status.verdict.causes",
+    "peer.status.health_texts",
+    "peer.status.summary",
     "peer.status.verdict.opinions",
     "peer.status.verdict.work",
     "peer.status.capacity.plans",

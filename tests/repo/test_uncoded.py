@@ -51,4 +51,4 @@ def test_a_disk_that_hangs_is_recognised() -> None:
 
 
 def test_the_command_that_accepts_a_disk_is_recognised() -> None:
-    assert uncoded.DISK_CONSENT.fullmatch(approval_command(Path("/mnt/disk 1"), create=True))
+    assert uncoded.DISK_CONSENT.fullmatch(f"`{approval_command(Path('/mnt/disk 1'), create=True)}`")

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from textual.pilot import Pilot
 
-from peer.base.remedies import REMEDIES
 from peer.client import Event
+from peer.status.health_texts import REMEDIES
 from peer.status.verdict.answers import BY_ITSELF, PAUSED
 from tests.support.documents import health_codes
 from tests.support.terminal.canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell

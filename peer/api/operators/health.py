@@ -12,7 +12,6 @@ from peer.api.context import ApiContext, Call
 from peer.api.declare import JSON, Answer, Reply, route
 from peer.base.shapes import about
 from peer.errors import NotFound
-from peer.status.cluster import DISK_FULL, DISK_READ_ONLY
 
 
 class Alive(Struct):
@@ -86,9 +85,7 @@ async def ready(
 
 def _readiness(context: ApiContext, reads: bool = False) -> Ready:
     cluster, shared = context.cluster, context.shared
-    reasons, full = cluster.ready()[1], cluster.disk_full
-    if reads:
-        reasons = [one for one in reasons if one not in (DISK_FULL, DISK_READ_ONLY)]
+    reasons, full = cluster.ready(for_reads=reads)[1], cluster.disk_full
     if reasons and shared is not None and shared.sibling_is_ready():
         reasons, full = [], False
     waits = () if shared is None else shared.waits()

@@ -10,7 +10,7 @@ from peer.base.words import binary_size_text, counted, with_verb
 from peer.reports.records import Reason, Space, SpaceRow
 from peer.status.capacity.space import Breakdown, WhyUnknown, break_down
 from peer.status.members import Snapshot
-from peer.status.verdict.health import moves
+from peer.status.verdict.rules import moves
 from ring.epoch import Epoch
 
 ROWS = {

@@ -14,6 +14,7 @@ from functools import lru_cache
 
 from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Reason
+from peer.status import health_texts as texts
 from peer.status.capacity import forecast, room
 from peer.status.members import Snapshot, in_order
 from peer.storage.datadir import floor_bytes
@@ -75,8 +76,7 @@ def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
     member = next(member for member in snapshot.epoch.members if member.name == reason["node"])
     if not (disk := snapshot.disks.of_member.get(member.id)):
         return reason
-    cause = snapshot.info(member.id).get("full") or "no details yet"
-    reason = reason | {"message": f"{disk['path']} on {member.zone} is full: {cause}"}
+    reason = reason | texts.served_disk_full(member.zone, disk["path"], snapshot.info(member.id).get("full"))
     return reason | advice(*steps) if (steps := steps_for_room(snapshot)) else reason
 
 

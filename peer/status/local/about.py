@@ -147,6 +147,7 @@ def watched(sources: Sources) -> Report:
         },
         "healing": healing.info(),
         "condition": sources.vitals.info(),
+        "rows_read_only": bool(sources.vitals.rows.place and sources.vitals.rows.read_only),
         "tls": _certificate(sources),
     }
 

@@ -26,7 +26,7 @@ from peer.reports.records import Room
 from peer.reports.report import Sample
 from peer.status.capacity import forecast
 from peer.status.members import Snapshot
-from peer.status.verdict.health import moves
+from peer.status.verdict.rules import moves
 
 KEY = b"growth"
 """The key under which a peer stores its samples."""

@@ -16,11 +16,11 @@ from peer.jobs.loops import every
 from peer.replication.replica import Replica
 from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
-from peer.status.disks import trouble
+from peer.status.disks import problem_text
 from peer.status.members import Snapshot
 from peer.status.node_status import DISK_CODES, is_skewed
 from peer.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
-from peer.status.verdict.health import skew_of
+from peer.status.verdict.clocks import skew_of
 
 EVERY_S = 5.0
 REASONS_MOST = 3
@@ -121,7 +121,9 @@ class HealthJournal:
             if code and self._faulty_disks.get(place) != code:
                 self._faulty_disks[place] = code
                 level: Level = ERROR if disk["state"] == "failed" else WARNING
-                self._journal.note(level, DISK, code, f"{where}: {trouble(disk)}. {disk['remedy']}".rstrip())
+                self._journal.note(
+                    level, DISK, code, f"{where}: {problem_text(disk)}. {disk['remedy']}".rstrip()
+                )
             elif not code and place in in_use and place in self._faulty_disks:
                 del self._faulty_disks[place]
                 self._journal.note(INFO, DISK, "disk_in_use", f"{where} is in use again")

@@ -16,14 +16,14 @@ from typing import Final, Literal
 
 from peer.base.erasure import PLAIN
 from peer.base.uncoded import CODER_WAITS
-from peer.base.words import counted, names, with_verb
-from peer.reports.advice import Step, advice, step
+from peer.base.words import counted, with_verb
+from peer.reports.advice import Step, step
 from peer.reports.records import Coding, Reason
 from peer.reports.report import WorkerReport
+from peer.status import health_texts as texts
 from peer.status.capacity import forecast
 from peer.status.members import Snapshot
 from peer.status.node_status import ACT, FINE, MIND
-from peer.status.reasons import span
 from peer.status.tolerance.seatmap import SeatMap
 from peer.status.tolerance.spread import Margin, Spread, fewer, for_good
 from ring.epoch import Epoch
@@ -106,31 +106,16 @@ class Coded:
         """The health reasons about fragments: too few to read, too few holders, or still being moved."""
         snapshot, reasons = self._snapshot, list[Reason]()
         if unreadable := self.seatmap.unreadable(snapshot.non_voting):
-            message = (
-                f"the large objects of {counted(unreadable, 'partition')} cannot be read:"
-                f" fewer than {self.seatmap.k} of their {self.seatmap.width} fragments are on peers that answer"
-            )
-            reasons.append({"code": "fragments_unreadable", "message": message})
+            reasons.append(texts.fragments_unreadable(unreadable, self.seatmap.k, self.seatmap.width))
         if self._vacant_seats():
             width, holders = self.seatmap.width, len(self.seatmap.spread.owners)
-            message = (
-                f"the code {self._code} needs {width} peers, but only {holders}"
-                f" hold fragments: {counted(width - holders, 'more is', 'more are')} needed"
+            add_disks = add_disks_step(snapshot, width - holders) if snapshot.disks.of_member else None
+            another_fits = 3 <= snapshot.epoch.replicas <= holders
+            reasons.append(
+                texts.seats_vacant(str(self._code), width, holders, add_disks, another_fits=another_fits)
             )
-            a_code_fits = 3 <= snapshot.epoch.replicas <= holders
-            recode = step(
-                "run",
-                purpose="choose a code that fits" if a_code_fits else "go back to copies",
-                command=f"atoll ring set-code {'auto' if a_code_fits else 'off'}",
-                otherwise="you cannot add a disk",
-            )
-            reasons.append({"code": "seats_vacant", "message": message})
-            if snapshot.disks.of_member:
-                reasons[-1].update(advice(add_disks_step(snapshot, width - holders), recode))
-            elif not a_code_fits:
-                reasons[-1]["remedy"] = f"Add {counted(width - holders, 'disk')}. {advice(recode)['remedy']}"
         if moving := self.moving():
-            reasons.append({"code": "fragments_moving", "message": moving})
+            reasons.append(texts.FRAGMENTS_MOVING(moving))
         return reasons
 
     def moving(self) -> str:
@@ -138,29 +123,21 @@ class Coded:
         snapshot = self._snapshot
         if not snapshot.with_misplaced:
             is_unconfirmed = snapshot.epoch.unsettled and not snapshot.lacking_fragments
-            return (
-                "the peers have yet to confirm that all fragments are in their places"
-                if is_unconfirmed
-                else ""
-            )
+            return texts.FRAGMENTS_UNCONFIRMED if is_unconfirmed else ""
         if misplaced := self._total("misplaced"):
-            action = "moved or recoded" if self._code else "turned into copies"
-            return f"{counted(misplaced, 'fragment is', 'fragments are')} still to be {action}"
+            return texts.fragments_to_move(misplaced, has_code=bool(self._code))
         if absent := snapshot.with_misplaced & snapshot.non_voting:
-            return f"fragments that were still to be moved may be only on {snapshot.describe(absent)}"
-        return (
-            f"misplaced fragments are still being looked for on {snapshot.describe(snapshot.with_misplaced)}"
-        )
+            return texts.fragments_only_on(snapshot.describe(absent))
+        return texts.fragments_sought_on(snapshot.describe(snapshot.with_misplaced))
 
     def warnings(self) -> list[Reason]:
         """A warning for each peer that lacks ISA-L, the fast library for erasure coding."""
-        slow_peers = [
-            member.name
-            for member in self._snapshot.answering
-            if self._snapshot.info(member.id).get("codec") == PLAIN
+        snapshot = self._snapshot
+        return [
+            texts.codec_slow(peer.name)
+            for peer in snapshot.answering
+            if snapshot.info(peer.id).get("codec") == PLAIN
         ]
-        message = "computes fragments in plain Python, some 30 times slower: it cannot use ISA-L"
-        return [{"code": "codec_slow", "node": name, "message": f"{name} {message}"} for name in slow_peers]
 
     def exposed(self, tolerates: int) -> list[Reason]:
         """The warning that fragments become unreadable if one machine fails, if that is so.
@@ -171,24 +148,16 @@ class Coded:
         if self._code is None or len(spread.machines) < 2:
             return []
         if crowded := sorted(machine for machine, held in spread.max_copies.items() if held > self._code.m):
-            message = (
-                f"up to {max(spread.max_copies.values())} of the {self._code.width} fragments lie on one machine"
-                f" ({names(crowded)}), and {self._code} survives the loss of only {self._code.m};"
-                " if that machine fails, some data cannot be read"
-            )
-            next_step = step(
-                "run", purpose="add a machine, or choose a code that fits", command="atoll ring set-code auto"
-            )
-        elif (
-            self.fragments_in_place
-            and tolerates
-            and self._snapshot.reach.margin(spread, self._snapshot.lacking_fragments).machines <= 0
-        ):
-            message = "no machine may fail now, because fragments on others are missing or out of reach"
-            next_step = step("wait", purpose="all fragments are there again before you stop a machine")
-        else:
+            shared = max(spread.max_copies.values())
+            return [
+                texts.fragments_share_machine(
+                    crowded, shared, str(self._code), self._code.width, self._code.m
+                )
+            ]
+        if not (self.fragments_in_place and tolerates):
             return []
-        return [{"code": "no_machine_may_fail", "message": message, **advice(next_step)}]
+        margin = self._snapshot.reach.margin(spread, self._snapshot.lacking_fragments)
+        return [texts.no_machine_until_repaired(has_fragments=True)] if margin.machines <= 0 else []
 
     # --- the summary for the API
 
@@ -358,7 +327,7 @@ class Coded:
         if obstacle := self._why_coding_waits():
             state = "is still to be moved or recoded" if summary["moving_bytes"] else "is still copies"
             return f"{percent(1 - summary['part'])} of the data {state}; coding {obstacle}."
-        time_left = "" if summary["left_s"] is None else f"; {span(summary['left_s'])} left"
+        time_left = "" if summary["left_s"] is None else f"; {texts.rough_duration(summary['left_s'])} left"
         return f"{percent(1 - summary['part'])} of the data {state}{time_left}."
 
 

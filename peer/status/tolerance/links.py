@@ -10,8 +10,8 @@ from statistics import mean
 from typing import Final
 
 from peer.base.words import names
-from peer.reports.advice import advice, step
 from peer.reports.records import Reason
+from peer.status import health_texts as texts
 from peer.status.members import Snapshot
 
 MAX_TOLD: Final = 30
@@ -29,20 +29,19 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
         if reverse_links and target < source:
             continue  # the opposite direction has reported this pair
         unreached = {member for _, member in (*links, *reverse_links)}
-        message = f"{source} cannot reach {snapshot.describe(unreached)}"
-        if reverse_links and source != target:
-            message = f"{source} and {target} cannot reach each other"
         members = (member for member in snapshot.epoch.members if member.id in unreached)
         addresses = names(sorted(snapshot.addresses(member)["peer_address"] for member in members))
-        remedy = (
-            f"Check cables, routes and firewalls between {source} and {target}:"
-            f" {addresses} must be open for TCP and UDP."
+        is_mutual = bool(reverse_links) and source != target
+        reasons.append(
+            texts.link_down(
+                source,
+                target,
+                snapshot.describe(unreached),
+                addresses,
+                mutual=is_mutual,
+                with_steps=snapshot.by_machine,
+            )
         )
-        reasons.append({"code": "link_down", "message": message, "remedy": remedy})
-        if snapshot.by_machine:
-            first = step("connect", machine=target, purpose=f"{addresses} must be open for TCP and UDP")
-            second = step("connect", machine=source, otherwise="that does not help")
-            reasons[-1].update(advice(first) if source == target else advice(first, second))
     return reasons[:MAX_TOLD]
 
 
@@ -58,9 +57,7 @@ def lossy_links(snapshot: Snapshot) -> list[Reason]:
     warnings: list[Reason] = []
     for (source, target), links in _group_by_names(snapshot, losses).items():
         percent = 10 * round(10 * mean(losses[link] for link in links))
-        message = f"about {percent} % of the packets from {source} to {target} are lost"
-        remedy = f"Check cables, switch ports and load between {names(sorted({source, target}))}."
-        warnings.append({"code": "link_lossy", "message": message, "remedy": remedy})
+        warnings.append(texts.link_lossy(source, target, percent))
     return warnings[:MAX_TOLD]
 
 
@@ -68,14 +65,8 @@ def stranded(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
     """The health reason for `members` that cannot serve requests, because cut links hide too many peers from them."""
     if not members:
         return []
-    message = f"requests that are sent to {snapshot.describe(members)} fail: too few peers are in reach there"
-    reason: Reason = {"code": "cut_off", "message": message}
-    if snapshot.by_machine:
-        zones = sorted({member.zone for member in snapshot.epoch.everybody if member.id in members})
-        steps = [step("connect", machine=zone) for zone in zones]
-        steps[-1]["purpose"] = "meanwhile send clients to machines that reach the others"
-        reason.update(advice(*steps))
-    return [reason]
+    zones = sorted({member.zone for member in snapshot.epoch.everybody if member.id in members})
+    return [texts.cut_off(snapshot.describe(members), zones if snapshot.by_machine else ())]
 
 
 def _group_by_names(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str, str], list[Link]]:

@@ -7,12 +7,10 @@ if their data directories are on it.
 
 from __future__ import annotations
 
-from shlex import quote
 from typing import NamedTuple
 
-from peer.base.words import names
-from peer.reports.advice import advice, step
 from peer.reports.records import Reason
+from peer.status import health_texts as texts
 from peer.status.members import Snapshot
 from peer.storage.datadir import MIRRORED_FILE
 
@@ -26,20 +24,7 @@ class SharedRows(NamedTuple):
 
     def warning(self) -> Reason:
         """The warning to show if the cluster would not survive the loss of this disk."""
-        message = (
-            f"{len(self.members)} disks keep their databases in {self.path} on {self.machine}; if that one disk fails,"
-            " objects can be lost"
-        )
-        remedy = (
-            f"Put {self.path} on a mirror. Then run `touch {quote(f'{self.path}/{MIRRORED_FILE}')}` on {self.machine},"
-            " and restart Atoll there."
-        )
-        return {
-            "code": "no_failures_tolerated",
-            "message": message,
-            "machine": self.machine,
-            "remedy": remedy,
-        }
+        return texts.databases_share_disk(self.machine, self.path, len(self.members), MIRRORED_FILE)
 
 
 class SharedDisk(NamedTuple):
@@ -53,9 +38,7 @@ class SharedDisk(NamedTuple):
     members: set[str]
 
     def warning(self) -> Reason:
-        message = f"{names(self.paths)} on {self.machine} are on one disk; if it fails, objects can be lost"
-        move = step("clone", machine=self.machine, path=self.paths[-1])
-        return {"code": "no_failures_tolerated", "message": message, "machine": self.machine, **advice(move)}
+        return texts.directories_share_disk(self.machine, self.paths)
 
 
 def of(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:

@@ -1,15 +1,17 @@
-"""Whether the cluster is healthy, why, and what to do.
+"""Whether the cluster is healthy, why not, and what to do. Start at `health`.
 
-health      the verdict: healthy, degraded or unavailable, and why
-answers     the cluster's state in words: four questions with answers, and what to do
-causes      what is wrong, with its disk or machine, for the headline
-machines    the cluster by machine: how each is doing, and what to say and do about it
-missing     what to do about missing machines and disks
-keyless     peers that lack the master key, and who must keep running meanwhile
-ailing      what to do about read-only and hanging disks, and which disks a change of the ring waits for
-redundancy  whether every object has its copies
-losses      how many objects are lost, and when scrub last looked
-service     whether clients' requests keep failing by Atoll's own fault
-opinions    whether the peers agree on who is alive
-work        how the background workers are doing, and what holds them back
+health         runs the rules, and decides the verdict: healthy, degraded or unavailable
+rules          the health rules, in tables
+assessment     what the rules share: the partitions by state, and how many peers may fail
+clocks         the rule about wrong clocks
+keyless        peers that lack the master key
+losses         objects that cannot be read any more
+service        requests that keep failing through Atoll's own fault
+machines       the state of each machine, remedies for peers that are down, and whether a machine may fail
+missing        the steps for missing machines and disks
+stalled_disks  the steps for read-only and hanging disks
+answers        the summary: a title, four questions with answers, and what to do
+redundancy     whether every object has all its copies
+opinions       whether the peers agree on who is alive
+work           the state of the background workers
 """

@@ -1,6 +1,7 @@
-"""The cluster by machine: how each is doing, what to say if none may fail, and one message for what all its peers have.
+"""The cluster's health by machine. A machine is a zone of the ring: the peers that fail together.
 
-Used where `Snapshot.by_machine` holds; the remedies for peers that are down, everywhere. A machine is a zone.
+This module has the state of each machine, the remedies for peers that are down, and the rules for the warning that no
+machine may fail. The remedies are also used if the cluster is not shown by machine (`Snapshot.by_machine`).
 """
 
 from __future__ import annotations
@@ -11,10 +12,11 @@ from shlex import quote
 from typing import Final
 
 from peer.base.addresses import is_loopback
-from peer.base.remedies import COMPARING, TWO_MACHINES
-from peer.base.words import counted, names, with_verb
+from peer.base.remedies import TWO_MACHINES
+from peer.base.words import counted, with_verb
 from peer.reports.advice import GO_ALONG, INVITATION, Advice, Step, advice, step
-from peer.reports.records import Machine, Node, Reason
+from peer.reports.records import Disk, Machine, Node, Reason
+from peer.status import health_texts as texts
 from peer.status.capacity.forecast import is_mirror
 from peer.status.capacity.shortage import steps_for_room
 from peer.status.members import Snapshot
@@ -27,245 +29,224 @@ from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities, waits_for
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 
-OF_A_MACHINE: Final = frozenset(
-    {
-        "silent",
-        "catching_up",
-        "old_version",
-        "clock_skew",
-        "tls_certificate",
-        "encryption_key",
-        "disk_full",
-        "codec_slow",
-        "cannot_restart",
-    }
-)
-"""Codes that are told once if all peers of a machine have them in the same words."""
+OF_A_MACHINE: Final = frozenset(name for name, code in texts.CODES.items() if code.per_machine)
 
 
 def listed(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
+    """The state of each machine, for /v1/cluster."""
     margin = snapshot.reach.margin(spread, snapshot.lacking_or_spreading | snapshot.full)
     needed = (coded.margin(margin) if coded else margin).needed
     keyless = Keyless(snapshot)
-    found: list[Machine] = []
+    machines: list[Machine] = []
     for name in snapshot.machines:
-        own = [node for node in nodes if node["zone"] == name]
-        others = [disk for (machine, _), disk in snapshot.disks.others.items() if machine == name]
-        words = Counter(node["standing"]["word"] for node in own)
-        down = sum(node["standing"]["down"] for node in own)
-        looks = {node["standing"]["look"] for node in own} | {disk["look"] for disk in others}
-        unwell = sum(node["standing"]["look"] != FINE for node in own)
-        if down == len(own) or (len(words) == 1 and (unwell or looks == {FINE})):
-            word = words.most_common(1)[0][0]
-        elif down:
-            word = f"{down} of {len(own)} down"
-        elif unwell:
-            word = f"{len(own) - unwell} of {len(own)} well"
-        elif unused := sum(disk["look"] != FINE for disk in others):
-            word = f"{len(own)} of {len(own) + unused} in use"
-        else:
-            word = "alive"
-        found.append(
+        peers = [node for node in nodes if node["zone"] == name]
+        other_disks = [disk for (machine, _), disk in snapshot.disks.others.items() if machine == name]
+        is_down = all(node["standing"]["down"] for node in peers)
+        severities = {node["standing"]["look"] for node in peers} | {disk["look"] for disk in other_disks}
+        machines.append(
             {
                 "name": name,
-                "word": word,
-                "look": ACT if down == len(own) else FINE if looks == {FINE} else MIND,
-                "down": down == len(own),
-                "may_fail": name not in needed and not keyless.needs({node["id"] for node in own}),
-                "other_disks": sorted(others, key=lambda disk: disk["path"]),
+                "word": _state_text(peers, other_disks),
+                "look": ACT if is_down else FINE if severities == {FINE} else MIND,
+                "down": is_down,
+                "may_fail": name not in needed and not keyless.needs({node["id"] for node in peers}),
+                "other_disks": sorted(other_disks, key=lambda disk: disk["path"]),
             }
         )
-    return found
+    return machines
+
+
+def _state_text(peers: Sequence[Node], other_disks: Sequence[Disk]) -> str:
+    """The state that a machine's peers share, or else how many of its disks are in trouble."""
+    states = Counter(node["standing"]["word"] for node in peers)
+    down = sum(node["standing"]["down"] for node in peers)
+    unwell = sum(node["standing"]["look"] != FINE for node in peers)
+    unused = sum(disk["look"] != FINE for disk in other_disks)
+    if down == len(peers) or (len(states) == 1 and (unwell or not unused)):
+        return states.most_common(1)[0][0]
+    if down:
+        return f"{down} of {len(peers)} down"
+    if unwell:
+        return f"{len(peers) - unwell} of {len(peers)} well"
+    return f"{len(peers)} of {len(peers) + unused} in use" if unused else "alive"
 
 
 def merged(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
-    """The reasons, with one for a machine in place of the same one for each of its peers."""
+    """If all peers of a machine have the same fault with the same details, report it once, for the machine."""
     zones = {member.name: member.zone for member in snapshot.epoch.members}
 
-    def general(reason: Reason) -> tuple[str, str, str]:
-        node = reason.get("node", "")
-        return reason["code"], zones.get(node, ""), reason["message"].removeprefix(node)
+    def without_peer(reason: Reason) -> tuple[str, str, str]:
+        peer = reason.get("node", "")
+        return reason["code"], zones.get(peer, ""), reason["message"].removeprefix(peer)
 
-    times = Counter(general(reason) for reason in reasons if reason["code"] in OF_A_MACHINE)
-    found, told = [], set()
+    counts = Counter(without_peer(reason) for reason in reasons if reason["code"] in OF_A_MACHINE)
+    result, seen = [], set()
     for reason in reasons:
-        _, machine, words = key = general(reason)
-        if not 1 < times[key] == len(snapshot.machines.get(machine, ())):
-            found.append(reason)
-        elif key not in told:
-            told.add(key)
-            found.append(reason | {"machine": machine, "message": machine + words})
-    return found
+        _, machine, rest_of_message = key = without_peer(reason)
+        if not 1 < counts[key] == len(snapshot.machines.get(machine, ())):
+            result.append(reason)
+        elif key not in seen:
+            seen.add(key)
+            result.append(reason | {"machine": machine, "message": machine + rest_of_message})
+    return result
 
 
-# --- who comes and goes
+# --- peers that join or leave. If a whole machine does, its name stands for its peers.
 
 
 def queued(snapshot: Snapshot) -> list[str]:
-    """The peers that wait to be admitted, by their machine's name if that is new."""
+    """The peers that wait to be admitted to the ring."""
     members = {member.name for member in snapshot.epoch.everybody}
-    told = (
-        one for member in snapshot.answering for one in snapshot.info(member.id).get("arriving", {}).items()
+    arrivals = (
+        (name, zone)
+        for member in snapshot.answering
+        for name, zone in snapshot.info(member.id).get("arriving", {}).items()
+        if name not in members
     )
-    return _called(snapshot, (one for one in told if one[0] not in members), snapshot.machines)
+    return _peers_or_machines(snapshot, arrivals, snapshot.machines)
 
 
 def joining(snapshot: Snapshot) -> list[str]:
-    """The living members that the change under way adds, named likewise, and then those `queued`."""
-    epoch, some = snapshot.epoch, []
+    """The living members that the current change of the ring adds, followed by those that are `queued`."""
+    epoch, names = snapshot.epoch, []
     if epoch.kind == "joint":
-        new, old = epoch.joining, {member.zone for member in epoch.previous_members}
-        some = _called(snapshot, ((one.name, one.zone) for one in snapshot.living if one.id in new), old)
-    return list(dict.fromkeys((*some, *queued(snapshot))))
+        new = ((member.name, member.zone) for member in snapshot.living if member.id in epoch.joining)
+        names = _peers_or_machines(snapshot, new, {member.zone for member in epoch.previous_members})
+    return list(dict.fromkeys((*names, *queued(snapshot))))
 
 
 def leaving(snapshot: Snapshot) -> list[str]:
-    """The living members that an operator removes, by their machine's name if none of its members stays."""
-    staying = {one.zone for one in snapshot.epoch.members if one.state != LEAVING}
-    running = (one for one in snapshot.living if one.state == LEAVING and not snapshot.disks.ails(one.id))
-    return _called(snapshot, ((one.name, one.zone) for one in running), staying)
+    """The running members that an operator is removing."""
+    staying_machines = {member.zone for member in snapshot.epoch.members if member.state != LEAVING}
+    leavers = (
+        (member.name, member.zone)
+        for member in snapshot.living
+        if member.state == LEAVING and not snapshot.disks.is_unusable(member.id)
+    )
+    return _peers_or_machines(snapshot, leavers, staying_machines)
 
 
-def _called(snapshot: Snapshot, peers: Iterable[tuple[str, str]], kept: Collection[str]) -> list[str]:
-    """Of pairs of name and zone, the zones; the names where the zone is in `kept`, or machines are not shown."""
+def _peers_or_machines(
+    snapshot: Snapshot, peers: Iterable[tuple[str, str]], unaffected_machines: Collection[str]
+) -> list[str]:
     return sorted(
-        {zone if snapshot.by_machine and zone and zone not in kept else name for name, zone in peers}
+        {
+            zone if snapshot.by_machine and zone and zone not in unaffected_machines else name
+            for name, zone in peers
+        }
     )
 
 
-# --- what to do about peers that are down
+# --- remedies for peers that are down
 
 
 def absent(snapshot: Snapshot) -> set[str]:
-    """The members that do not vote, except those that run and recover."""
+    """The members that do not vote, except those that are running and recovering."""
     return {
-        one
-        for one in snapshot.non_voting
-        if one in snapshot.dead or not snapshot.healing(one).get("recovering")
+        member
+        for member in snapshot.non_voting
+        if member in snapshot.dead or not snapshot.healing(member).get("recovering")
     }
 
 
 def revive(snapshot: Snapshot, member: Member) -> str:
-    """The remedy for a member that is down, and whose disk is not known to be the cause, while there is a majority."""
-    machine, disks = member.zone, snapshot.disks
-    answering = [one for one in snapshot.answering if one.zone == machine]
-    if not answering and snapshot.by_machine:
-        removal = _removal(snapshot, snapshot.machines[machine], typed(snapshot, machine))
+    """The remedy for a member that is down for an unknown cause, while the others have a majority."""
+    machine = member.zone
+    siblings = [other for other in snapshot.answering if other.zone == machine]
+    if not siblings and snapshot.by_machine:
+        removal = _removal(snapshot, snapshot.machines[machine], machine_argument(snapshot, machine))
         return f"Start {machine} again.{removal}"
     removal = _removal(snapshot, [member], member.name)
-    # The peers of a supervisor share their port. Their host may differ, as a machine's successor has another address.
-    ports = {snapshot.views.get(one.id, one).api_port for one in answering if one.id in disks.served}
+    # The peers of one `atoll serve` share their API port. Hosts are not compared: a replaced machine has a new address.
+    ports = {
+        snapshot.views.get(other.id, other).api_port
+        for other in siblings
+        if other.id in snapshot.disks.served
+    }
     if machine in snapshot.setup_machines or snapshot.views.get(member.id, member).api_port in ports:
-        other = removal or _if_lost(snapshot, member)
-        return f"Give the disk of {member.name} to Atoll on {machine} again.{other}"
-    replace = _joining(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
-    other = removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GO_ALONG}."
-    return f"Start {member.name} again.{other}"
+        return f"Give the disk of {member.name} to Atoll on {machine} again.{removal or _if_disk_is_lost(snapshot, member)}"
+    replace = _join_command(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
+    alternative = removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GO_ALONG}."
+    return f"Start {member.name} again.{alternative}"
 
 
-def _if_lost(snapshot: Snapshot, member: Member) -> str:
-    """For a disk that its machine no longer has, and that is not `removable`. No new disk will take its place, so
-    removal is the only way on. Several cannot be removed one by one if the code would then lack a disk (SEAT-4)."""
+def _if_disk_is_lost(snapshot: Snapshot, member: Member) -> str:
+    """For a member that is not `removable`, and whose path `atoll serve` no longer has. No new disk can take over that
+    path, so in the end it must be removed. Several members cannot be removed one by one if the erasure code would then
+    lack a disk (SEAT-4)."""
     epoch = snapshot.epoch
-    left = [one for one in epoch.members if one.id not in snapshot.dead]
-    vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
-    if too_few_for(left, epoch.replicas) or (vacates and len(snapshot.dead) > 1):
+    remaining = [other for other in epoch.members if other.id not in snapshot.dead]
+    if too_few_for(remaining, epoch.replicas) or (
+        _too_few_for_code(epoch, remaining) and len(snapshot.dead) > 1
+    ):
         return " If it is lost, add an empty disk; status then says how to remove the old one."
     if epoch.kind == "joint" and not waits_for(epoch, member.id):
         return " If it is lost, wait until the ring has changed; status then says how to remove it."
     return f" Only if it is lost for good: `atoll node remove {quote(member.name)}`."
 
 
-def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
-    """A sentence with the command that removes these members; "" unless they are `removable`."""
-    if not removable(snapshot, {one.id for one in gone}):
+def _removal(snapshot: Snapshot, members: Sequence[Member], argument: str) -> str:
+    if not removable(snapshot, {member.id for member in members}):
         return ""
-    return f" If it will not return: `atoll node remove {quote(name)}`."
+    return f" If it will not return: `atoll node remove {quote(argument)}`."
 
 
 def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
-    """Whether a cluster that has its majorities can go on without these members. Not if too few living ones would be
-    left, because the removal would wait for the other dead; nor during a change that must end first; nor if the dead
-    may have the only fragments of a chunk."""
+    """Whether a cluster that has its majorities can go on without the members in `gone`.
+
+    It cannot during a change of the ring that must end first, or if dead members may have the only fragments of a chunk.
+    Nor can it if too few living members would remain, because the removal would then wait for the other dead ones.
+    """
     epoch = snapshot.epoch
     if epoch.kind == "joint" and not waits_for(epoch, *gone):
         return False
-    left = [one for one in epoch.members if one.id not in gone and one.id not in snapshot.dead]
-    vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
-    return not (too_few_for(left, epoch.replicas) or vacates or snapshot.with_misplaced & snapshot.dead)
+    remaining = [
+        member for member in epoch.members if member.id not in gone and member.id not in snapshot.dead
+    ]
+    too_few = too_few_for(remaining, epoch.replicas) or _too_few_for_code(epoch, remaining)
+    return not (too_few or snapshot.with_misplaced & snapshot.dead)
 
 
-def _joining(snapshot: Snapshot, start: str, end: str = "") -> str:
-    """The command `atoll START` with the options that join this cluster."""
-    seed = min(snapshot.epoch.members, key=lambda one: (not snapshot.is_living(one.id), one.zone, one.name))
-    at = snapshot.addresses(seed)
-    command = f"atoll {start} --join {at['peer_address']} --cluster-key-file FILE{end}"
-    if at["api_url"].startswith("https:"):
-        return f"{command} {_tls_options(snapshot, seed)}"
-    return command if is_loopback(at["host"]) else f"{command} --insecure"  # as the others
-
-
-def _tls_options(snapshot: Snapshot, like: Member) -> str:
-    certificate = snapshot.info(like.id).get("tls")
-    return "--tls-cert CERT --tls-key KEY" if certificate and certificate["mode"] == "files" else "--tls auto"
-
-
-def grow(snapshot: Snapshot) -> str:
-    """The remedy for fewer peers than replicas."""
-    return f"Start another peer: `{_joining(snapshot, 'peer --data DIR')}`. {GO_ALONG}."
-
-
-def growth(snapshot: Snapshot, disks: int) -> Advice:
-    """`grow` under `atoll serve`."""
-    return advice(add_disks_step(snapshot, disks), add_machine(snapshot) | {"otherwise": "no disk fits in"})
-
-
-def add_machine(snapshot: Snapshot) -> Step:
-    add = step("add_machine", command=_joining(snapshot, "serve DIR..."))
-    first = snapshot.epoch.members[0]
-    if len(snapshot.machines) == 1 and is_loopback(snapshot.addresses(first)["host"]):
-        command = "atoll serve DIR... --join THIS-HOST,NEW-HOST --cluster-key-file FILE"
-        add = step("add_machine", machine=first.zone, command=f"{command} {_tls_options(snapshot, first)}")
-    elif hosts := [snapshot.addresses(one)["host"] for one in snapshot.answering if _invites(snapshot, one)]:
-        add = step("add_machine", command=f"ssh {quote(f'root@{min(hosts)}')} {INVITATION}")
-    return add | {"purpose": TWO_MACHINES} if len(snapshot.machines) == 1 else add
-
-
-def _invites(snapshot: Snapshot, member: Member) -> bool:
-    machine = snapshot.info(member.id).get("machine")
-    return bool(machine and machine.get("service")) and not is_loopback(snapshot.addresses(member)["host"])
-
-
-def typed(snapshot: Snapshot, machine: str) -> str:
-    """How a command names a machine."""
-    same = [one for one in snapshot.epoch.members if one.name == machine]
-    return f"machine:{machine}" if same and same != snapshot.machines[machine] else machine
+def _too_few_for_code(epoch: Epoch, members: Sequence[Member]) -> bool:
+    return epoch.code is not None and sum(member.state == ACTIVE for member in members) < epoch.code.width
 
 
 def regain(snapshot: Snapshot) -> str:
     """The remedy for partitions without a majority; "" if no member is missing."""
-    gone = absent(snapshot)
-    missing = [one for one in snapshot.epoch.members if one.id in gone]
+    absent_ids = absent(snapshot)
+    missing = {member.id for member in snapshot.epoch.members if member.id in absent_ids}
     if not missing:
         return ""
-    if gone & snapshot.rolled_back:
-        others = (
-            f"Bring back {snapshot.describe(rest)}, or"
-            if (rest := gone - snapshot.rolled_back)
-            else "To go on,"
-        )
-        return f'A peer that was rolled back does not vote. {others} see "A lost majority" in docs/troubleshoot.md.'
-    verb = "Bring back" if snapshot.by_machine else "Start"
-    back = f"{verb} {snapshot.describe({one.id for one in missing})}."
-    if _one_is_enough(snapshot, missing):
-        back += " One of them is enough."
-    return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
+    see_manual = 'see "A lost majority" in docs/troubleshoot.md.'
+    if absent_ids & snapshot.rolled_back:
+        others = absent_ids - snapshot.rolled_back
+        first = f"Bring back {snapshot.describe(others)}, or" if others else "To go on,"
+        return f"A peer that was rolled back does not vote. {first} {see_manual}"
+    remedy = f"{'Bring back' if snapshot.by_machine else 'Start'} {snapshot.describe(missing)}."
+    if _any_one_is_enough(snapshot, missing):
+        remedy += " One of them is enough."
+    return f"{remedy} If that cannot be done, {see_manual}"
+
+
+def _any_one_is_enough(snapshot: Snapshot, missing: set[str]) -> bool:
+    """Whether several machines or peers are missing, and all data is available again once any one of them is back."""
+    epoch = snapshot.epoch
+    groups: list[set[str]] = []
+    for members in snapshot.machines.values():
+        ids = {member.id for member in members}
+        groups += [ids] if snapshot.by_machine and ids <= missing else [{id} for id in ids & missing]
+    if len(groups) < 2 or epoch.kind != "final" or epoch.unsettled or snapshot.without_database:
+        return False
+    return not any(
+        (2 * len(dead) >= epoch.table.width and lost_majorities(epoch, dead)) or lost_fragments(epoch, dead)
+        for dead in (snapshot.non_voting - returned for returned in groups)
+    )
 
 
 def going_on(machine: str, path: str, lost: str, *, service: bool) -> str:
-    """How to go on with the disk at `path`, without the disk or machine `lost`."""
+    """The advice to continue with the disk at `path` alone, without the disk or machine `lost`."""
     command = f"atoll recover epoch --data {quote(path)} --lost {quote(lost)} --accept-data-loss"
     recover = step(
         "recover", machine=machine, command=command, otherwise="it is lost for good", service=service
@@ -273,128 +254,137 @@ def going_on(machine: str, path: str, lost: str, *, service: bool) -> str:
     return advice(recover)["remedy"]
 
 
-def _one_is_enough(snapshot: Snapshot, missing: Sequence[Member]) -> bool:
-    """Whether everything answers again if any one of several missing machines, or else peers, is back."""
-    epoch, gone = snapshot.epoch, {one.id for one in missing}
-    units: list[set[str]] = []
-    for members in snapshot.machines.values():
-        own = {one.id for one in members}
-        units += [own] if snapshot.by_machine and own <= gone else [{one} for one in own & gone]
-    still = (snapshot.non_voting - unit for unit in units)
-    simple = len(units) > 1 and epoch.kind == "final" and not (epoch.unsettled or snapshot.without_database)
-    return simple and not any(
-        (2 * len(dead) >= epoch.table.width and lost_majorities(epoch, dead)) or lost_fragments(epoch, dead)
-        for dead in still
+def machine_argument(snapshot: Snapshot, machine: str) -> str:
+    """How to name a machine in a command. It needs a prefix if the name could also mean a single peer."""
+    namesakes = [member for member in snapshot.epoch.members if member.name == machine]
+    return f"machine:{machine}" if namesakes and namesakes != snapshot.machines[machine] else machine
+
+
+# --- remedies that add peers
+
+
+def grow(snapshot: Snapshot) -> str:
+    """The remedy for fewer peers than replicas, if they are started one by one."""
+    return f"Start another peer: `{_join_command(snapshot, 'peer --data DIR')}`. {GO_ALONG}."
+
+
+def add_disks_or_machine(snapshot: Snapshot, disks: int) -> Advice:
+    return advice(add_disks_step(snapshot, disks), add_machine(snapshot) | {"otherwise": "no disk fits in"})
+
+
+def add_machine(snapshot: Snapshot) -> Step:
+    """The step with the simplest command that lets a new machine join this cluster."""
+    add = step("add_machine", command=_join_command(snapshot, "serve DIR..."))
+    first = snapshot.epoch.members[0]
+    if len(snapshot.machines) == 1 and is_loopback(snapshot.addresses(first)["host"]):
+        command = "atoll serve DIR... --join THIS-HOST,NEW-HOST --cluster-key-file FILE"
+        add = step("add_machine", machine=first.zone, command=f"{command} {_tls_options(snapshot, first)}")
+    elif hosts := [
+        snapshot.addresses(member)["host"] for member in snapshot.answering if _can_invite(snapshot, member)
+    ]:
+        add = step("add_machine", command=f"ssh {quote(f'root@{min(hosts)}')} {INVITATION}")
+    return add | {"purpose": TWO_MACHINES} if len(snapshot.machines) == 1 else add
+
+
+def _can_invite(snapshot: Snapshot, member: Member) -> bool:
+    """Whether `atoll setup` has installed the member's machine, and other machines can reach it."""
+    machine = snapshot.info(member.id).get("machine")
+    return bool(machine and machine.get("service")) and not is_loopback(snapshot.addresses(member)["host"])
+
+
+def _join_command(snapshot: Snapshot, subcommand: str, more_options: str = "") -> str:
+    seed = min(
+        snapshot.epoch.members,
+        key=lambda member: (not snapshot.is_living(member.id), member.zone, member.name),
     )
+    addresses = snapshot.addresses(seed)
+    command = f"atoll {subcommand} --join {addresses['peer_address']} --cluster-key-file FILE{more_options}"
+    if addresses["api_url"].startswith("https:"):
+        return f"{command} {_tls_options(snapshot, seed)}"
+    return command if is_loopback(addresses["host"]) else f"{command} --insecure"  # as the seed was started
 
 
-# --- what may fail
+def _tls_options(snapshot: Snapshot, model: Member) -> str:
+    certificate = snapshot.info(model.id).get("tls")
+    return "--tls-cert CERT --tls-key KEY" if certificate and certificate["mode"] == "files" else "--tls auto"
+
+
+# --- rules about what may fail
 
 
 def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
-    """The warning that no disk or no machine may fail, if there is one. `tolerates`: how many peers may. That the only
-    machine may not fail is no warning."""
+    """The warning that no disk or no machine may fail, if it applies. `tolerates` is how many peers may fail."""
     epoch = snapshot.epoch
-    if epoch.table.width == len(spread.machines) == 2 and epoch.kind == "final" and not tolerates:
-        few = _few_copies(snapshot, len(spread.owners)) | {"message": _needed(spread)}
-        return [few | advice(add_machine(snapshot)) if len(spread.owners) == 2 else few]
     if epoch.table.width < 3 and epoch.kind == "final":
-        return [] if tolerates else [_few_copies(snapshot, len(spread.owners))]
-    if len(spread.machines) < 2:
+        return [] if tolerates else [_too_few_copies(snapshot, spread)]
+    if len(spread.machines) < 2:  # it needs no warning that the only machine may not fail
         return []
-    if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
-        message = f"{_needed(spread)}, because {sharing}"
-        todo = add_machine(snapshot)
-        drained = {one.zone for one in epoch.members if one.state == DRAINING}
-        if idle := sorted(drained - spread.machines):
-            command = f"atoll node undrain {quote(typed(snapshot, idle[0]))}"
-            todo = step("run", purpose=f"give {idle[0]} its share again", command=command)
-    elif tolerates and snapshot.reach.margin(spread, snapshot.lacking_or_spreading).machines <= 0:
-        message = "no machine may fail now, because copies on others are missing or out of reach"
-        todo = step("wait", purpose="all copies are there again before you stop a machine")
-    else:
-        return []
-    return [{"code": "no_machine_may_fail", "message": message, **advice(todo)}]
+    shared = max(spread.max_copies.values())
+    if shared > 1 and not spread.margin().machines:
+        needed = sorted(spread.margin().needed)
+        warning = texts.copies_share_machine(needed, len(spread.machines), shared, epoch.table.width)
+        warning.update(advice(_step_for_another_machine(snapshot, spread)))
+        return [warning]
+    if tolerates and snapshot.reach.margin(spread, snapshot.lacking_or_spreading).machines <= 0:
+        return [texts.no_machine_until_repaired(has_fragments=False)]
+    return []
+
+
+def _step_for_another_machine(snapshot: Snapshot, spread: Spread) -> Step:
+    drained = {member.zone for member in snapshot.epoch.members if member.state == DRAINING} - spread.machines
+    if drained:
+        return texts.undrain(min(drained), machine_argument(snapshot, min(drained)))
+    return add_machine(snapshot)
+
+
+def _too_few_copies(snapshot: Snapshot, spread: Spread) -> Reason:
+    """The warning for one or two copies, with the remedy that fits the number of disks and machines."""
+    copies, disks = snapshot.epoch.table.width, len(spread.owners)
+    warning = (
+        texts.one_copy(disks)
+        if copies == 1
+        else texts.two_copies(disks, has_fragments=snapshot.has_fragments)
+    )
+    if copies == 2 and snapshot.info(snapshot.me).get("mirrors") is not None:
+        warning = texts.mirror_comparing()
+    elif out_of_room := waiting(snapshot.epoch, snapshot):
+        warning = out_of_room[0] | {"code": warning["code"], "message": warning["message"]}
+    if copies == len(spread.machines) == 2:
+        warning["message"] = texts.machines_needed(sorted(spread.margin().needed), 2)
+        warning.pop("case", None)
+        if disks == 2:
+            warning.update(advice(add_machine(snapshot)))
+    return warning
 
 
 def waiting(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
-    """The warning that there are disks enough for more copies, which are wanted, but did not fit."""
+    """The warning that more copies are wanted, and there are enough disks for them, but they did not fit."""
     possible = min(epoch.wanted_replicas, sum(member.state == ACTIVE for member in epoch.members))
     if epoch.replicas >= possible:
         return []
-    message = (
-        f"everything has {epoch.replicas} of {possible} copies: more did not fit when the last disk joined"
-    )
-    command = f"atoll ring set-replicas {possible}"
-    reason: Reason = {"code": "copies_waiting", "message": message}
-    if snapshot is None or not (snapshot.disks.of_member and "storage" in snapshot.info(snapshot.me)):
-        return [reason | {"remedy": f"Add a disk. Or free space, then `{command}`."}]
-    fits = step("run", purpose="make the missing copies, which fit now", command=command)
-    return [reason | advice(*steps_for_room(snapshot) or [fits])]
-
-
-def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
-    epoch, copies = snapshot.epoch, snapshot.epoch.table.width
-    if copies == 2 and snapshot.info(snapshot.me).get("mirrors") is not None:
-        remedy = "Wait until the two disks have compared their data."
-        return {"code": "no_failures_tolerated", "message": COMPARING, "remedy": remedy}
-    if copies == 1:
-        which = "this" if disks == 1 else "a"
-        message = f"nothing has a second copy: if {which} disk fails, its data is lost"
-    elif snapshot.has_fragments:
-        message = "metadata has two copies, and both are needed to answer"
-    elif disks == 2:
-        message = "either of the two disks holds everything, but both are needed to answer"
-    else:
-        message = "everything has two copies, and both are needed to answer"
-    if held_back := waiting(epoch, snapshot):
-        return held_back[0] | {"code": "no_failures_tolerated", "message": message}
-    if disks == 1:
-        remedy = "Keep a backup, or add more disks. With two, one may fail."
-    elif disks == 2 and copies == 1:
-        remedy = "Keep a backup, or two copies if they fit: `atoll ring set-replicas 2`."
-    elif disks == 2:
-        remedy = "Add a third disk. With three copies, one may fail."
-    else:
-        remedy = "Keep three copies, so that a disk may fail: `atoll ring set-replicas 3`."
-    return {"code": "no_failures_tolerated", "message": message, "remedy": remedy}
-
-
-def _needed(spread: Spread) -> str:
-    needed = sorted(spread.margin().needed)
-    if len(needed) == len(spread.machines) == 2:
-        return f"both machines are needed: if {' or '.join(needed)} stops, storage goes offline"
-    return f"if {'one of ' * (len(needed) > 1)}{names(needed)} stops, storage goes offline"
-
-
-def _sharing(spread: Spread, copies: int) -> str:
-    """Where copies share a machine, in words; "" if none do."""
-    most = max(spread.max_copies.values())
-    if most < 2:
-        return ""
-    few = "with only two machines " if len(spread.machines) == 2 else ""
-    return f"{few}{most} of the {copies} copies lie on one machine"
+    steps = None
+    if snapshot is not None and snapshot.disks.of_member and "storage" in snapshot.info(snapshot.me):
+        steps = steps_for_room(snapshot)
+    return [texts.copies_waiting(epoch.replicas, possible, steps)]
 
 
 def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = ()) -> str:
-    """Where the copies lie once the ring is `wanted`, and what may fail then if `dead` members are still dead. `served`
-    are the members that run under `atoll serve`."""
+    """Describe a planned ring: where it keeps the copies, and what may fail if the `dead` members are still dead then.
+    `served` are the members that run under `atoll serve`."""
     spread, copies = Spread.after(wanted), wanted.table.width
-    some = counted(copies, "copy", "copies")
-    told = (
-        f"Afterwards {counted(len(spread.machines), 'machine keeps', 'machines keep')} {some} of everything"
-    )
-    if len(spread.machines) > 1 and (most := max(spread.max_copies.values())) > 1:
-        told += f", {most} of them on one machine"
+    keepers = counted(len(spread.machines), "machine keeps", "machines keep")
+    layout = f"Afterwards {keepers} {counted(copies, 'copy', 'copies')} of everything"
+    if len(spread.machines) > 1 and (shared := max(spread.max_copies.values())) > 1:
+        layout += f", {shared} of them on one machine"
     machines, disks = spread.margin(dead).machines, spread.spare(dead)
-    down = [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]
+    down = [member.name for member in wanted.members if member.id in spread.owners and member.id in dead]
     if machines > 0:
-        what = "One machine" if machines == 1 else f"{machines} machines"
-        may_fail = f"{what} or {disks} disks may fail" if disks > machines else f"{what} may fail"
+        subject = "One machine" if machines == 1 else f"{machines} machines"
+        may_fail = f"{subject} or {disks} disks may fail" if disks > machines else f"{subject} may fail"
     elif copies > 2 and down:
         may_fail = f"No machine may fail while {with_verb(down)} down"
     elif disks > 0 or (is_mirror(wanted, served) and not down):
         may_fail = f"{f'{disks} disks' if disks > 1 else 'A disk'} may fail, but no machine"
     else:
         may_fail = "Nothing may fail"
-    return sentence(f"{told}. {may_fail}", for_good(wanted, dead, disks))
+    return sentence(f"{layout}. {may_fail}", for_good(wanted, dead, disks))

@@ -16,11 +16,12 @@ from peer.base.pace import longest
 from peer.base.words import counted, listed, names
 from peer.reports import records
 from peer.reports.report import WorkerReport
+from peer.status.health_texts import rough_duration
 from peer.status.members import Snapshot
-from peer.status.reasons import read_only, span
+from peer.status.reasons import read_only
 from peer.status.tolerance.coding import Coded
 from peer.status.verdict import work
-from peer.status.verdict.health import unhealed
+from peer.status.verdict.rules import unhealed
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")
@@ -268,7 +269,7 @@ class Redundancy:
         known."""
         if pauses := self._pauses(members):
             return pauses
-        return "" if left_s is None else f"; {span(left_s)} left"
+        return "" if left_s is None else f"; {rough_duration(left_s)} left"
 
     def _pauses(self, members: Collection[str]) -> str:
         """The reasons why some of these members cannot fetch missing copies, as the end of a sentence; "" if all can."""

@@ -75,6 +75,9 @@ def test_a_notice_is_read_whole_or_not_at_all() -> None:
     assert board.notice() == first
     board.post(Notice(("\udcff" * 10_000,) * 100, (DiskNotice(*["\x01" * 10_000] * 5),) * 100))
     assert len(board.notice().disks) == SLOTS
+    fault = {"broken": True, "approval": "touch /" + "x" * 10_000}
+    board.post(Notice(disks=(first.disks[0]._replace(fault=fault),)))
+    assert board.notice().disks[0].fault == {"broken": True}, "no command is cut short"
 
 
 def test_a_change_of_an_account_holds_at_once_on_the_siblings() -> None:

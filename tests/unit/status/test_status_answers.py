@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from peer.base.remedies import REMEDIES, remedy
 from peer.base.words import names
+from peer.status.health_texts import REMEDIES, remedy
 from peer.status.reasons import hanging, warnings_of
 from peer.status.verdict.answers import BY_ITSELF, CALLED_AT, PAUSED, answers_of, judged
 

@@ -10,9 +10,9 @@ import pytest
 from peer.alerts.faults import current_faults
 from peer.backup.instance import cause_of
 from peer.backup.target.store import Cause
-from peer.base.remedies import REMEDIES
 from peer.objects.encryption.masters import missing_master
 from peer.status.backups import CAUSES, BackupHealth, evaluate_backups
+from peer.status.health_texts import REMEDIES
 from tests.support.status.backups import NOW, S, report
 from tests.support.status.machines import Machines
 from tools.cli.cluster import checkup, text

@@ -8,13 +8,13 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
-from peer.base.remedies import remedy as remedy_of
 from peer.client.methods.people import KeyInfo
 from peer.client.model import ClusterInfo, NodeInfo, parse_time
 from peer.client.sync import Client
 from peer.client.trust import FOR_OTHER_NAMES
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
+from peer.status.health_texts import remedy as remedy_of
 from peer.status.node_status import ACT, FINE, MAX_SKEW_S, free_bytes, used_part
 from peer.status.verdict import opinions
 from peer.status.verdict.answers import BY_ITSELF

@@ -34,6 +34,30 @@ def test_a_disk_in_use_is_unmounted_only_after_a_stop(report, code, words, actio
     assert [step["do"] for step in said["steps"]] == actions
 
 
+@pytest.mark.parametrize(
+    ("report", "code"),
+    [
+        (READ_ONLY | {"rows_read_only": True}, "disk_read_only"),
+        ({"condition": {"read_only": "rows/: Read-only file system"}}, "disk_read_only"),  # an older version
+        ({"condition": {"slow": HANGS["condition"]["slow"] | {"disk": "rows/"}}}, "disk_slow"),
+    ],
+)
+def test_a_data_disk_is_not_blamed_for_the_disk_of_its_rows(report, code) -> None:
+    world = Machines(4)
+    world.more["m1-3"] = report
+    assert "steps" not in reason(world, code)
+
+
+def test_steps_follow_the_fields_of_a_fault_and_not_its_words() -> None:
+    world = Machines(4)
+    world.fail("m1-3", "waiting")
+    disk = world.disks["m1"]["/mnt/disk3"]
+    disk |= {"remedy": "If /fast is a mirror, say so: `touch /fast/mirrored`.", "fault": {}}
+    assert "steps" not in reason(world, "disk_waiting")
+    disk |= {"remedy": "Other words.", "fault": {"approval": "touch x"}}
+    assert reason(world, "disk_waiting")["steps"][1]["command"] == "touch x"
+
+
 def test_the_only_disk_of_a_machine_is_not_copied_if_the_others_have_all() -> None:
     world = Machines(1, 1, 1)
     world.more["m2-1"] = READ_ONLY | {"resigning": False, "dispensable": True}

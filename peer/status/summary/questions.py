@@ -1,0 +1,295 @@
+"""Answers the four questions of `atoll status`: whether people can work, whether anything is lost, whether something
+else may fail, and when repair is done.
+
+Each function tests its cases from the worst to the best, and the first that applies is the answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from peer.base.bandwidths import bandwidth_text
+from peer.base.words import counted, names, with_verb
+from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MIRROR_COMPARING
+from peer.status.node_status import ACT, FINE, MIND
+from peer.status.summary import facts
+from peer.status.summary.causes import disks, hosts, one_of, places, subject_of
+from peer.status.summary.facts import Refused, codes_of
+
+if TYPE_CHECKING:
+    from peer.reports.records import Answer, ClusterFacts, Look, Machines, Reason
+
+    Reply = tuple[str, str, Look]
+    """A short answer, the explanation, and how serious it is."""
+
+NEED_NO_REPAIR: Final = facts.RESTORE_CODES | {"requests_failing", "encryption_key", "tls_certificate"}
+
+
+def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused) -> list[Answer]:
+    """`hangs` are the warnings about disks that do not answer at all."""
+    may_fail = "May a machine fail?" if "machines" in cluster else "May another peer fail?"
+    replies = {
+        "Can people work?": _can_work(cluster, refused, hangs),
+        "Is anything lost?": _is_lost(cluster),
+        may_fail: _may_fail(cluster),
+        "When is repair done?": _repair_done(cluster, hangs),
+    }
+    return [
+        {"question": question, "answer": answer, "because": because, "look": severity}
+        for question, (answer, because, severity) in replies.items()
+    ]
+
+
+# --- Can people work?
+
+
+def _can_work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Reply:
+    trusted = facts.trusted_peers(cluster)
+    if trusted == []:
+        return "No", "clients refuse the certificate", ACT
+    if cluster["partitions"]["unavailable"]:
+        if facts.is_offline(cluster):
+            return "No", "no file can be reached", ACT
+        return "Partly", "some files cannot be reached", ACT
+    if key := facts.missing_key(cluster):
+        return "No" if key.get("case") == KEY_LOST_FOR_ALL else "Partly", key["message"], ACT
+    if cut_off := facts.message_of(cluster, "cut_off"):
+        return "Partly", cut_off, ACT
+    if refused != "none":
+        return _writes_fail(cluster, refused, hangs)
+    if failing := [reason["node"] for reason in cluster["reasons"] if reason["code"] == "requests_failing"]:
+        return "Partly", f"requests keep failing because of {names(hosts(cluster, failing))}", ACT
+    if restore := facts.unfinished_restore(cluster):
+        return "Partly", restore["message"], MIND
+    if trusted:
+        return "Partly", f"clients accept only the certificate of {names(hosts(cluster, trusted))}", MIND
+    return "Yes", "files can be read and written", FINE
+
+
+def _writes_fail(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Reply:
+    if hangs:
+        return "Partly", f"writes wait for {_hanging_disks(cluster, hangs)}, and reads may, too", ACT
+    if refused == "all":
+        return "Read only", _disks_take(cluster, "no writes"), ACT
+    if refused == "partitions":
+        return "Partly", f"some files cannot be written: {_disks_take(cluster, 'no writes')}", ACT
+    return "Partly", f"large files may be refused: {_disks_take(cluster, 'only small ones')}", ACT
+
+
+def _hanging_disks(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
+    return names(disks(cluster, [warning["node"] for warning in hangs]))
+
+
+def _disks_take(cluster: ClusterFacts, what: str) -> str:
+    """As in "/mnt/disk2 on nas-1 takes no writes", for the disks that are full or read-only."""
+    return f"{with_verb(disks(cluster, facts.unwritable_peers(cluster)), 'takes', 'take')} {what}"
+
+
+# --- Is anything lost?
+
+
+def _is_lost(cluster: ClusterFacts) -> Reply:
+    """Peers that are down lose nothing as long as there is a majority. Without one, a write may have reached only them."""
+    redundancy = cluster["redundancy"]
+    if damaged := _damaged_objects(cluster):
+        return "Yes", damaged, ACT
+    if "chunks_missing" in codes_of(cluster["reasons"]):
+        return "Perhaps", "some data is on no disk that answers", ACT
+    if "backup_held" in codes_of(cluster.get("warnings", [])):
+        return "Perhaps", "a held backup may have files that the cluster lacks", MIND
+    if cluster["partitions"]["unavailable"]:
+        return "Not known", "some data may be only on disks that do not answer", MIND
+    if "losses" in cluster and cluster["losses"]["checking"]:
+        return "Not known", "Atoll checks whether all files are complete", MIND
+    if (key := facts.missing_key(cluster)) and key.get("case") in (KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED):
+        return "Not known", "nothing is, if you still have the master key", MIND
+    if facts.is_margin_unknown(cluster) and facts.down_names(cluster):
+        return "Not known", "some fragments may be only on disks that do not answer", MIND
+    if "coding" not in cluster and (lacking := redundancy["lacking"]):
+        total = redundancy["objects"]
+        how_many = "all" if lacking >= total else f"about {lacking:,} of {total:,}"
+        return "No", f"{how_many} files have {_copies_left(cluster)}", FINE
+    return "No", "all files can be read", FINE
+
+
+def _copies_left(cluster: ClusterFacts) -> str:
+    """Two copies are promised only if a single peer or machine may lack any."""
+    incomplete = [node["name"] for node in cluster["nodes"] if not node.get("whole")]
+    is_one_place = len(incomplete) == 1 or places(cluster, incomplete) == facts.down_names(cluster)[:1]
+    if (
+        incomplete
+        and is_one_place
+        and cluster["replicas"] == 3
+        and not facts.message_of(cluster, "too_few_peers")
+    ):
+        return "two of their three copies"
+    return "a copy missing, but can be read"
+
+
+def _damaged_objects(cluster: ClusterFacts) -> str:
+    if "losses" not in cluster or not (count := cluster["losses"]["objects"]):
+        return ""
+    text = f"{counted(count, 'object')} cannot be read"
+    if first := cluster["losses"].get("first"):
+        text += f": {first['bucket']}/{first['key']}" + (f" and {count - 1:,} more" if count > 1 else "")
+    return text
+
+
+# --- May a machine, or another peer, fail?
+
+
+def _may_fail(cluster: ClusterFacts) -> Reply:
+    if facts.missing_key(cluster) and not _has_spare_key_holder(cluster):
+        return "Not now", "the master key is missing", ACT
+    if (trusted := facts.trusted_peers(cluster)) is not None and len(hosts(cluster, trusted)) < 2:
+        return "Not now", "clients would find no valid certificate", ACT
+    # While fragments are not counted, only a warning or an outage tells that nothing may fail.
+    is_warned = codes_of(cluster["warnings"]) & {"no_failures_tolerated", "no_machine_may_fail"}
+    if facts.is_margin_unknown(cluster) and not (is_warned or cluster["partitions"]["unavailable"]):
+        if "fragments_moving" in codes_of(cluster["reasons"]):
+            return "Not known", "until all fragments are in their places", MIND
+        return "Not known", "until Atoll has compared the fragments", MIND
+    return (
+        _may_machine_fail(cluster, cluster["machines"]) if "machines" in cluster else _may_peer_fail(cluster)
+    )
+
+
+def _has_spare_key_holder(cluster: ClusterFacts) -> bool:
+    if "machines" in cluster:
+        return bool(cluster["machines"]["tolerates"])
+    return not facts.message_of(cluster, "encryption_key")  # it is only a warning while some peer has the key
+
+
+def _yes(cluster: ClusterFacts, failures: int, remark: str = "") -> Reply:
+    requests_fail = "requests_failing" in codes_of(cluster["reasons"])
+    because = "enough copies would be left" if requests_fail else "reads and writes would continue"
+    return f"Yes, {'one' if failures == 1 else failures}", because + remark, FINE
+
+
+def _may_peer_fail(cluster: ClusterFacts) -> Reply:
+    tolerates, nodes = cluster.get("tolerates"), cluster["nodes"]
+    if tolerates is None:
+        return "Not known", "the peer does not say", MIND
+    if tolerates > 0 and facts.unwritable_peers(cluster):
+        tolerates = min(tolerates, facts.spare_for_writes(cluster))
+        if tolerates <= 0:
+            return "No, writes would fail", _disks_take(cluster, "no writes"), MIND
+    if tolerates > 0:
+        share_machine = len(nodes) > 1 and len({node.get("zone") or node["name"] for node in nodes}) == 1
+        return _yes(cluster, tolerates, "; but all peers are on one machine" if share_machine else "")
+    if len(nodes) == 1:
+        return "No", "there is only one peer", MIND
+    return "Not now", "some data would be unavailable", ACT
+
+
+def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
+    """The answer is yes only if that holds for every machine."""
+    tolerates = min(machines["tolerates"], machines["tolerates_writing"])
+    if tolerates > 0 and all(machine["may_fail"] for machine in machines["each"]):
+        return _yes(cluster, tolerates)
+    if machines["tolerates"]:
+        return "No, writes would fail", _disks_take(cluster, "no writes"), MIND
+    if cluster["partitions"]["unavailable"]:
+        return "No", "some data is unavailable already", ACT
+    owners = [node for node in cluster["nodes"] if node["partitions"]]
+    owning_machines = len({node["zone"] for node in owners})
+    stoppable = one_of(facts.stoppable_machines(cluster))
+    exception = f"; only {stoppable} may be stopped" if stoppable else ""
+    if link_down := facts.message_of(cluster, "link_down"):
+        return "Not now", f"{link_down}{exception}", ACT
+    if cluster["tolerates"] and all(node["whole"] for node in owners):
+        return _only_a_disk_may_fail(cluster, owning_machines, stoppable)
+    if min(cluster["replicas"], len(owners)) < 3:
+        by_disks = {
+            1: "only one disk is in use",
+            2: f"both {'machines' if owning_machines == 2 else 'disks'} are needed to answer",
+        }
+        return "No", by_disks.get(len(owners), "that needs three replicas"), MIND
+    if owning_machines == 1:
+        return "No", "there is only one machine, and no further disk may fail now", ACT
+    return "Not now", f"some data would be unavailable{exception}", ACT
+
+
+def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable: str) -> Reply:
+    if owning_machines == 1:
+        because = "there is only one machine"
+    elif owning_machines > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:
+        because = "fragments are missing"
+    else:
+        because = f"{pieces_text(cluster)} share a machine"
+    if stoppable:
+        because += f"; only {stoppable} may fail"
+    spare_disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
+    return "No" if facts.unwritable_peers(cluster) else f"No, but {spare_disks} may", because, MIND
+
+
+# --- When is repair done?
+
+
+def _repair_done(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Reply:
+    redundancy = cluster["redundancy"]
+    if redundancy["whole"] and codes_of(cluster["reasons"]) <= NEED_NO_REPAIR:
+        if any(warning.get("case") == MIRROR_COMPARING for warning in cluster["warnings"]):
+            return "Not yet", "Atoll is comparing the copies", MIND
+        return "Now", "nothing waits for repair", FINE
+    if obstacle := _obstacle_to_repair(cluster, hangs):
+        return "Not yet", f"when {obstacle}", MIND
+    limit = redundancy.get("bytes_per_s")
+    throttled = f"; repair is throttled to {bandwidth_text(limit)}" if limit else ""
+    if redundancy["left_s"] is not None:
+        return f"In {rounded_duration(redundancy['left_s'])}", repair_text(cluster) + throttled, MIND
+    if event := _awaited_event(cluster, throttled):
+        return "Not yet", f"when {event}", MIND
+    return "Not yet", repair_text(cluster) + throttled if limit else "Atoll is comparing the copies", MIND
+
+
+def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
+    """What must happen before repair can finish, whatever its estimated time says; "" if nothing."""
+    if _damaged_objects(cluster):
+        return "the damaged objects are restored, replaced or deleted"
+    if facts.message_of(cluster, "link_down"):
+        return "the network is repaired"
+    if facts.down_names(cluster):
+        return ""
+    if hangs:
+        are_leaving = all(warning["node"] in cluster.get("leaving", ()) for warning in hangs)
+        return f"{_hanging_disks(cluster, hangs)} {'has left' if are_leaving else 'answers again'}"
+    unwritable = disks(cluster, facts.unwritable_peers(cluster))
+    if unwritable and not (cluster.get("leaving") or cluster.get("joining")):
+        return f"{with_verb(unwritable)} writable again, or replaced"
+    return ""
+
+
+def _awaited_event(cluster: ClusterFacts, throttled: str) -> str:
+    """What ends a repair that has no estimated time; "" if that is not known."""
+    codes = codes_of(cluster["reasons"])
+    if down := facts.down_names(cluster):
+        if cluster["partitions"]["unavailable"]:
+            return f"{with_verb(down)} back"
+        return f"{with_verb(down)} back{', replaced or removed' if facts.removable(cluster['reasons']) else ' or replaced'}"
+    for peers, verb in ((cluster.get("leaving"), "left"), (cluster.get("joining"), "joined")):
+        if peers:
+            return f"{with_verb(disks(cluster, peers), 'has', 'have')} {verb}{throttled}"
+    if codes & facts.TOO_FEW:
+        unusable = [subject_of(reason) for reason in cluster["reasons"] if reason["code"] in facts.OF_DISKS]
+        return f"{with_verb(unusable)} back or replaced" if unusable else "there are more disks"
+    return f"all fragments are in their places{throttled}" if "fragments_moving" in codes else ""
+
+
+# --- phrases that the title uses, too
+
+
+def pieces_text(cluster: ClusterFacts) -> str:
+    return "copies or fragments" if "coding" in cluster else "copies"
+
+
+def repair_text(cluster: ClusterFacts) -> str:
+    return "data is being moved or recoded" if "coding" in cluster else "copies are being made"
+
+
+def rounded_duration(seconds: float) -> str:
+    """Rounded so that the shown text seldom changes; at least 10 s."""
+    if seconds < 90:
+        return f"{max(10, 10 * round(seconds / 10))} s"
+    return f"{round(seconds / 60)} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"

@@ -1,0 +1,212 @@
+"""Chooses the title of `atoll status`, such as "Working, but nas-2 is down", and writes the sentences below it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from peer.base.words import with_verb
+from peer.status.node_status import ACT, FINE, MIND
+from peer.status.summary import facts
+from peer.status.summary.causes import Cause, causes, disks
+from peer.status.summary.facts import MOVING, OF_DISKS, TOO_FEW, Refused, codes_of
+from peer.status.summary.questions import pieces_text, repair_text, rounded_duration
+from peer.status.summary.todo import can_wait
+
+if TYPE_CHECKING:
+    from peer.reports.records import ClusterFacts, Look, Reason
+
+NO_CAUSES: Final = (
+    MOVING
+    | facts.MARGIN_CODES
+    | facts.RESTORE_CODES
+    | {"no_quorum", "fragments_unreadable", "cut_off", "objects_damaged", "leaving", "copies_waiting"}
+)
+"""The health codes that only follow from another fault, or have a title of their own."""
+
+
+class Title(NamedTuple):
+    text: str
+    severity: Look
+    says_working: bool = False
+    names_problem: bool = False
+    cause: Cause | None = None
+    """The cause that it names."""
+
+
+def _working(remark: str) -> Title:
+    return Title(f"Working, {remark}", MIND, says_working=True)
+
+
+def _working_but(problem: str, cause: Cause | None = None) -> Title:
+    return Title(f"Working, but {problem}", MIND, says_working=True, names_problem=True, cause=cause)
+
+
+def title_of(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused, *, is_outage: bool) -> Title:
+    """Describe the worst thing that is going on. `hangs` are the warnings about disks that do not answer at all."""
+    if is_outage:
+        return Title(_outage_text(cluster, refused), ACT)
+    return (
+        _for_faults(cluster, hangs)
+        or _for_changes(cluster)
+        or _for_warnings(cluster)
+        or Title("All is well", FINE)
+    )
+
+
+def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
+    if cluster["partitions"]["unavailable"]:
+        return "Storage is offline" if facts.is_offline(cluster) else "Storage is partly offline"
+    if facts.trusted_peers(cluster) == []:
+        return "Clients cannot connect"
+    if facts.missing_key(cluster):
+        return "Encrypted files cannot be read"
+    if refused == "none":
+        return "Requests are failing"
+    return "Storage is read-only" if refused == "all" else "Some writes fail"
+
+
+def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
+    codes = codes_of(cluster["reasons"])
+    if "objects_damaged" in codes:
+        return Title("Some data is lost", ACT)
+    if restore := facts.unfinished_restore(cluster):
+        is_running = restore["code"] == "restoring"
+        return Title("Restoring from a backup", MIND) if is_running else Title("Not all is restored", ACT)
+    if (
+        "peer_down" in codes
+        and facts.down_names(cluster)
+        and ("machines" not in cluster or facts.may_be_starting(cluster))
+    ):
+        return _working(f"with {_count_down(cluster)} {_down_text(cluster)}")
+    if worst := leading_causes(cluster, hangs):
+        return _working_but(worst[0].phrase, worst[0])
+    return None
+
+
+def _for_changes(cluster: ClusterFacts) -> Title | None:
+    """The title while the cluster grows, shrinks or repairs itself."""
+    codes = codes_of(cluster["reasons"])
+    if codes <= {*MOVING, *TOO_FEW, "leaving"}:
+        if leaving := cluster.get("leaving"):
+            return _working(f"while {with_verb(disks(cluster, leaving), 'leaves', 'leave')}")
+        if joining := cluster.get("joining"):
+            remark = f"while {with_verb(disks(cluster, joining), 'joins', 'join')}"
+            return Title(f"Starting, {remark}", MIND) if "too_few_peers" in codes else _working(remark)
+    if codes & TOO_FEW:
+        return _working(f"with too few {_noun(cluster)}s")
+    return _working(f"while {repair_text(cluster)}") if cluster["verdict"] != "healthy" else None
+
+
+def _for_warnings(cluster: ClusterFacts) -> Title | None:
+    codes = codes_of(cluster["warnings"])
+    if "no_machine_may_fail" in codes:
+        return _working_but("no machine may fail")
+    if (
+        "machines" in cluster
+        and cluster["replicas"] < 3
+        and codes - {"copies_waiting"} == {"no_failures_tolerated"}
+    ):
+        return _working(f"with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything")
+    if "copies_waiting" in codes:
+        return _working("with too little room for all copies")
+    if codes:
+        return _working_but(f"no {_noun(cluster)} may fail")
+    if "room" in cluster and "remedy" in cluster["room"]:
+        filling = [node["name"] for node in cluster["nodes"] if node["standing"]["space"] in (MIND, ACT)]
+        return _working_but(f"{with_verb(disks(cluster, filling))} filling up")
+    return None
+
+
+def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
+    """The serious causes, the worst first. Without any, the minor ones; warnings only if there is no reason at all."""
+    reasons = [reason for reason in cluster["reasons"] if reason["code"] not in NO_CAUSES]
+    warnings = [
+        warning
+        for warning in cluster["warnings"]
+        if warning["code"] not in NO_CAUSES
+        and not (warning["code"] == "backup_failing" and can_wait(cluster, warning))
+    ]
+    serious = [cause for cause in causes(cluster, reasons + warnings, hangs) if cause.is_serious]
+    return serious or causes(cluster, reasons if cluster["reasons"] else warnings)
+
+
+def subtitle_of(cluster: ClusterFacts, title: Title, effect_on_work: str, hangs: Sequence[Reason]) -> str:
+    """The causes that the title does not name, and what they mean for clients."""
+    down, worst = facts.down_names(cluster), leading_causes(cluster, hangs)[:3]
+    clauses = [cause.explanation if cause == title.cause else str(cause) for cause in worst]
+    if (
+        down
+        and not title.names_problem
+        and codes_of(cluster["reasons"]).isdisjoint(("rolled_back", *OF_DISKS))
+    ):
+        clauses = _down_clauses(cluster, worst)
+    if cluster["partitions"]["unavailable"]:
+        clauses.append(f"too few {pieces_text(cluster)} are left to answer")
+    elif damaged := facts.message_of(cluster, "objects_damaged"):
+        clauses.insert(0, damaged.partition(":")[0])
+    elif restore := facts.unfinished_restore(cluster):
+        clauses.insert(0, restore["message"])
+    elif down and title.says_working:
+        clauses.append(f"clients are served by {_the_others(cluster)}")
+    elif not any(clauses):
+        clauses = [effect_on_work if worst or cluster["reasons"] else _redundancy_text(cluster)]
+    return " ".join(as_sentence(cluster, clause) for clause in clauses if clause)
+
+
+def _down_clauses(cluster: ClusterFacts, worst: list[Cause]) -> list[str]:
+    """Name all that is down, during an outage with the duration, and then the other serious causes."""
+    subjects = []
+    for name, seconds in facts.down_for_s(cluster).items():
+        if seconds and cluster["partitions"]["unavailable"]:
+            name += f" (for {rounded_duration(seconds) if seconds >= 10 else f'{seconds:.0f} s'})"
+        subjects.append(name)
+    others = (
+        worst[1:] if "peer_down" in codes_of(cluster["reasons"]) else worst
+    )  # that cause always ranks first
+    return [
+        f"{with_verb(subjects)} {_down_text(cluster)}",
+        *(str(cause) for cause in others if cause.is_serious),
+    ]
+
+
+def _noun(cluster: ClusterFacts) -> str:
+    return "disk" if "machines" in cluster else "peer"
+
+
+def _down_text(cluster: ClusterFacts) -> str:
+    return "starting or down" if facts.may_be_starting(cluster) else "down"
+
+
+def _count_down(cluster: ClusterFacts) -> str:
+    """As in "one machine and 2 disks"."""
+    machines = len(facts.dead_machines(cluster))
+    counts = {"machine": machines, _noun(cluster): len(facts.down_names(cluster)) - machines}
+    return " and ".join(
+        f"one {noun}" if count == 1 else f"{count} {noun}s" for noun, count in counts.items() if count
+    )
+
+
+def _the_others(cluster: ClusterFacts) -> str:
+    down = len(facts.down_names(cluster))
+    if "machines" in cluster:
+        return "the others" if len(facts.dead_machines(cluster)) == down else "the other disks"
+    running = len(cluster["nodes"]) - down
+    return "the other one" if running == 1 else f"the other {running:,}"
+
+
+def _redundancy_text(cluster: ClusterFacts) -> str:
+    """How safe the data is in a cluster that has no fault."""
+    if cluster["warnings"]:
+        return cluster["warnings"][0]["message"]
+    is_one_machine = "machines" in cluster and len(cluster["machines"]["each"]) == 1
+    return cluster["redundancy"]["message"].rstrip(".") + (", all on one machine" if is_one_machine else "")
+
+
+def as_sentence(cluster: ClusterFacts, clause: str) -> str:
+    """Add a full stop and a capital letter. The name of a peer or machine keeps its case."""
+    known_names = [name for node in cluster["nodes"] for name in (node["name"], node.get("zone")) if name]
+    if not any(re.match(rf"{re.escape(name)}\b", clause) for name in known_names):
+        clause = f"{clause[:1].upper()}{clause[1:]}"
+    return f"{clause.rstrip('.')}."

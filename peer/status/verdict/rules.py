@@ -1,0 +1,289 @@
+"""The health rules. Each takes an `Assessment` of the cluster, and returns a reason or warning for each fault it finds.
+
+A **reason** is a fault because of which copies may be missing or requests fail; it makes the cluster degraded. A
+**warning** does not. The tables at the end list the rules in the order in which status shows their results. The wording
+is in `health_texts`, and the rules that need only one peer's report are in `reasons`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+from peer.base.addresses import address_text
+from peer.reports.records import Reason
+from peer.status import health_texts as texts
+from peer.status import restores
+from peer.status.members import Snapshot
+from peer.status.reasons import reasons_of
+from peer.status.tolerance import links
+from peer.status.verdict import machines
+from peer.status.verdict.assessment import Assessment
+from peer.status.verdict.clocks import wrong_clocks
+from peer.status.verdict.losses import losses, with_losses
+from peer.status.verdict.service import failing_requests
+from ring.eviction import duration_text
+from ring.members import Member
+
+Rule = Callable[[Assessment], Iterable[Reason]]
+
+
+def apply(rules: Iterable[Rule], cluster: Assessment) -> list[Reason]:
+    return [reason for rule in rules for reason in rule(cluster)]
+
+
+# --- members that are missing
+
+
+def _rolled_back(cluster: Assessment) -> Iterator[Reason]:
+    if peers := cluster.snapshot.display_names(cluster.snapshot.rolled_back):
+        yield texts.rolled_back(peers)
+
+
+def _unusable_disks(cluster: Assessment) -> Iterator[Reason]:
+    ids = {member.name: member.id for member in cluster.snapshot.epoch.members}
+    for reason in cluster.snapshot.disks.member_faults():
+        member = ids[reason["node"]]
+        if outlook := _removal_outlook(cluster, member):
+            reason["message"] += texts.removal_outlook(reason["node"], outlook)
+        if cluster.is_available and machines.removable(cluster.snapshot, {member}):
+            reason["removable"] = True
+        yield reason
+
+
+def _peers_down(cluster: Assessment) -> Iterator[Reason]:
+    """One reason for each member that is down, or for its machine if all members there are. The two rules above report
+    members whose cause is known."""
+    snapshot = cluster.snapshot
+    for member in snapshot.epoch.members:
+        if (
+            snapshot.is_living(member.id)
+            or snapshot.disks.is_unusable(member.id)
+            or member.id in snapshot.rolled_back
+        ):
+            continue
+        siblings = snapshot.machines[member.zone]
+        if not snapshot.by_machine or any(snapshot.is_living(sibling.id) for sibling in siblings):
+            yield _down(cluster, [member], is_machine=False)
+        elif member is siblings[0]:
+            yield _down(cluster, siblings, is_machine=True) | {"machine": member.zone}
+
+
+def _down(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -> Reason:
+    snapshot, first = cluster.snapshot, members[0]
+    absence = _absence(cluster, members, is_machine=is_machine)
+    reason = texts.peer_down(absence) | {"node": first.name}
+    if not cluster.is_available:
+        return reason | {"remedy": machines.regain(snapshot)}
+    if machines.removable(snapshot, {member.id for member in members}):
+        reason["removable"] = True
+    return reason | {"remedy": texts.if_starting(absence) + machines.revive(snapshot, first)}
+
+
+def _absence(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -> texts.Absence:
+    snapshot, first = cluster.snapshot, members[0]
+    state, disk = snapshot.state(first.id), snapshot.disks.of_member.get(first.id)
+    silent_s = 0 if state == "unknown" else snapshot.views[first.id].last_heard_s
+    address = snapshot.dial_address(first.id)
+    return texts.Absence(
+        name=first.zone if is_machine else first.name,
+        disk=(disk["path"], first.zone) if disk and not is_machine else None,
+        state=state,
+        observer=next((member.name for member in snapshot.epoch.members if member.id == snapshot.me), None),
+        is_joining=snapshot.epoch.joining.issuperset(member.id for member in members),
+        silent_for=duration_text(silent_s) if silent_s >= 1 else "",
+        outlook=_removal_outlook(cluster, first.id),
+        exit_problem=disk["problem"] if disk and first.id in snapshot.disks.served else "",
+        lost_database=first in snapshot.without_database,
+        address=address_text(*address) if address else "",
+    )
+
+
+def _removal_outlook(cluster: Assessment, member: str) -> str | None:
+    """Whether and when a dead member will be removed. While data is unavailable, that is beside the point."""
+    snapshot = cluster.snapshot
+    return snapshot.healing(snapshot.me).get("outlook", {}).get(member) if cluster.is_available else None
+
+
+def _old_versions(cluster: Assessment) -> Iterator[Reason]:
+    for member in cluster.snapshot.outdated:
+        yield texts.old_version(member.name, cluster.snapshot.views[member.id].version)
+
+
+def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
+    if not cluster.without_quorum:
+        return
+    snapshot, remedy = cluster.snapshot, machines.regain(cluster.snapshot)
+    reason = texts.no_quorum(
+        cluster.without_quorum,
+        with_hint=not (remedy and snapshot.by_machine),
+        emptied=[member.name for member in snapshot.without_database],
+        rolled_back=any(member.id in snapshot.rolled_back for member in snapshot.without_database),
+    )
+    yield reason | {"remedy": remedy} if remedy else reason
+
+
+def _missing_peers(snapshot: Snapshot) -> int:
+    return snapshot.epoch.replicas - snapshot.epoch.table.width
+
+
+def _too_few_peers(cluster: Assessment) -> Iterator[Reason]:
+    """Disks that are out of use could fill the gap, so here they are reasons, and otherwise only warnings."""
+    snapshot = cluster.snapshot
+    if missing := _missing_peers(snapshot):
+        yield from snapshot.disks.non_member_faults(needed=True)
+        reason = texts.too_few_peers(missing) | {"remedy": machines.grow(snapshot)}
+        if snapshot.disks.of_member:
+            reason.update(machines.add_disks_or_machine(snapshot, missing))
+        yield reason
+
+
+def _disks_out_of_use(cluster: Assessment) -> list[Reason]:
+    return [] if _missing_peers(cluster.snapshot) else cluster.snapshot.disks.non_member_faults()
+
+
+# --- data that is being moved or repaired
+
+
+def _leaving(cluster: Assessment) -> Iterator[Reason]:
+    for name in machines.leaving(cluster.snapshot):
+        yield texts.leaving(cluster.snapshot.display_name(name))
+
+
+def moves(snapshot: Snapshot) -> list[Reason]:
+    """Reasons for what new owners have still to copy. Metadata moves while the ring changes; chunks may take longer."""
+    healing = [snapshot.healing(member.id) for member in snapshot.living]
+    reasons = []
+    if snapshot.epoch.kind == "joint":
+        merging = sum(report.get("merging", 0) for report in healing)
+        reasons.append(texts.ring_changing(merging, machines.queued(snapshot)))
+    fetching = [report.get("fetching", 0) for report in healing]
+    if any(fetching) and snapshot.has_fragments:
+        reasons.append(texts.coded_chunks_moving(min(snapshot.epoch.table.partitions, max(fetching))))
+    elif any(fetching):
+        reasons.append(texts.chunks_moving(sum(fetching)))
+    return reasons
+
+
+def unhealed(snapshot: Snapshot) -> list[Reason]:
+    """Reasons for living members that may lack copies."""
+    return [*_members_behind(snapshot), *_damage(snapshot), *_missed_changes(snapshot)]
+
+
+def _members_behind(snapshot: Snapshot) -> Iterator[Reason]:
+    for member in snapshot.living:
+        if member.id in snapshot.behind and not snapshot.disks.is_unusable(member.id):
+            yield (
+                texts.silent(member.name) if member.id in snapshot.silent else texts.catching_up(member.name)
+            )
+
+
+def _damage(snapshot: Snapshot) -> Iterator[Reason]:
+    is_repairable = not losses(snapshot)["objects"] and len(snapshot.epoch.members) > 1
+    for member in snapshot.living:
+        if count := snapshot.healing(member.id).get("damaged"):
+            yield texts.chunks_damaged(
+                member.name, count, has_fragments=snapshot.has_fragments, is_repairable=is_repairable
+            )
+        if count := snapshot.healing(member.id).get("damaged_rows"):
+            yield texts.rows_damaged(member.name, count, is_repairable=is_repairable)
+
+
+def _missed_changes(snapshot: Snapshot) -> Iterator[Reason]:
+    healing = [snapshot.healing(member.id) for member in snapshot.living]
+    hints = (entry for report in healing for entry in report.get("hints", {}).items())
+    if waiting := sum(count for owner, count in hints if snapshot.is_living(owner)):
+        yield texts.changes_missed(waiting)
+    if snapshot.hints_dropped:
+        yield texts.hints_dropped()
+    if missing := sum(report.get("missing", 0) for report in healing):
+        yield texts.chunks_missing(missing)
+
+
+# --- certificates and keys
+
+
+def _peer_warnings(cluster: Assessment) -> list[Reason]:
+    """The warnings of `reasons`, without those that another rule reports in their place."""
+    refused = _refused_certificates(cluster)
+    return [
+        warning
+        for warning in _with_renewal_steps(cluster)
+        if warning not in refused and not (warning["code"] == "encryption_key" and cluster.keyless.peers)
+    ]
+
+
+def _refused_certificates(cluster: Assessment) -> list[Reason]:
+    """Under `atoll serve`, the warnings about certificates become reasons once clients refuse those of all peers."""
+    renewable = [
+        warning
+        for warning in _with_renewal_steps(cluster)
+        if warning["code"] == "tls_certificate" and "steps" in warning
+    ]
+    return (
+        renewable
+        if sum("refused" in warning for warning in renewable) == len(cluster.snapshot.answering)
+        else []
+    )
+
+
+def _with_renewal_steps(cluster: Assessment) -> Iterator[Reason]:
+    snapshot = cluster.snapshot
+    served = {member.name: member.zone for member in snapshot.answering if member.id in snapshot.disks.served}
+    for warning in cluster.peer_warnings:
+        if warning["code"] == "tls_certificate" and warning["node"] in served:
+            machine = served[warning["node"]]
+            warning.update(texts.renew_certificate(machine, by_setup=machine in snapshot.setup_machines))
+        yield warning
+
+
+# --- what may fail
+
+
+def _no_machine_may_fail(cluster: Assessment) -> list[Reason]:
+    snapshot = cluster.snapshot
+    if cluster.spread is None or not cluster.is_available:
+        return []
+    warnings = machines.waiting(snapshot.epoch, snapshot) + machines.exposed(
+        snapshot, cluster.spread, cluster.spare_peers
+    )
+    if cluster.coded and all(warning["code"] != "no_machine_may_fail" for warning in warnings):
+        warnings += cluster.coded.exposed(cluster.spare_peers)
+    return warnings
+
+
+STORAGE_RULES: Final[Sequence[Rule]] = (
+    _rolled_back,
+    _unusable_disks,
+    _peers_down,
+    _old_versions,
+    _no_quorum,
+    lambda cluster: cluster.coded.reasons() if cluster.coded else [],
+    lambda cluster: failing_requests(cluster.snapshot.reports),
+    _too_few_peers,
+    _leaving,
+    lambda cluster: moves(cluster.snapshot),
+    lambda cluster: unhealed(cluster.snapshot),
+    lambda cluster: reasons_of(cluster.snapshot.reports),
+)
+REASON_RULES: Final[Sequence[Rule]] = (
+    lambda cluster: links.cut_links(cluster.snapshot),
+    lambda cluster: links.stranded(cluster.snapshot, cluster.cut_off if cluster.is_available else ()),
+    lambda cluster: with_losses(cluster.snapshot, apply(STORAGE_RULES, cluster)),
+    lambda cluster: map(texts.not_ready, cluster.not_ready),
+    lambda cluster: restores.unfinished(cluster.snapshot, is_running=False),
+    lambda cluster: cluster.keyless.faults() if cluster.keyless.degrades else [],
+    _refused_certificates,
+)
+WARNING_RULES: Final[Sequence[Rule]] = (
+    lambda cluster: [disk.warning() for disk in cluster.vital_disks],
+    lambda cluster: restores.unfinished(cluster.snapshot, is_running=True),
+    _disks_out_of_use,
+    _peer_warnings,
+    lambda cluster: wrong_clocks(cluster.snapshot),
+    lambda cluster: links.lossy_links(cluster.snapshot),
+    lambda cluster: [] if cluster.keyless.degrades else cluster.keyless.faults(),
+    lambda cluster: [warning for backup in cluster.snapshot.backups for warning in backup.warnings()],
+    lambda cluster: cluster.coded.warnings() if cluster.coded else [],
+    _no_machine_may_fail,
+)
