@@ -1,4 +1,4 @@
-"""Judges the background workers: how each is doing, and each kind of them over all peers. Pure."""
+"""Sums up the background workers: the state of each, and of each kind of worker over all peers. No I/O."""
 
 from __future__ import annotations
 
@@ -19,68 +19,74 @@ LOOKS: Final[Mapping[str, Look]] = {
     "waiting": MIND,
     "idle": FINE,
 }
-"""The words for a worker. Of several workers, the word that stands first here counts."""
+"""The severity of each state of a worker. A group of workers has the first state here that any of them has."""
 SHARED_QUEUE: Final = frozenset({"eviction"})
-"""Workers whose queues hold the same items on every peer, so that they are not added up."""
+"""Workers whose queues hold the same items on every peer, and so must not be added up."""
 
 
 def judged(answer: Workers) -> Workers:
-    """The answer with each worker's `standing`, and with `kinds`. Those that it has already are kept."""
-    if "kinds" in answer and all("standing" in one for one in answer["workers"]):
+    """Add each worker's state (`standing`) and the summary by kind, unless the answer has them already."""
+    if "kinds" in answer and all("standing" in worker for worker in answer["workers"]):
         return answer
-    workers: list[Worker] = [{"standing": standing_of([one]), **one} for one in answer["workers"]]
-    kinds: dict[str, list[Worker]] = {}
-    for one in workers:
-        kinds.setdefault(one["worker"], []).append(one)
+    workers: list[Worker] = [{"standing": standing_of([worker]), **worker} for worker in answer["workers"]]
+    by_kind: dict[str, list[Worker]] = {}
+    for worker in workers:
+        by_kind.setdefault(worker["worker"], []).append(worker)
     return {
-        "kinds": [kind_of(ones, answer["failed"]) for ones in kinds.values()],
+        "kinds": [kind_of(group, answer["failed"]) for group in by_kind.values()],
         **answer,
         "workers": workers,
     }
 
 
 def kind_of(workers: Sequence[Worker], failed: Sequence[Failure] = ()) -> Work:
-    """Workers of one kind, taken together. `failed`: the peers that did not answer."""
-    name, standing = workers[0]["worker"], standing_of(workers)
-    queues = [one["queue"] for one in workers if "queue" in one]
+    """Sum up the workers of one kind. `failed` are the peers that did not answer."""
+    name, state = workers[0]["worker"], standing_of(workers)
+    queues = [worker["queue"] for worker in workers if "queue" in worker]
     return {
         "worker": name,
-        **standing,
+        **state,
         "queue": (max if name in SHARED_QUEUE else sum)(queues) if len(queues) == len(workers) else None,
-        "part": min((part for one in workers if (part := one.get("part")) is not None), default=None),
+        "part": min((part for worker in workers if (part := worker.get("part")) is not None), default=None),
         "left_s": left_s(workers),
-        "held_by": _held_by(standing["word"], workers, failed),
+        "held_by": _obstacle(state["word"], workers, failed),
     }
 
 
 def standing_of(workers: Iterable[Worker]) -> WorkStanding:
-    words = set(map(_word, workers))
-    word = next((word for word in LOOKS if word in words), "unknown")
-    return {"word": word, "look": LOOKS[word]}
+    """The state of a group of workers, with its severity."""
+    states = set(map(_state, workers))
+    state = next((state for state in LOOKS if state in states), "unknown")
+    return {"word": state, "look": LOOKS[state]}
 
 
 def left_s(workers: Iterable[WorkerFigures]) -> float | None:
     """Seconds until all these workers are done. None if none has work, or if one with work makes no progress."""
-    times = [one.get("left_s") for one in workers if one.get("queue") or one.get("part") or one.get("left_s")]
+    with_work = (
+        worker for worker in workers if worker.get("queue") or worker.get("part") or worker.get("left_s")
+    )
+    times = [worker.get("left_s") for worker in with_work]
     return None if None in times else max((time or 0.0 for time in times), default=None)
 
 
-def _word(worker: Worker) -> str:
-    """A worker that rests between two steps calls itself idle, although its pass or its queue is not finished."""
+def _state(worker: Worker) -> str:
+    """A worker reports "idle" between two steps, even if its pass or its queue is not finished."""
     if (state := worker.get("state")) != "idle":
         return state if state in LOOKS else "unknown"
-    advances = worker.get("part") is not None or worker.get("left_s")
-    return "busy" if advances else "waiting" if worker.get("queue") else "idle"
+    if worker.get("part") is not None or worker.get("left_s"):
+        return "busy"
+    return "waiting" if worker.get("queue") else "idle"
 
 
-def _held_by(word: str, workers: Sequence[Worker], failed: Sequence[Failure]) -> str:
-    such = [one for one in workers if _word(one) == word]
-    if word == "failing":
-        return f"{such[0]['node']['name']}: {such[0]['last_error']}. It tries again by itself."
-    if word == "paused":
-        everywhere = len(such) == len(workers) > 1 and not failed
-        return f"Paused on {'all peers' if everywhere else names([one['node']['name'] for one in such])}."
-    if word == "waiting" and failed:
-        return f"Waits for {names([one['node'] for one in failed])}."
-    brakes = dict.fromkeys(brake for one in workers if (brake := one.get("slowed_by")))
-    return f"Slowed by {', and by '.join(brakes)}." if brakes else ""
+def _obstacle(state: str, workers: Sequence[Worker], failed: Sequence[Failure]) -> str:
+    """A sentence on what stops or slows the workers; "" if nothing does."""
+    in_state = [worker for worker in workers if _state(worker) == state]
+    if state == "failing":
+        return f"{in_state[0]['node']['name']}: {in_state[0]['last_error']}. It tries again by itself."
+    if state == "paused":
+        everywhere = len(in_state) == len(workers) > 1 and not failed
+        return f"Paused on {'all peers' if everywhere else names([worker['node']['name'] for worker in in_state])}."
+    if state == "waiting" and failed:
+        return f"Waits for {names([failure['node'] for failure in failed])}."
+    limits = dict.fromkeys(limit for worker in workers if (limit := worker.get("slowed_by")))
+    return f"Slowed by {', and by '.join(limits)}." if limits else ""
