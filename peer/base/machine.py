@@ -14,10 +14,11 @@ import socket
 import struct
 import zlib
 from enum import IntEnum
-from typing import Final, Literal, NamedTuple, TypedDict
+from typing import Final, Literal, NamedTuple
 
 from peer.base.accepting import resolve, unusable_port
 from peer.base.remedies import SERVICE_CONFIG
+from peer.reports.disk_fault import DiskFault
 
 SLOTS: Final = 64
 BACKLOG: Final = 4096
@@ -54,20 +55,6 @@ class Standing(IntEnum):
     """It could go on alone."""
     RESIGNED = 2
     """Its disk has failed, and its process ends."""
-
-
-class DiskFault(TypedDict, total=False):
-    """What status needs to know of a disk's problem to choose the steps."""
-
-    mount_point: str
-    """Where the disk belongs, if nothing is mounted there."""
-    approval: str
-    """The command by which the operator accepts the directory as it is."""
-    broken: bool
-    """The disk itself is the likely cause."""
-    hangs: bool
-    readable: bool
-    """It is read-only, so it can still be copied."""
 
 
 class DiskNotice(NamedTuple):

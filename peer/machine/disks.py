@@ -27,7 +27,6 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from peer.base.machine import DiskFault
 from peer.base.system import exists
 from peer.base.words import with_hardware
 from peer.errors import invalid_argument
@@ -41,6 +40,7 @@ from peer.machine.roster import DiskRecord, PendingJoin, Roster
 from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.machine.triage import Triage
+from peer.reports.disk_fault import DiskFault
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory

@@ -10,9 +10,9 @@ import shlex
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from peer.base.machine import DiskFault
 from peer.machine.disk_scan import DiskScan
 from peer.reports.advice import advice, step
+from peer.reports.disk_fault import DiskFault
 from peer.runtime.cluster_file import left_behind
 from peer.storage.datadir import KEY_FILE, MIRRORED_FILE, USE_FILE
 

@@ -33,7 +33,7 @@ import uvloop
 
 from peer.base import logs
 from peer.base.addresses import address_text
-from peer.base.machine import SLOTS, Board, DiskFault, DiskNotice, Notice, Shared, Standing, inboxes, listen
+from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, Standing, inboxes, listen
 from peer.errors import AtollError, StartupError, invalid_argument
 from peer.machine import disks, enrollment, network_identity
 from peer.machine.address import AdvertisedAddress
@@ -44,6 +44,7 @@ from peer.machine.outage import Outage
 from peer.machine.peer_options import default_machine_name
 from peer.machine.planner import Planner
 from peer.machine.settings import MachineConfig
+from peer.reports.disk_fault import DiskFault
 from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.advertise import readdressed

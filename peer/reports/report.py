@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
-from peer.base.machine import DiskFault
 from peer.reports.backups import BackupReport, RestoreReport
+from peer.reports.disk_fault import DiskFault
 from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
 
 Sample = tuple[int, int]

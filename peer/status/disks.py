@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from peer.base import uncoded
-from peer.base.machine import DiskFault
 from peer.reports.advice import Step, advice, either, step
+from peer.reports.disk_fault import DiskFault
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
 from peer.status import health_texts as texts

@@ -124,7 +124,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
         "ring",
     ),
-    **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies")),
+    **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies", "peer.base.times")),
     "peer.alerts": peer_rooms("alerts", "status", "accounts", "outgoing", "replication"),
     "peer.rewind": peer_rooms(
         "rewind", "http.accesslog", "http.context", "access", "objects", "replication.replica"

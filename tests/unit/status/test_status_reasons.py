@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.base.words import counted
 from peer.status import reasons
 
 
@@ -40,7 +41,7 @@ def test_a_target_that_refuses_for_long_is_a_warning() -> None:
 
 def test_counts_have_the_right_plural_and_thousands_separators() -> None:
     """Goal: counted nouns have the right singular and plural, and large numbers have separators."""
-    assert [reasons.counted(number, "chunk") for number in (0, 1, 2000)] == [
+    assert [counted(number, "chunk") for number in (0, 1, 2000)] == [
         "0 chunks",
         "1 chunk",
         "2,000 chunks",

@@ -1,0 +1,17 @@
+"""The facts of a disk's problem, which a supervisor passes to its peers and they to the others."""
+
+from typing import TypedDict
+
+
+class DiskFault(TypedDict, total=False):
+    """What status needs to know of a disk's problem to choose the steps."""
+
+    mount_point: str
+    """Where the disk belongs, if nothing is mounted there."""
+    approval: str
+    """The command by which the operator accepts the directory as it is."""
+    broken: bool
+    """The disk itself is the likely cause."""
+    hangs: bool
+    readable: bool
+    """It is read-only, so it can still be copied."""
