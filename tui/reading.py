@@ -30,16 +30,16 @@ NOT_FILLED = frozenset(
 
 def cluster(data: object, *, paused: bool = False) -> Cluster:
     """`paused`: whether a worker is paused, which an older peer's advice does not say."""
-    return answers.judged(_read("Cluster", data), paused=paused)
+    return answers.with_summary(_read("Cluster", data), paused=paused)
 
 
 def workers(data: object) -> Workers:
     found: Workers = _read("Workers", data)
-    return work.judged({**found, "workers": [one for one in found["workers"] if one["worker"]]})
+    return work.with_states({**found, "workers": [one for one in found["workers"] if one["worker"]]})
 
 
 def views(data: object) -> Views:
-    return opinions.judged(_read("Views", data))
+    return opinions.with_opinion(_read("Views", data))
 
 
 def ring(data: object) -> Ring:

@@ -156,7 +156,7 @@ def for_services(steps: Iterable[Step], machines: Collection[str]) -> list[Step]
     ]
 
 
-def either(first: list[Step], case: str, second: list[Step]) -> list[Step]:
+def with_alternative(first: list[Step], case: str, second: list[Step]) -> list[Step]:
     """`first`, with `second` as its alternative in that case. Each may be empty."""
     return [*first, second[0] | {"otherwise": case}, *second[1:]] if first and second else first or second
 

@@ -23,7 +23,7 @@ UpgradeTo = Annotated[
     Positive | None,
     about("The format level that an upgrade would set; null if all members read no higher one."),
 ]
-Look = Annotated[
+Severity = Annotated[
     Literal["fine", "mind", "act"],
     about("How serious it is: nothing to do; to be kept in mind; somebody should act."),
 ]
@@ -77,12 +77,12 @@ class Standing(TypedDict):
 
     word: str
     """Its worst trouble in a word or two, such as `suspected` or `disk full`; else `alive`."""
-    look: Look
+    look: Severity
     down: bool
     """Whether it is dead, stopped or not heard of, or cannot run on its disk."""
-    space: Look | None
+    space: Severity | None
     """How full it is; null if that is not known."""
-    clock: Look | None
+    clock: Severity | None
     """How far its clock is off; null if that is not known."""
 
 
@@ -93,7 +93,7 @@ class Disk(TypedDict):
     state: Annotated[str, about(enum=["member", "new", "not_mounted", "failed", "waiting", "left"])]
     word: str
     """The state for people."""
-    look: Look
+    look: Severity
     problem: str
     """Empty if there is none, as `remedy`."""
     remedy: str
@@ -155,7 +155,7 @@ class Machine(TypedDict):
     name: str
     word: str
     """How it is doing, such as `alive`, `dead` or `1 of 4 down`."""
-    look: Look
+    look: Severity
     down: bool
     """Whether all its peers are."""
     may_fail: bool
@@ -332,7 +332,7 @@ class Coding(TypedDict):
     """About how long the rest takes; null if nobody can tell."""
     message: str
     """What may fail, and what is under way, in sentences."""
-    look: Look
+    look: Severity
     offer: NotRequired[str]
     """Present if five replicas would let clients go on without any two disks: the command and its costs, in sentences."""
 
@@ -378,7 +378,7 @@ class Answer(TypedDict):
     question: str
     answer: str
     because: str
-    look: Look
+    look: Severity
 
 
 class Remedy(TypedDict):
@@ -402,7 +402,7 @@ class Summary(TypedDict):
     title: str
     told: str
     """A sentence below the title."""
-    look: Look
+    look: Severity
     answers: Annotated[list[Answer], Meta(min_length=4, max_length=4)]
     """Whether people can work, whether anything is lost, whether a machine (or another peer) may fail, and when it is
     whole again."""
@@ -440,7 +440,7 @@ class BackupSummary(TypedDict):
     state: BackupState
     """complete; partial: up to date, but it leaves something out; copying: all that the target lacks, as at
     first; late; failing; held: it waits for an operator; damaged: the last check found something wrong."""
-    look: Look
+    look: Severity
     told: str
     """What the state means here, as a sentence."""
     message: str
@@ -784,7 +784,7 @@ class Fragment(TypedDict):
 class ChunkStanding(TypedDict):
     word: str
     """Such as `4+2`, `5 of 6 fragments`, `3 copies, to be coded` or `unreadable`."""
-    look: Look
+    look: Severity
 
 
 class Chunk(TypedDict):
@@ -887,7 +887,7 @@ class WorkerFigures(TypedDict):
 class WorkStanding(TypedDict):
     word: str
     """`failing`, `paused`, `busy`, `waiting` or `idle`. Of several workers, the first of these that applies to one."""
-    look: Look
+    look: Severity
 
 
 class Worker(WorkerFigures):

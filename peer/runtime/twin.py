@@ -17,7 +17,7 @@ from peer.runtime.assembly import Assembly
 from peer.runtime.cluster_file import note_cluster
 from peer.status.local.vitals import READ_ONLY
 from peer.status.timeline.journal import ERROR
-from peer.status.verdict.machines import going_on
+from peer.status.verdict.machines import remedy_to_continue_alone
 from peer.storage.datadir import DataDir
 from ring.members import Member
 
@@ -95,7 +95,9 @@ class Twin:
         missing = not (served or parts.cluster.is_living(twin.id)) or self._has_failed(twin.id)
         advice = ""
         if me is not None and me.zone == twin.zone and missing:
-            otherwise = going_on(me.zone, str(self._directory.path), twin.name, service=is_service())
+            otherwise = remedy_to_continue_alone(
+                me.zone, str(self._directory.path), twin.name, service=is_service()
+            )
             advice = (
                 f"nothing is served: the disk of {twin.name} is missing, and it may hold writes that {self._directory.path}"
                 f" lacks. Bring it back. {otherwise}"

@@ -19,10 +19,10 @@ from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
-from peer.reports.records import BackupState, BackupSummary, Look, Reason
+from peer.reports.records import BackupState, BackupSummary, Reason, Severity
 from peer.reports.report import Report
 from peer.status.health_texts import remedy
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 
 FAILURE_GRACE_S: Final = 60
 """A failing backup causes a warning only after this long, because its target may just be restarting."""
@@ -371,10 +371,10 @@ class BackupHealth:
             "away": bool(self.covered_by) and not self.alert_warnings(),
         }
 
-    def _severity(self) -> Look:
+    def _severity(self) -> Severity:
         if self.state == "complete" and not self.same_disk:
             return FINE
-        return ACT if self.alert_warnings() else MIND
+        return URGENT if self.alert_warnings() else CAUTION
 
     def _describe_state(self) -> tuple[str, str]:
         """Return the beginnings of the summary's "told" and "message"."""

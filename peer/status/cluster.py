@@ -30,7 +30,7 @@ from peer.status.reasons import hanging, is_refused, lacks_master, read_only
 from peer.status.timeline import growth
 from peer.status.tolerance import coding, links
 from peer.status.tolerance.reach import cut_from
-from peer.status.tolerance.spread import for_good
+from peer.status.tolerance.spread import permanent_loss_remark
 from peer.status.tolerance.zones import RealZonesEpoch, find_strays
 from peer.status.verdict import answers, machines, opinions
 from peer.status.verdict.assessment import Partitions
@@ -324,8 +324,10 @@ class ClusterView:
         zone_count = len({member.zone for member in wanted.members})
         by_machine = snapshot.by_machine or 1 < zone_count < len(wanted.members)
         if wanted.seats is not None:
-            return coding.afterwards(wanted, wanted.seats, snapshot.dead, by_machine)
-        return machines.afterwards(wanted, snapshot.dead, snapshot.disks.served) if by_machine else ""
+            return coding.describe_planned_code(wanted, wanted.seats, snapshot.dead, by_machine)
+        return (
+            machines.describe_planned_ring(wanted, snapshot.dead, snapshot.disks.served) if by_machine else ""
+        )
 
     # --- the documents of the API
 
@@ -346,7 +348,7 @@ class ClusterView:
         refused = self._refused_writes(snapshot)
         free = self._free_space(snapshot, facts["nodes"], refused)
         if free and facts["verdict"] != "unavailable":
-            facts["room"] = growth.judged(free, snapshot, self._replica.env.wall_us() // 1_000_000)
+            facts["room"] = growth.with_forecast(free, snapshot, self._replica.env.wall_us() // 1_000_000)
         _add_details(facts, snapshot)
         return self._with_summary(facts, snapshot, coded, refused)
 
@@ -384,7 +386,7 @@ class ClusterView:
         spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
         not_writing = snapshot.non_voting | snapshot.read_only | snapshot.full
         return {
-            "each": machines.listed(snapshot, spread, nodes, coded),
+            "each": machines.machine_states(snapshot, spread, nodes, coded),
             "tolerates": max(0, spare),
             "tolerates_writing": snapshot.reach.margin(spread, not_writing).machines,
         }
@@ -399,7 +401,9 @@ class ClusterView:
             return None
         if free["bytes"] and refused != "none":
             free = {"bytes": 0, "message": "no room for more: too few disks take writes"}
-        is_filling = any(node["standing"]["space"] in (node_status.MIND, node_status.ACT) for node in nodes)
+        is_filling = any(
+            node["standing"]["space"] in (node_status.CAUTION, node_status.URGENT) for node in nodes
+        )
         if is_filling and (steps := shortage.steps_for_room(snapshot)):
             free["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
         return free
@@ -415,8 +419,8 @@ class ClusterView:
         limit = ""  # a caveat if fewer members may be lost permanently than may fail for a while
         if not (coded or snapshot.is_mirror):
             noun = "disk" if snapshot.by_machine else "peer"
-            limit = for_good(snapshot.epoch, snapshot.non_voting, facts["tolerates"], noun)
-        cluster = answers.judged(
+            limit = permanent_loss_remark(snapshot.epoch, snapshot.non_voting, facts["tolerates"], noun)
+        cluster = answers.with_summary(
             facts,
             paused=bool(snapshot.paused_workers),
             hanging=hanging(snapshot.reports),
@@ -459,7 +463,7 @@ class ClusterView:
     def notes(self) -> list[records.Reason]:
         """Notices that are not faults. They are for operators only, because they name buckets of all tenants."""
         snapshot = self.snapshot()
-        notes = room.unused(snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos))
+        notes = room.unused_space_notes(snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos))
         if closed := restores.closed_names(snapshot):
             notes.append({"code": "buckets_closed", "message": f"Closed until they are restored: {closed}."})
         if not (buckets := self.widened_deny_buckets()):
@@ -506,7 +510,7 @@ class ClusterView:
                     "heard_s": info.get("heard_s"),
                 }
             )
-        return opinions.judged(
+        return opinions.with_opinion(
             {"members": [{"id": member.id, "name": member.name} for member in members], "views": views}
         )
 

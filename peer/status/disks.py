@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from peer.base import uncoded
-from peer.reports.advice import Step, advice, either, step
+from peer.reports.advice import Step, advice, step, with_alternative
 from peer.reports.disk_fault import DiskFault
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
@@ -106,7 +106,9 @@ class Disks:
                 drop = (
                     [] if needed or steps[0]["do"] == "drop" else [step("drop", machine=machine, path=path)]
                 )
-                fault = _reason(machine, disk) | advice(*either(steps, "you have no other disk", drop))
+                fault = _reason(machine, disk) | advice(
+                    *with_alternative(steps, "you have no other disk", drop)
+                )
             elif disk["state"] in DISK_CODES:
                 fault = _reason(machine, disk if needed else _with_advice_to_drop(disk))
             else:
@@ -158,7 +160,7 @@ def _steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -> list[
         replace = _replace_step(machine, path, size, disk.get("hardware", ""))
     else:
         return []
-    return either([] if is_lost else [bring_back], "that disk is broken or gone", [replace])
+    return with_alternative([] if is_lost else [bring_back], "that disk is broken or gone", [replace])
 
 
 def _replace_step(machine: str, path: str, size: int, hardware: str) -> Step:

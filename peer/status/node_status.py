@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from peer.reports.records import Chunk, Fragment, Look, Node, NodeFacts, Standing
+    from peer.reports.records import Chunk, Fragment, Node, NodeFacts, Severity, Standing
 
 FINE: Final = "fine"
-MIND: Final = "mind"
-ACT: Final = "act"
+CAUTION: Final = "mind"
+URGENT: Final = "act"
 """The severities, which the API calls `look`: nothing to do; keep an eye on it; someone must act."""
 
 LIVING: Final = ("alive", "suspect")
@@ -42,7 +42,7 @@ DISK_CODES: Final = {"failed": "disk_failed", "not_mounted": "disk_not_mounted",
 MAX_SKEW_S: Final = 5.0
 """A clock that differs from the others by more than this is reported."""
 FILLING, NEARLY_FULL = 0.85, 0.95
-"""The used fractions from which a peer's space has the severity MIND and ACT."""
+"""The used fractions from which a peer's space has the severity CAUTION and URGENT."""
 
 
 def with_standing(node: NodeFacts) -> Node:
@@ -53,7 +53,7 @@ def with_standing(node: NodeFacts) -> Node:
 def standing_of(node: NodeFacts) -> Standing:
     word, severity = _worst_condition(node)
     used, skew_s = used_part(node), node.get("clock_skew_s")
-    clock: Look = MIND if skew_s is not None and is_skewed(skew_s) else FINE
+    clock: Severity = CAUTION if skew_s is not None and is_skewed(skew_s) else FINE
     return {
         "word": word,
         "look": severity,
@@ -87,27 +87,27 @@ def is_skewed(skew_s: float) -> bool:
     return abs(skew_s) > MAX_SKEW_S
 
 
-def space_severity(used_part: float) -> Look:
+def space_severity(used_part: float) -> Severity:
     if used_part >= NEARLY_FULL:
-        return ACT
-    return MIND if used_part >= FILLING else FINE
+        return URGENT
+    return CAUTION if used_part >= FILLING else FINE
 
 
-def _worst_condition(node: NodeFacts) -> tuple[str, Look]:
+def _worst_condition(node: NodeFacts) -> tuple[str, Severity]:
     state, ring = node.get("state", "unknown"), node.get("ring", "active")
     if has_unusable_disk(node):
-        return node["disk"]["word"], ACT
+        return node["disk"]["word"], URGENT
     if state not in LIVING:
-        return DOWN_WORDS.get(state, "not seen yet"), ACT
+        return DOWN_WORDS.get(state, "not seen yet"), URGENT
     if state == "suspect":
-        return "suspected", MIND
+        return "suspected", CAUTION
     for flag, word in FLAG_WORDS.items():
         if flag in node.get("flags", ()):
-            return word, MIND
+            return word, CAUTION
     if ring != "active":
-        return ring, FINE if ring == "drained" else MIND
+        return ring, FINE if ring == "drained" else CAUTION
     # "whole" is false while the peer may lack copies.
-    return ("alive", FINE) if node.get("whole", True) else (CATCHING_UP, MIND)
+    return ("alive", FINE) if node.get("whole", True) else (CATCHING_UP, CAUTION)
 
 
 def fragments_to_show(chunk: Chunk) -> list[Fragment]:

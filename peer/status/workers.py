@@ -22,7 +22,7 @@ from peer.reports import records
 from peer.reports.report import Report, WorkerReport
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
-from peer.status.verdict.work import judged
+from peer.status.verdict.work import with_states
 from ring.members import Member
 
 COMMAND_DEADLINE_S = 5.0
@@ -58,7 +58,7 @@ class WorkersView:
             for member in self._members()
             if member.id not in infos
         ]
-        answer = judged({"workers": workers, "failed": failed})
+        answer = with_states({"workers": workers, "failed": failed})
         if limit := self._replica.throttle.bandwidth.bytes_per_s:
             limits = {member: info.get("healing", {}).get("bytes_per_s") for member, info in infos.items()}
             unlimited = [member.name for member in self._members() if limits.get(member.id, limit) != limit]
@@ -84,7 +84,7 @@ class WorkersView:
         ]
         if not poll.oks:
             raise Unavailable(f"no peer has stored the limit ({poll.summary()}); try again")
-        answer = judged({"workers": [], "failed": failed})
+        answer = with_states({"workers": [], "failed": failed})
         if bytes_per_s:
             answer["bytes_per_s"] = bytes_per_s
         return answer
@@ -123,7 +123,7 @@ class WorkersView:
             for member in members
             if member.id not in replies
         ]
-        return judged({"workers": workers, "failed": failed})
+        return with_states({"workers": workers, "failed": failed})
 
     def _members(self) -> list[Member]:
         return in_order(self._replica.epoch.members)

@@ -72,7 +72,7 @@ def judged(verdict: str, tolerates: int, code: str, *nodes: Any, paused: bool = 
     facts: Any = canned(verdict=verdict, tolerates=tolerates, reasons=reasons, redundancy=redundancy)
     facts["nodes"][1:] = nodes
     facts["partitions"]["unavailable"] = 4096 * (verdict == "unavailable")
-    return answers.judged(facts, paused=paused)
+    return answers.with_summary(facts, paused=paused)
 
 
 def states() -> list[Any]:
@@ -108,9 +108,11 @@ def standings_of(state: Any) -> list[tuple[str, str]]:
     return [(one["standing"]["word"], one["standing"]["look"]) for one in state["nodes"]]
 
 
-VIEWS: Any = opinions.judged({"members": [], "views": []})
+VIEWS: Any = opinions.with_opinion({"members": [], "views": []})
 VIEWS["opinion"]["sentences"] = ["peer-3 is in two minds"]
-REPAIR: Any = work.judged({"workers": [{"worker": "scrub", "node": node(1), "state": "idle"}], "failed": []})  # type: ignore[typeddict-item]
+REPAIR: Any = work.with_states(
+    {"workers": [{"worker": "scrub", "node": node(1), "state": "idle"}], "failed": []}
+)  # type: ignore[typeddict-item]
 REPAIR["kinds"][0] |= {"word": "dozing", "look": "mind", "left_s": 42.0, "held_by": "Waits for the night."}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from importlib import import_module
 
@@ -76,3 +77,15 @@ def test_a_moved_module_is_imported_by_its_released_name() -> None:
         if file.endswith("/__init__.py") and "moved" in text:
             import_module(file.removesuffix("/__init__.py").replace("/", "."))
     assert_none(old for old, new in MOVED.items() if import_module(old) is not import_module(new))
+
+
+def test_the_moved_modules_of_status_keep_the_names_that_they_had() -> None:
+    import_module("peer.status")
+    released = json.loads(RECORD.with_name("released-status.json").read_text())
+    released["peer.remedies"] = "REMEDIES remedy"
+    assert_none(
+        f"{module}.{name}"
+        for module, names in released.items()
+        for name in names.split()
+        if not hasattr(import_module(module), name)
+    )

@@ -101,7 +101,7 @@ def impact(
     replicas = cluster.told.get("replicas") if cluster is not None else None
     leaves = peer is not None and action.name in ("drain", "remove")
     leaving = [one.id for one in peer.members or (peer,)] if peer is not None and leaves else []
-    plan = plans.judged(reading.change(answer), nodes, replicas, leaving)
+    plan = plans.with_assessment(reading.change(answer), nodes, replicas, leaving)
     dead = peer is not None and peer.standing["down"]
     restored = (
         "rebuilt from" if cluster is not None and "coding" in cluster.told else "copied from replicas on"

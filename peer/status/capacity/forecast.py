@@ -66,7 +66,10 @@ class Writes(NamedTuple):
 def rooms(reports: Mapping[str, Report]) -> dict[str, int]:
     """How many bytes each member's disk can hold in all, by id. Its reserve and other programs' files are excluded."""
     spare = room.spare_bytes(reports)
-    return {member: room.coarse(reports[member].get("used_bytes", 0) + spare[member]) for member in spare}
+    return {
+        member: room.rounded_coarsely(reports[member].get("used_bytes", 0) + spare[member])
+        for member in spare
+    }
 
 
 def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from peer.reports.records import Node, RingChange
 
 
-def judged(
+def with_assessment(
     change: RingChange,
     nodes: Sequence[Node],
     replicas: int | None,
@@ -62,3 +62,7 @@ def _describe_tolerance(nodes: Sequence[Node], replicas: int, leaving: Collectio
     return (
         f"Afterwards {peers_keep} {copies_text} of everything, of which {max(0, (copies - 1) // 2)} may fail."
     )
+
+
+# Former names, kept for programs that import them.
+judged = with_assessment

@@ -63,7 +63,7 @@ def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
             report = reports[member.id]
             capacity = report["storage"].get("capacity_bytes", member.weight)
             below_capacity = 0 if report.get("full") else capacity - report.get("used_bytes", 0)
-            free[member.id] = coarse(max(0, min(spare[member.id], below_capacity)))
+            free[member.id] = rounded_coarsely(max(0, min(spare[member.id], below_capacity)))
     return free
 
 
@@ -75,7 +75,7 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ())
     if not free:
         return None
     placement = replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch
-    size = coarse(_bytes_that_fit(placement, free, out))
+    size = rounded_coarsely(_bytes_that_fit(placement, free, out))
     machines = _limiting_machines(epoch, free)
     cause = machines and f" with {epoch.table.width} copies, limited by {machines}"
     if size < 1 << 20:
@@ -123,7 +123,7 @@ def _limiting_machines(epoch: Epoch, free: Mapping[str, int]) -> str:
     return names(sorted(tight)) if elsewhere >= doubled * table.width else ""
 
 
-def unused(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
+def unused_space_notes(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
     """A note that most free space is unusable because some machines are small, and that an erasure code may help."""
     if not (len(epoch.members) > epoch.table.width >= 3 and (tight := _limiting_machines(epoch, free))):
         return []
@@ -141,6 +141,11 @@ def _format_size(size: int) -> str:
     return f"{figure:.{int(figure < 10)}f} {'KMGTP'[power - 1]}iB"
 
 
-def coarse(size: int) -> int:
+def rounded_coarsely(size: int) -> int:
     """Round a size down to eight significant bits, so that small writes do not change the reported figure."""
     return size - size % (1 << max(0, size.bit_length() - 8))
+
+
+# Former names, kept for programs that import them.
+unused = unused_space_notes
+coarse = rounded_coarsely

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from peer.reports.advice import Step, advice, either, step
+from peer.reports.advice import Step, advice, step, with_alternative
 from peer.reports.records import Reason
 from peer.status import health_texts as texts
 from peer.status.capacity import forecast, room
@@ -46,7 +46,9 @@ def _estimate_load(snapshot: Snapshot) -> Load:
     )
     of_not_shedding = (scale for member_id, scale in scales.items() if not _is_shedding(snapshot, member_id))
     scale = max([min(of_complete, default=1.0), *of_not_shedding]) * epoch.table.partitions
-    small, large = (room.coarse(round(size * scale)) for size in (data.small, data.copies + data.coded))
+    small, large = (
+        room.rounded_coarsely(round(size * scale)) for size in (data.small, data.copies + data.coded)
+    )
     return Load(small, large, epoch.replicas, epoch.code)
 
 
@@ -105,12 +107,12 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     add_disks = _new_disk_steps(snapshot, load, rooms)
     if reclaim:
         reclaim += _new_disk_steps(snapshot, load, larger_rooms)
-        return either(reclaim, "you cannot spare that space", add_disks)
+        return with_alternative(reclaim, "you cannot spare that space", add_disks)
     is_space_returning = freeing or any(_is_shedding(snapshot, member.id) for member in tight)
     if _is_data_moving(snapshot) or (is_space_returning and not add_disks):
         return [WAIT]
     add_disks = _offer_fewer_copies(snapshot, load, rooms, add_disks)
-    return add_disks and either(add_disks, "you would rather store less", [step("delete")])
+    return add_disks and with_alternative(add_disks, "you would rather store less", [step("delete")])
 
 
 def _room_of(snapshot: Snapshot, member: Member, free: Mapping[str, int]) -> int:
@@ -161,7 +163,7 @@ def _offer_fewer_copies(
         if copies == 1
         else f"{copies} copies are enough"
     )
-    return either([*disks[:-1], disks[-1] | {"purpose": remark}], case, [keep_copies, *fewer_disks])
+    return with_alternative([*disks[:-1], disks[-1] | {"purpose": remark}], case, [keep_copies, *fewer_disks])
 
 
 def _count_disks(disks: list[Step]) -> int:
@@ -221,7 +223,7 @@ def _new_disk_steps(snapshot: Snapshot, load: Load, rooms: Mapping[Member, int])
     The new disks are like the cluster's smallest or its largest disk. The smaller size wins a tie.
     """
     plans = []
-    rounded_rooms = tuple((member, room.coarse(size)) for member, size in rooms.items())
+    rounded_rooms = tuple((member, room.rounded_coarsely(size)) for member, size in rooms.items())
     for model in (pick(rooms, key=lambda member: member.weight) for pick in (min, max)):
         # The --capacity of a machine also limits its new disks.
         limit = room.capacity_of(snapshot.info(model.id))

@@ -27,7 +27,7 @@ from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.status.members import Snapshot
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 
@@ -262,7 +262,7 @@ def _status_as_copies(chunk: records.Chunk, epoch: Epoch, *, is_to_be_coded: boo
     copies = sum(bool(copy["holds"]) for copy in chunk["copies"])
     text = counted(copies, "copy", "copies") + (", to be coded" if is_to_be_coded else "")
     text += _fallback_remark(chunk, epoch.table.owners(chunk["partition"]))
-    return {"word": text, "look": FINE if copies >= epoch.table.width else MIND}
+    return {"word": text, "look": FINE if copies >= epoch.table.width else CAUTION}
 
 
 def _status_as_fragments(
@@ -274,11 +274,11 @@ def _status_as_fragments(
     for k, index, _ in existing:
         indices_by_k.setdefault(k, set()).add(index)
     if all(len(indices) < k for k, indices in indices_by_k.items()):
-        return {"word": f"unreadable: {counted(len(existing), 'fragment')} found", "look": ACT}
+        return {"word": f"unreadable: {counted(len(existing), 'fragment')} found", "look": URGENT}
     if filled_seats == len(existing):
-        return {"word": f"{filled_seats} of {len(seats)} fragments", "look": MIND}
+        return {"word": f"{filled_seats} of {len(seats)} fragments", "look": CAUTION}
     has_present_code = seats and seats[0]["k"] in indices_by_k
-    return {"word": "to be moved" if has_present_code else "to be recoded", "look": MIND}
+    return {"word": "to be moved" if has_present_code else "to be recoded", "look": CAUTION}
 
 
 def _fallback_remark(chunk: records.Chunk, owners: Collection[str]) -> str:

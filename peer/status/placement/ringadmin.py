@@ -200,7 +200,7 @@ class RingAdmin:
         else:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
             afterwards = self._view.describe_tolerance_after(wanted) if differs else ""
-            planned = plans.judged(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
+            planned = plans.with_assessment(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
         outlook, warnings = planned["outlook"], self._backup_warnings(base, wanted)
         outlook["afterwards"] = " ".join([outlook["afterwards"], *warnings]).strip()
         if plan:
@@ -342,7 +342,9 @@ class RingAdmin:
             for member_id, fill in forecast.fills(wanted, data).items()
             if member_id in gaining or fill > fills_now.get(member_id, 0)
         }
-        change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, sentences)), fills=fills)
+        change = plans.with_assessment(
+            change, nodes, None, afterwards=" ".join(filter(None, sentences)), fills=fills
+        )
         size = round(data.total * base.table.partitions)
         change["outlook"].update({"before": before, "after": after, "stored_bytes": size})
         return change

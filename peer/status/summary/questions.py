@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Final
 from peer.base.bandwidths import bandwidth_text
 from peer.base.words import counted, names, with_verb
 from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MIRROR_COMPARING
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
 from peer.status.summary.causes import disks, hosts, one_of, places, subject_of
 from peer.status.summary.facts import Refused, codes_of
 
 if TYPE_CHECKING:
-    from peer.reports.records import Answer, ClusterFacts, Look, Machines, Reason
+    from peer.reports.records import Answer, ClusterFacts, Machines, Reason, Severity
 
-    Reply = tuple[str, str, Look]
+    Reply = tuple[str, str, Severity]
     """A short answer, the explanation, and how serious it is."""
 
 NEED_NO_REPAIR: Final = facts.RESTORE_CODES | {"requests_failing", "encryption_key", "tls_certificate"}
@@ -47,34 +47,34 @@ def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused)
 def _can_work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Reply:
     trusted = facts.trusted_peers(cluster)
     if trusted == []:
-        return "No", "clients refuse the certificate", ACT
+        return "No", "clients refuse the certificate", URGENT
     if cluster["partitions"]["unavailable"]:
         if facts.is_offline(cluster):
-            return "No", "no file can be reached", ACT
-        return "Partly", "some files cannot be reached", ACT
+            return "No", "no file can be reached", URGENT
+        return "Partly", "some files cannot be reached", URGENT
     if key := facts.missing_key(cluster):
-        return "No" if key.get("case") == KEY_LOST_FOR_ALL else "Partly", key["message"], ACT
+        return "No" if key.get("case") == KEY_LOST_FOR_ALL else "Partly", key["message"], URGENT
     if cut_off := facts.message_of(cluster, "cut_off"):
-        return "Partly", cut_off, ACT
+        return "Partly", cut_off, URGENT
     if refused != "none":
         return _writes_fail(cluster, refused, hangs)
     if failing := [reason["node"] for reason in cluster["reasons"] if reason["code"] == "requests_failing"]:
-        return "Partly", f"requests keep failing because of {names(hosts(cluster, failing))}", ACT
+        return "Partly", f"requests keep failing because of {names(hosts(cluster, failing))}", URGENT
     if restore := facts.unfinished_restore(cluster):
-        return "Partly", restore["message"], MIND
+        return "Partly", restore["message"], CAUTION
     if trusted:
-        return "Partly", f"clients accept only the certificate of {names(hosts(cluster, trusted))}", MIND
+        return "Partly", f"clients accept only the certificate of {names(hosts(cluster, trusted))}", CAUTION
     return "Yes", "files can be read and written", FINE
 
 
 def _writes_fail(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Reply:
     if hangs:
-        return "Partly", f"writes wait for {_hanging_disks(cluster, hangs)}, and reads may, too", ACT
+        return "Partly", f"writes wait for {_hanging_disks(cluster, hangs)}, and reads may, too", URGENT
     if refused == "all":
-        return "Read only", _disks_take(cluster, "no writes"), ACT
+        return "Read only", _disks_take(cluster, "no writes"), URGENT
     if refused == "partitions":
-        return "Partly", f"some files cannot be written: {_disks_take(cluster, 'no writes')}", ACT
-    return "Partly", f"large files may be refused: {_disks_take(cluster, 'only small ones')}", ACT
+        return "Partly", f"some files cannot be written: {_disks_take(cluster, 'no writes')}", URGENT
+    return "Partly", f"large files may be refused: {_disks_take(cluster, 'only small ones')}", URGENT
 
 
 def _hanging_disks(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
@@ -93,19 +93,19 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
     """Peers that are down lose nothing as long as there is a majority. Without one, a write may have reached only them."""
     redundancy = cluster["redundancy"]
     if damaged := _damaged_objects(cluster):
-        return "Yes", damaged, ACT
+        return "Yes", damaged, URGENT
     if "chunks_missing" in codes_of(cluster["reasons"]):
-        return "Perhaps", "some data is on no disk that answers", ACT
+        return "Perhaps", "some data is on no disk that answers", URGENT
     if "backup_held" in codes_of(cluster.get("warnings", [])):
-        return "Perhaps", "a held backup may have files that the cluster lacks", MIND
+        return "Perhaps", "a held backup may have files that the cluster lacks", CAUTION
     if cluster["partitions"]["unavailable"]:
-        return "Not known", "some data may be only on disks that do not answer", MIND
+        return "Not known", "some data may be only on disks that do not answer", CAUTION
     if "losses" in cluster and cluster["losses"]["checking"]:
-        return "Not known", "Atoll checks whether all files are complete", MIND
+        return "Not known", "Atoll checks whether all files are complete", CAUTION
     if (key := facts.missing_key(cluster)) and key.get("case") in (KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED):
-        return "Not known", "nothing is, if you still have the master key", MIND
+        return "Not known", "nothing is, if you still have the master key", CAUTION
     if facts.is_margin_unknown(cluster) and facts.down_names(cluster):
-        return "Not known", "some fragments may be only on disks that do not answer", MIND
+        return "Not known", "some fragments may be only on disks that do not answer", CAUTION
     if "coding" not in cluster and (lacking := redundancy["lacking"]):
         total = redundancy["objects"]
         how_many = "all" if lacking >= total else f"about {lacking:,} of {total:,}"
@@ -141,15 +141,15 @@ def _damaged_objects(cluster: ClusterFacts) -> str:
 
 def _may_fail(cluster: ClusterFacts) -> Reply:
     if facts.missing_key(cluster) and not _has_spare_key_holder(cluster):
-        return "Not now", "the master key is missing", ACT
+        return "Not now", "the master key is missing", URGENT
     if (trusted := facts.trusted_peers(cluster)) is not None and len(hosts(cluster, trusted)) < 2:
-        return "Not now", "clients would find no valid certificate", ACT
+        return "Not now", "clients would find no valid certificate", URGENT
     # While fragments are not counted, only a warning or an outage tells that nothing may fail.
     is_warned = codes_of(cluster["warnings"]) & {"no_failures_tolerated", "no_machine_may_fail"}
     if facts.is_margin_unknown(cluster) and not (is_warned or cluster["partitions"]["unavailable"]):
         if "fragments_moving" in codes_of(cluster["reasons"]):
-            return "Not known", "until all fragments are in their places", MIND
-        return "Not known", "until Atoll has compared the fragments", MIND
+            return "Not known", "until all fragments are in their places", CAUTION
+        return "Not known", "until Atoll has compared the fragments", CAUTION
     return (
         _may_machine_fail(cluster, cluster["machines"]) if "machines" in cluster else _may_peer_fail(cluster)
     )
@@ -170,17 +170,17 @@ def _yes(cluster: ClusterFacts, failures: int, remark: str = "") -> Reply:
 def _may_peer_fail(cluster: ClusterFacts) -> Reply:
     tolerates, nodes = cluster.get("tolerates"), cluster["nodes"]
     if tolerates is None:
-        return "Not known", "the peer does not say", MIND
+        return "Not known", "the peer does not say", CAUTION
     if tolerates > 0 and facts.unwritable_peers(cluster):
         tolerates = min(tolerates, facts.spare_for_writes(cluster))
         if tolerates <= 0:
-            return "No, writes would fail", _disks_take(cluster, "no writes"), MIND
+            return "No, writes would fail", _disks_take(cluster, "no writes"), CAUTION
     if tolerates > 0:
         share_machine = len(nodes) > 1 and len({node.get("zone") or node["name"] for node in nodes}) == 1
         return _yes(cluster, tolerates, "; but all peers are on one machine" if share_machine else "")
     if len(nodes) == 1:
-        return "No", "there is only one peer", MIND
-    return "Not now", "some data would be unavailable", ACT
+        return "No", "there is only one peer", CAUTION
+    return "Not now", "some data would be unavailable", URGENT
 
 
 def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
@@ -189,15 +189,15 @@ def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
     if tolerates > 0 and all(machine["may_fail"] for machine in machines["each"]):
         return _yes(cluster, tolerates)
     if machines["tolerates"]:
-        return "No, writes would fail", _disks_take(cluster, "no writes"), MIND
+        return "No, writes would fail", _disks_take(cluster, "no writes"), CAUTION
     if cluster["partitions"]["unavailable"]:
-        return "No", "some data is unavailable already", ACT
+        return "No", "some data is unavailable already", URGENT
     owners = [node for node in cluster["nodes"] if node["partitions"]]
     owning_machines = len({node["zone"] for node in owners})
     stoppable = one_of(facts.stoppable_machines(cluster))
     exception = f"; only {stoppable} may be stopped" if stoppable else ""
     if link_down := facts.message_of(cluster, "link_down"):
-        return "Not now", f"{link_down}{exception}", ACT
+        return "Not now", f"{link_down}{exception}", URGENT
     if cluster["tolerates"] and all(node["whole"] for node in owners):
         return _only_a_disk_may_fail(cluster, owning_machines, stoppable)
     if min(cluster["replicas"], len(owners)) < 3:
@@ -205,10 +205,10 @@ def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
             1: "only one disk is in use",
             2: f"both {'machines' if owning_machines == 2 else 'disks'} are needed to answer",
         }
-        return "No", by_disks.get(len(owners), "that needs three replicas"), MIND
+        return "No", by_disks.get(len(owners), "that needs three replicas"), CAUTION
     if owning_machines == 1:
-        return "No", "there is only one machine, and no further disk may fail now", ACT
-    return "Not now", f"some data would be unavailable{exception}", ACT
+        return "No", "there is only one machine, and no further disk may fail now", URGENT
+    return "Not now", f"some data would be unavailable{exception}", URGENT
 
 
 def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable: str) -> Reply:
@@ -221,7 +221,7 @@ def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable
     if stoppable:
         because += f"; only {stoppable} may fail"
     spare_disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
-    return "No" if facts.unwritable_peers(cluster) else f"No, but {spare_disks} may", because, MIND
+    return "No" if facts.unwritable_peers(cluster) else f"No, but {spare_disks} may", because, CAUTION
 
 
 # --- When is repair done?
@@ -231,17 +231,17 @@ def _repair_done(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Reply:
     redundancy = cluster["redundancy"]
     if redundancy["whole"] and codes_of(cluster["reasons"]) <= NEED_NO_REPAIR:
         if any(warning.get("case") == MIRROR_COMPARING for warning in cluster["warnings"]):
-            return "Not yet", "Atoll is comparing the copies", MIND
+            return "Not yet", "Atoll is comparing the copies", CAUTION
         return "Now", "nothing waits for repair", FINE
     if obstacle := _obstacle_to_repair(cluster, hangs):
-        return "Not yet", f"when {obstacle}", MIND
+        return "Not yet", f"when {obstacle}", CAUTION
     limit = redundancy.get("bytes_per_s")
     throttled = f"; repair is throttled to {bandwidth_text(limit)}" if limit else ""
     if redundancy["left_s"] is not None:
-        return f"In {rounded_duration(redundancy['left_s'])}", repair_text(cluster) + throttled, MIND
+        return f"In {rounded_duration(redundancy['left_s'])}", repair_text(cluster) + throttled, CAUTION
     if event := _awaited_event(cluster, throttled):
-        return "Not yet", f"when {event}", MIND
-    return "Not yet", repair_text(cluster) + throttled if limit else "Atoll is comparing the copies", MIND
+        return "Not yet", f"when {event}", CAUTION
+    return "Not yet", repair_text(cluster) + throttled if limit else "Atoll is comparing the copies", CAUTION
 
 
 def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:

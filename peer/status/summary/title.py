@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from peer.base.words import with_verb
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
 from peer.status.summary.causes import Cause, causes, disks
 from peer.status.summary.facts import MOVING, OF_DISKS, TOO_FEW, Refused, codes_of
@@ -15,7 +15,7 @@ from peer.status.summary.questions import pieces_text, repair_text, rounded_dura
 from peer.status.summary.todo import can_wait
 
 if TYPE_CHECKING:
-    from peer.reports.records import ClusterFacts, Look, Reason
+    from peer.reports.records import ClusterFacts, Reason, Severity
 
 NO_CAUSES: Final = (
     MOVING
@@ -28,7 +28,7 @@ NO_CAUSES: Final = (
 
 class Title(NamedTuple):
     text: str
-    severity: Look
+    severity: Severity
     says_working: bool = False
     names_problem: bool = False
     cause: Cause | None = None
@@ -36,17 +36,17 @@ class Title(NamedTuple):
 
 
 def _working(remark: str) -> Title:
-    return Title(f"Working, {remark}", MIND, says_working=True)
+    return Title(f"Working, {remark}", CAUTION, says_working=True)
 
 
 def _working_but(problem: str, cause: Cause | None = None) -> Title:
-    return Title(f"Working, but {problem}", MIND, says_working=True, names_problem=True, cause=cause)
+    return Title(f"Working, but {problem}", CAUTION, says_working=True, names_problem=True, cause=cause)
 
 
 def title_of(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused, *, is_outage: bool) -> Title:
     """Describe the worst thing that is going on. `hangs` are the warnings about disks that do not answer at all."""
     if is_outage:
-        return Title(_outage_text(cluster, refused), ACT)
+        return Title(_outage_text(cluster, refused), URGENT)
     return (
         _for_faults(cluster, hangs)
         or _for_changes(cluster)
@@ -70,10 +70,12 @@ def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
 def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
     codes = codes_of(cluster["reasons"])
     if "objects_damaged" in codes:
-        return Title("Some data is lost", ACT)
+        return Title("Some data is lost", URGENT)
     if restore := facts.unfinished_restore(cluster):
         is_running = restore["code"] == "restoring"
-        return Title("Restoring from a backup", MIND) if is_running else Title("Not all is restored", ACT)
+        return (
+            Title("Restoring from a backup", CAUTION) if is_running else Title("Not all is restored", URGENT)
+        )
     if (
         "peer_down" in codes
         and facts.down_names(cluster)
@@ -93,7 +95,7 @@ def _for_changes(cluster: ClusterFacts) -> Title | None:
             return _working(f"while {with_verb(disks(cluster, leaving), 'leaves', 'leave')}")
         if joining := cluster.get("joining"):
             remark = f"while {with_verb(disks(cluster, joining), 'joins', 'join')}"
-            return Title(f"Starting, {remark}", MIND) if "too_few_peers" in codes else _working(remark)
+            return Title(f"Starting, {remark}", CAUTION) if "too_few_peers" in codes else _working(remark)
     if codes & TOO_FEW:
         return _working(f"with too few {_noun(cluster)}s")
     return _working(f"while {repair_text(cluster)}") if cluster["verdict"] != "healthy" else None
@@ -114,7 +116,9 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
     if codes:
         return _working_but(f"no {_noun(cluster)} may fail")
     if "room" in cluster and "remedy" in cluster["room"]:
-        filling = [node["name"] for node in cluster["nodes"] if node["standing"]["space"] in (MIND, ACT)]
+        filling = [
+            node["name"] for node in cluster["nodes"] if node["standing"]["space"] in (CAUTION, URGENT)
+        ]
         return _working_but(f"{with_verb(disks(cluster, filling))} filling up")
     return None
 

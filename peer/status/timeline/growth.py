@@ -1,6 +1,6 @@
 """Tracks how much data the cluster stored on each of the last 30 days, and predicts when it will be full.
 
-A sample is a pair of a time, in seconds since 1970, and a size in bytes. `Sampler` stores the samples, and `judged`
+A sample is a pair of a time, in seconds since 1970, and a size in bytes. `Sampler` stores the samples, and `with_forecast`
 adds the forecast to the cluster's status.
 
 GROW-1  A sample is the size of the data without copies and parity, so another disk, erasure code or number of
@@ -115,7 +115,7 @@ def _current_samples(snapshot: Snapshot, data: forecast.Stored | None, now_s: in
     return known if size == last_size else merged([*known, (max(now_s, last_s + 1), size)], now_s)
 
 
-def judged(room: Room, snapshot: Snapshot, now_s: int) -> Room:
+def with_forecast(room: Room, snapshot: Snapshot, now_s: int) -> Room:
     """Add the sizes of the last days and, if possible, a forecast to `room`, the status of the free space."""
     epoch, data = snapshot.epoch, measured(snapshot)
     sizes = daily(_current_samples(snapshot, data, now_s), now_s)
@@ -175,3 +175,7 @@ class Sampler:
         if samples != self.samples:
             await self._notes.keep(KEY, samples)
             self.samples = samples
+
+
+# Former names, kept for programs that import them.
+judged = with_forecast

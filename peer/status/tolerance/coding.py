@@ -23,9 +23,9 @@ from peer.reports.report import WorkerReport
 from peer.status import health_texts as texts
 from peer.status.capacity import forecast
 from peer.status.members import Snapshot
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.tolerance.seatmap import SeatMap
-from peer.status.tolerance.spread import Margin, Spread, fewer, for_good
+from peer.status.tolerance.spread import Margin, Spread, fewer, permanent_loss_remark
 from ring.epoch import Epoch
 from ring.members import ACTIVE
 from ring.seats import Seats
@@ -206,7 +206,7 @@ class Coded:
         ]
         summary["message"] = " ".join(filter(None, sentences))
         summary["look"] = (
-            ACT if summary["unreadable"] else FINE if peers and not summary["as_copies"] else MIND
+            URGENT if summary["unreadable"] else FINE if peers and not summary["as_copies"] else CAUTION
         )
         if (
             epoch.kind == "final"
@@ -305,7 +305,7 @@ class Coded:
             return f"No further {noun} may fail." if an_owner_is_down else "What may fail is not known yet."
         if not peers:
             return f"No further {noun} may fail."
-        return sentence(_client_impact(peers, machines), fewer(survives, peers, noun))
+        return join_clauses(_client_impact(peers, machines), fewer(survives, peers, noun))
 
     def _new_data_sentence(self, summary: Coding) -> str:
         fraction = summary["as_copies"] / self._snapshot.epoch.table.partitions
@@ -338,7 +338,7 @@ def add_disks_step(snapshot: Snapshot, count: int) -> Step:
     return step("add_disks", machine=machine, count=count, bytes=min(member.weight for member in active))
 
 
-def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: bool) -> str:
+def describe_planned_code(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: bool) -> str:
     """Describe, for the plan of a ring change, how large objects will be stored and what may then fail.
 
     `wanted` is the ring after the change, and `seats` are its seats. The members in `dead` are assumed to stay down.
@@ -360,11 +360,13 @@ def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: b
         member.name for member in wanted.members if member.id in holders.owners and member.id in dead
     ]:
         return f"{text}. {_client_impact(peers, machines)} while {with_verb(down)} down."
-    permanent_losses = for_good(wanted, dead, peers, "disk" if by_machine else "peer")
-    return sentence(f"{text}. {_client_impact(peers, machines).replace('another', 'a')}", permanent_losses)
+    permanent_losses = permanent_loss_remark(wanted, dead, peers, "disk" if by_machine else "peer")
+    return join_clauses(
+        f"{text}. {_client_impact(peers, machines).replace('another', 'a')}", permanent_losses
+    )
 
 
-def sentence(*clauses: str) -> str:
+def join_clauses(*clauses: str) -> str:
     """Join the clauses that are not empty with semicolons, and add a full stop."""
     return f"{'; '.join(filter(None, clauses))}."
 
@@ -384,3 +386,8 @@ def _client_impact(peers: int, machines: int | None) -> str:
 def percent(part: float) -> str:
     """Format a fraction above 0 as a percentage. Rounding never gives 0 % or 100 %."""
     return "100 %" if part >= 1 else "Less than 1 %" if part < 0.005 else f"{min(99, round(100 * part))} %"
+
+
+# Former names, kept for programs that import them.
+afterwards = describe_planned_code
+sentence = join_clauses

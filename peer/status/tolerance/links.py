@@ -61,7 +61,7 @@ def lossy_links(snapshot: Snapshot) -> list[Reason]:
     return warnings[:MAX_TOLD]
 
 
-def stranded(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
+def cut_off_reason(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
     """The health reason for `members` that cannot serve requests, because cut links hide too many peers from them."""
     if not members:
         return []
@@ -78,3 +78,7 @@ def _group_by_names(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str
     for source, target in links:
         groups.setdefault((name_of[source], name_of[target]), []).append((source, target))
     return dict(sorted(groups.items()))
+
+
+# Former names, kept for programs that import them.
+stranded = cut_off_reason

@@ -41,7 +41,7 @@ class SharedDisk(NamedTuple):
         return texts.directories_share_disk(self.machine, self.paths)
 
 
-def of(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:
+def find_shared_disks(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:
     """All disks on which more than one living member depends."""
     return [*_shared_rows(snapshot), *_shared_disks(snapshot)]
 
@@ -74,3 +74,7 @@ def _shared_rows(snapshot: Snapshot) -> list[SharedRows]:
         if disk := disks.get(snapshot.info(member.id).get("file_system", "")):
             disk.members.add(member.id)
     return [disk for disk in disks.values() if len(disk.members) > 1]
+
+
+# Former names, kept for programs that import them.
+of = find_shared_disks

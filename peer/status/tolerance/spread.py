@@ -16,7 +16,7 @@ from peer.base.words import counted
 from ring.epoch import Epoch
 
 
-def for_good(epoch: Epoch, absent: Collection[str], may_fail: int, noun: str = "disk") -> str:
+def permanent_loss_remark(epoch: Epoch, absent: Collection[str], may_fail: int, noun: str = "disk") -> str:
     """A clause such as "only 1 disk may be lost for good"; "" if all `may_fail` members may be lost permanently.
 
     To replace a lost member, the ring needs a majority of its voters, the members that decide on ring changes
@@ -102,3 +102,7 @@ class Spread:
                     may_fail = min(may_fail, failed)
                     break
         return Margin(may_fail, frozenset(needed))
+
+
+# Former names, kept for programs that import them.
+for_good = permanent_loss_remark

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, cast
 from peer.base.words import counted, with_verb
 from peer.status import health_texts, node_status
 from peer.status.health_texts import CALLED_AT
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import todo
 from peer.status.summary.facts import (
     MOVING,
@@ -33,18 +33,29 @@ from peer.status.summary.title import as_sentence, subtitle_of, title_of
 from peer.status.summary.todo import BY_ITSELF, PAUSED
 
 if TYPE_CHECKING:
-    from peer.reports.records import Answer, Cluster, ClusterFacts, Look, Reason, Summary
+    from peer.reports.records import Answer, Cluster, ClusterFacts, Reason, Severity, Summary
 
 # Released names, some of which are defined elsewhere now.
 __all__ = [
-    "BY_ITSELF", "CALLED_AT", "MOVING", "NO_WRITES", "OF_DISKS", "PAUSED", "TOO_FEW", "Refused",
-    "answers_of", "intolerant", "judged", "removable", "tolerance",
+    "BY_ITSELF",
+    "CALLED_AT",
+    "MOVING",
+    "NO_WRITES",
+    "OF_DISKS",
+    "PAUSED",
+    "TOO_FEW",
+    "Refused",
+    "intolerant",
+    "judged",
+    "removable",
+    "summarize",
+    "tolerance",
 ]  # fmt: skip
 
 DRILL: Final = "This is a drill: it gets none of the real cluster's later changes, and sends no alerts, mails or webhooks."
 
 
-def judged(
+def with_summary(
     facts: ClusterFacts,
     *,
     paused: bool = False,
@@ -55,12 +66,12 @@ def judged(
     """Add the summary and the state of each node. Whatever `facts` has of these already is kept.
 
     `paused` says that an operator has paused repair. `hanging` names the peers whose disk does not answer at all. `limit`
-    is a remark that fewer peers may be lost for good than may fail (`spread.for_good`). Without `refused`, the worst case
-    is assumed.
+    is a remark that fewer peers may be lost for good than may fail (`spread.permanent_loss_remark`).
+    Without `refused`, the worst case is assumed.
     """
     warnings = facts.get("warnings", [])
     if not is_margin_unknown(facts) and "no_failures_tolerated" not in codes_of(warnings):
-        warnings = warnings + intolerant(facts["verdict"], facts.get("tolerates"))
+        warnings = warnings + no_tolerance_warning(facts["verdict"], facts.get("tolerates"))
     cluster: ClusterFacts = {
         **facts,
         "warnings": warnings,
@@ -70,7 +81,7 @@ def judged(
     hangs = [
         warning for warning in warnings if warning["code"] == "disk_slow" and warning.get("node") in hanging
     ]
-    summary = answers_of(cluster, hangs, refused)
+    summary = summarize(cluster, hangs, refused)
     if limit:
         summary["told"] += f" {limit.capitalize()}."
     summary["advice"] = todo.advice_lines(
@@ -79,22 +90,20 @@ def judged(
     return cast("Cluster", {**cluster, "summary": summary | received})
 
 
-def answers_of(
-    cluster: ClusterFacts, hangs: Sequence[Reason] = (), refused: Refused | None = None
-) -> Summary:
+def summarize(cluster: ClusterFacts, hangs: Sequence[Reason] = (), refused: Refused | None = None) -> Summary:
     """Compute the summary. `hangs` are the warnings about disks that do not answer at all."""
-    severity: Look
+    severity: Severity
     try:
         refused = _refused_writes(cluster, hangs, refused)
         answers = answer_all(cluster, hangs, refused)
-        is_outage = answers[0]["look"] == ACT  # people cannot work
+        is_outage = answers[0]["look"] == URGENT  # people cannot work
         title = title_of(cluster, hangs, refused, is_outage=is_outage)
         title_text, severity = title.text, title.severity
         subtitle = subtitle_of(cluster, title, answers[0]["because"], hangs)
         if "coding" in cluster and not is_outage:
             subtitle += f" {cluster['coding']['message']}"
     except KeyError:  # a very old peer has sent too little to answer the questions
-        answers, title_text, severity, subtitle = [], "", MIND, ""
+        answers, title_text, severity, subtitle = [], "", CAUTION, ""
     remedies = todo.remedies(cluster)
     return {
         "title": title_text,
@@ -139,7 +148,7 @@ def with_doubt(cluster: Cluster, overdue: Sequence[str]) -> Cluster:
         "question": can_work["question"],
         "answer": "Not known",
         "because": because,
-        "look": MIND,
+        "look": CAUTION,
     }
     subtitle = as_sentence(cluster, because)
     return {
@@ -166,6 +175,12 @@ def _tolerance_of(cluster: ClusterFacts) -> str:
     return f"tolerates the failure of {counted(peers, 'disk')} {when}, but not of a machine"
 
 
-def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
+def no_tolerance_warning(verdict: str, tolerates: int | None) -> list[Reason]:
     """The warning that no further peer may fail, if it applies."""
     return [health_texts.no_failures_tolerated()] if tolerates == 0 and verdict != "unavailable" else []
+
+
+# Former names, kept for programs that import them.
+judged = with_summary
+answers_of = summarize
+intolerant = no_tolerance_warning

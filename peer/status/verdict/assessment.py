@@ -127,7 +127,7 @@ class Assessment:
         self.spare_peers = coded.tolerates(spare_peers) if coded and coded.fragments_in_place else spare_peers
         """How many peers may fail, going by copies and fragments alone."""
 
-        self.shared_disks = shared_rows.of(snapshot) if self.spare_peers else []
+        self.shared_disks = shared_rows.find_shared_disks(snapshot) if self.spare_peers else []
         """Disks whose failure would stop several members."""
         self.vital_disks = [
             disk

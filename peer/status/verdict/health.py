@@ -18,7 +18,7 @@ from peer.status.members import Snapshot
 from peer.status.placement import rezoning
 from peer.status.tolerance.coding import Coded
 from peer.status.verdict import machines, missing, rules, stalled_disks
-from peer.status.verdict.answers import intolerant
+from peer.status.verdict.answers import no_tolerance_warning
 from peer.status.verdict.assessment import Assessment, Partitions
 from peer.status.verdict.clocks import skew_of
 from peer.status.verdict.rules import moves, unhealed
@@ -48,10 +48,13 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     if cluster.counts["unavailable"]:
         state = "unavailable"
     if all(warning["code"] != "no_failures_tolerated" for warning in warnings):
-        warnings += intolerant(state, cluster.tolerates)
+        warnings += no_tolerance_warning(state, cluster.tolerates)
     missing.advise(snapshot, reasons)
     if snapshot.by_machine:
-        reasons, warnings = machines.merged(snapshot, reasons), machines.merged(snapshot, warnings)
+        reasons, warnings = (
+            machines.merge_by_machine(snapshot, reasons),
+            machines.merge_by_machine(snapshot, warnings),
+        )
     _advise_rezoning(cluster, warnings)
     _advise_waiting_for_joins(snapshot, reasons + warnings)
     stalled_disks.advise(snapshot, reasons + warnings)

@@ -20,9 +20,9 @@ from peer.status import health_texts as texts
 from peer.status.capacity.forecast import is_mirror
 from peer.status.capacity.shortage import steps_for_room
 from peer.status.members import Snapshot
-from peer.status.node_status import ACT, FINE, MIND
-from peer.status.tolerance.coding import Coded, add_disks_step, sentence
-from peer.status.tolerance.spread import Spread, for_good
+from peer.status.node_status import CAUTION, FINE, URGENT
+from peer.status.tolerance.coding import Coded, add_disks_step, join_clauses
+from peer.status.tolerance.spread import Spread, permanent_loss_remark
 from peer.status.verdict.keyless import Keyless
 from ring.changes import too_few_for
 from ring.epoch import Epoch
@@ -32,7 +32,7 @@ from ring.members import ACTIVE, DRAINING, LEAVING, Member
 OF_A_MACHINE: Final = frozenset(name for name, code in texts.CODES.items() if code.per_machine)
 
 
-def listed(
+def machine_states(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
     """The state of each machine, for /v1/cluster."""
@@ -49,7 +49,7 @@ def listed(
             {
                 "name": name,
                 "word": _state_text(peers, other_disks),
-                "look": ACT if is_down else FINE if severities == {FINE} else MIND,
+                "look": URGENT if is_down else FINE if severities == {FINE} else CAUTION,
                 "down": is_down,
                 "may_fail": name not in needed and not keyless.needs({node["id"] for node in peers}),
                 "other_disks": sorted(other_disks, key=lambda disk: disk["path"]),
@@ -73,7 +73,7 @@ def _state_text(peers: Sequence[Node], other_disks: Sequence[Disk]) -> str:
     return f"{len(peers)} of {len(peers) + unused} in use" if unused else "alive"
 
 
-def merged(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
+def merge_by_machine(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     """If all peers of a machine have the same fault with the same details, report it once, for the machine."""
     zones = {member.name: member.zone for member in snapshot.epoch.members}
 
@@ -151,7 +151,7 @@ def absent(snapshot: Snapshot) -> set[str]:
     }
 
 
-def revive(snapshot: Snapshot, member: Member) -> str:
+def remedy_for_down_peer(snapshot: Snapshot, member: Member) -> str:
     """The remedy for a member that is down for an unknown cause, while the others have a majority."""
     machine = member.zone
     siblings = [other for other in snapshot.answering if other.zone == machine]
@@ -213,7 +213,7 @@ def _too_few_for_code(epoch: Epoch, members: Sequence[Member]) -> bool:
     return epoch.code is not None and sum(member.state == ACTIVE for member in members) < epoch.code.width
 
 
-def regain(snapshot: Snapshot) -> str:
+def remedy_for_lost_majority(snapshot: Snapshot) -> str:
     """The remedy for partitions without a majority; "" if no member is missing."""
     absent_ids = absent(snapshot)
     missing = {member.id for member in snapshot.epoch.members if member.id in absent_ids}
@@ -245,7 +245,7 @@ def _any_one_is_enough(snapshot: Snapshot, missing: set[str]) -> bool:
     )
 
 
-def going_on(machine: str, path: str, lost: str, *, service: bool) -> str:
+def remedy_to_continue_alone(machine: str, path: str, lost: str, *, service: bool) -> str:
     """The advice to continue with the disk at `path` alone, without the disk or machine `lost`."""
     command = f"atoll recover epoch --data {quote(path)} --lost {quote(lost)} --accept-data-loss"
     recover = step(
@@ -263,7 +263,7 @@ def machine_argument(snapshot: Snapshot, machine: str) -> str:
 # --- remedies that add peers
 
 
-def grow(snapshot: Snapshot) -> str:
+def remedy_to_add_peer(snapshot: Snapshot) -> str:
     """The remedy for fewer peers than replicas, if they are started one by one."""
     return f"Start another peer: `{_join_command(snapshot, 'peer --data DIR')}`. {GO_ALONG}."
 
@@ -312,7 +312,7 @@ def _tls_options(snapshot: Snapshot, model: Member) -> str:
 # --- rules about what may fail
 
 
-def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
+def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
     """The warning that no disk or no machine may fail, if it applies. `tolerates` is how many peers may fail."""
     epoch = snapshot.epoch
     if epoch.table.width < 3 and epoch.kind == "final":
@@ -347,7 +347,7 @@ def _too_few_copies(snapshot: Snapshot, spread: Spread) -> Reason:
     )
     if copies == 2 and snapshot.info(snapshot.me).get("mirrors") is not None:
         warning = texts.mirror_comparing()
-    elif out_of_room := waiting(snapshot.epoch, snapshot):
+    elif out_of_room := copies_waiting_warning(snapshot.epoch, snapshot):
         warning = out_of_room[0] | {"code": warning["code"], "message": warning["message"]}
     if copies == len(spread.machines) == 2:
         warning["message"] = texts.machines_needed(sorted(spread.margin().needed), 2)
@@ -357,7 +357,7 @@ def _too_few_copies(snapshot: Snapshot, spread: Spread) -> Reason:
     return warning
 
 
-def waiting(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
+def copies_waiting_warning(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
     """The warning that more copies are wanted, and there are enough disks for them, but they did not fit."""
     possible = min(epoch.wanted_replicas, sum(member.state == ACTIVE for member in epoch.members))
     if epoch.replicas >= possible:
@@ -368,7 +368,7 @@ def waiting(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
     return [texts.copies_waiting(epoch.replicas, possible, steps)]
 
 
-def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = ()) -> str:
+def describe_planned_ring(wanted: Epoch, dead: Collection[str], served: Collection[str] = ()) -> str:
     """Describe a planned ring: where it keeps the copies, and what may fail if the `dead` members are still dead then.
     `served` are the members that run under `atoll serve`."""
     spread, copies = Spread.after(wanted), wanted.table.width
@@ -387,4 +387,16 @@ def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = (
         may_fail = f"{f'{disks} disks' if disks > 1 else 'A disk'} may fail, but no machine"
     else:
         may_fail = "Nothing may fail"
-    return sentence(f"{layout}. {may_fail}", for_good(wanted, dead, disks))
+    return join_clauses(f"{layout}. {may_fail}", permanent_loss_remark(wanted, dead, disks))
+
+
+# Former names, kept for programs that import them.
+listed = machine_states
+merged = merge_by_machine
+revive = remedy_for_down_peer
+regain = remedy_for_lost_majority
+going_on = remedy_to_continue_alone
+grow = remedy_to_add_peer
+exposed = tolerance_warnings
+waiting = copies_waiting_warning
+afterwards = describe_planned_ring

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from shlex import join
 
 from peer.base.words import with_verb
-from peer.reports.advice import Step, advice, either, step
+from peer.reports.advice import Step, advice, step, with_alternative
 from peer.reports.records import Reason
 from peer.status.disks import FORMER_DISK
 from peer.status.distances import are_far
@@ -83,7 +83,9 @@ def _bring_back(snapshot: Snapshot, outage: Outage) -> list[Step]:
     if member.id in snapshot.rolled_back:
         return [step("restart", machine=machine, purpose="with its newest disks, not the snapshot or copy")]
     if _is_machine(snapshot, outage):
-        return either([step("start", machine=machine)], "it is running", [_check_network(snapshot, machine)])
+        return with_alternative(
+            [step("start", machine=machine)], "it is running", [_check_network(snapshot, machine)]
+        )
     if disks.is_unusable(member.id):
         disk = disks.of_member[member.id]
         steps = disks.steps[member.id][:1] or [
@@ -127,7 +129,7 @@ def _regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[str]) -> 
     if machine and not others and len(snapshot.machines) > 1:
         steps = [_check_network(snapshot, machine) | {"purpose": "it reaches no other machine"}]
     for outage in with_data:
-        steps = either(steps, "that fails or is not enough", _bring_back(snapshot, outage))
+        steps = with_alternative(steps, "that fails or is not enough", _bring_back(snapshot, outage))
     if any(
         _is_starting(snapshot, outage) for outage in with_data if outage[0].id not in snapshot.rolled_back
     ):
@@ -138,7 +140,7 @@ def _regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[str]) -> 
     case = "those are lost for good" if "rolled_back" in codes else f"{with_verb(lost)} lost for good"
     if are_far(snapshot):  # recovering here would split a cluster that still works elsewhere
         case += " (ask the people there first: their machines may be working on without this one)"
-    return either(steps, case, _give_up(snapshot, outages, codes))
+    return with_alternative(steps, case, _give_up(snapshot, outages, codes))
 
 
 def _cancel_join(snapshot: Snapshot) -> list[Step]:

@@ -28,7 +28,7 @@ STATES: Final[Sequence[State]] = ("alive", "suspect", "dead", "left", "unknown")
 SENTENCES_MOST: Final = 4
 
 
-def judged(views: Views) -> Views:
+def with_opinion(views: Views) -> Views:
     """Add the result of the comparison (`opinion`), unless the answer has it already."""
     return views if "opinion" in views else {**views, "opinion": _compare(views["members"], views["views"])}
 
@@ -182,3 +182,7 @@ def _state_text(state: State) -> str:
 
 def _names(members: Collection[Member]) -> str:
     return names([member["name"] for member in members])
+
+
+# Former names, kept for programs that import them.
+judged = with_opinion

@@ -74,10 +74,10 @@ def _down(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -
     absence = _absence(cluster, members, is_machine=is_machine)
     reason = texts.peer_down(absence) | {"node": first.name}
     if not cluster.is_available:
-        return reason | {"remedy": machines.regain(snapshot)}
+        return reason | {"remedy": machines.remedy_for_lost_majority(snapshot)}
     if machines.removable(snapshot, {member.id for member in members}):
         reason["removable"] = True
-    return reason | {"remedy": texts.if_starting(absence) + machines.revive(snapshot, first)}
+    return reason | {"remedy": texts.if_starting(absence) + machines.remedy_for_down_peer(snapshot, first)}
 
 
 def _absence(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -> texts.Absence:
@@ -113,7 +113,7 @@ def _old_versions(cluster: Assessment) -> Iterator[Reason]:
 def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
     if not cluster.without_quorum:
         return
-    snapshot, remedy = cluster.snapshot, machines.regain(cluster.snapshot)
+    snapshot, remedy = cluster.snapshot, machines.remedy_for_lost_majority(cluster.snapshot)
     reason = texts.no_quorum(
         cluster.without_quorum,
         with_hint=not (remedy and snapshot.by_machine),
@@ -132,7 +132,7 @@ def _too_few_peers(cluster: Assessment) -> Iterator[Reason]:
     snapshot = cluster.snapshot
     if missing := _missing_peers(snapshot):
         yield from snapshot.disks.non_member_faults(needed=True)
-        reason = texts.too_few_peers(missing) | {"remedy": machines.grow(snapshot)}
+        reason = texts.too_few_peers(missing) | {"remedy": machines.remedy_to_add_peer(snapshot)}
         if snapshot.disks.of_member:
             reason.update(machines.add_disks_or_machine(snapshot, missing))
         yield reason
@@ -244,7 +244,7 @@ def _no_machine_may_fail(cluster: Assessment) -> list[Reason]:
     snapshot = cluster.snapshot
     if cluster.spread is None or not cluster.is_available:
         return []
-    warnings = machines.waiting(snapshot.epoch, snapshot) + machines.exposed(
+    warnings = machines.copies_waiting_warning(snapshot.epoch, snapshot) + machines.tolerance_warnings(
         snapshot, cluster.spread, cluster.spare_peers
     )
     if cluster.coded and all(warning["code"] != "no_machine_may_fail" for warning in warnings):
@@ -268,7 +268,7 @@ STORAGE_RULES: Final[Sequence[Rule]] = (
 )
 REASON_RULES: Final[Sequence[Rule]] = (
     lambda cluster: links.cut_links(cluster.snapshot),
-    lambda cluster: links.stranded(cluster.snapshot, cluster.cut_off if cluster.is_available else ()),
+    lambda cluster: links.cut_off_reason(cluster.snapshot, cluster.cut_off if cluster.is_available else ()),
     lambda cluster: with_losses(cluster.snapshot, apply(STORAGE_RULES, cluster)),
     lambda cluster: map(texts.not_ready, cluster.not_ready),
     lambda cluster: restores.unfinished(cluster.snapshot, is_running=False),

@@ -6,17 +6,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.words import names
-from peer.status.node_status import ACT, FINE, MIND
+from peer.status.node_status import CAUTION, FINE, URGENT
 
 if TYPE_CHECKING:
-    from peer.reports.records import Failure, Look, Work, Worker, WorkerFigures, Workers, WorkStanding
+    from peer.reports.records import Failure, Severity, Work, Worker, WorkerFigures, Workers, WorkStanding
 
-LOOKS: Final[Mapping[str, Look]] = {
-    "failing": ACT,
-    "paused": MIND,
-    "unknown": MIND,
+LOOKS: Final[Mapping[str, Severity]] = {
+    "failing": URGENT,
+    "paused": CAUTION,
+    "unknown": CAUTION,
     "busy": FINE,
-    "waiting": MIND,
+    "waiting": CAUTION,
     "idle": FINE,
 }
 """The severity of each state of a worker. A group of workers has the first state here that any of them has."""
@@ -24,7 +24,7 @@ SHARED_QUEUE: Final = frozenset({"eviction"})
 """Workers whose queues hold the same items on every peer, and so must not be added up."""
 
 
-def judged(answer: Workers) -> Workers:
+def with_states(answer: Workers) -> Workers:
     """Add each worker's state (`standing`) and the summary by kind, unless the answer has them already."""
     if "kinds" in answer and all("standing" in worker for worker in answer["workers"]):
         return answer
@@ -90,3 +90,7 @@ def _obstacle(state: str, workers: Sequence[Worker], failed: Sequence[Failure]) 
         return f"Waits for {names([failure['node'] for failure in failed])}."
     limits = dict.fromkeys(limit for worker in workers if (limit := worker.get("slowed_by")))
     return f"Slowed by {', and by '.join(limits)}." if limits else ""
+
+
+# Former names, kept for programs that import them.
+judged = with_states

@@ -17,7 +17,7 @@ from tools.cli.cluster.events import recorded as recorded_line
 from tui.source import recorded
 
 MADE_HERE = ("connected", "unreachable")
-JUDGES = {"cluster": answers.judged, "views": opinions.judged, "repair": work.judged}
+JUDGES = {"cluster": answers.with_summary, "views": opinions.with_opinion, "repair": work.with_states}
 
 
 @pytest.mark.parametrize("name", STORIES)

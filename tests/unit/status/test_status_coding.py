@@ -288,7 +288,7 @@ def test_misplaced_fragments_leave_no_margin_and_raise_no_alarm(code: str) -> No
     )
     assert told["summary"]["title"] == "Working, while data is being moved or recoded"
     assert [one["answer"] for one in told["summary"]["answers"]] == ["Yes", "No", "Not known", "In 10 min"]
-    assert answers.judged(told) == told
+    assert answers.with_summary(told) == told
     assert not world.view.safe_without("m2")
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from peer.alerts.message import compose_message
 from peer.reports.advice import advice
-from peer.status.verdict.answers import answers_of
+from peer.status.verdict.answers import summarize
 from peer.status.verdict.machines import add_machine
 from tests.support.status.machines import Machines
 
@@ -41,7 +41,7 @@ def test_the_headline_says_why_a_disk_is_not_used() -> None:
 def test_all_is_not_well_while_room_is_asked_for() -> None:
     status = Machines(3).told() | {"room": {"remedy": "Add a disk."}}
     status["nodes"][0]["standing"]["space"] = "mind"
-    assert answers_of(status)["title"] == "Working, but /mnt/disk1 on m1 is filling up"
+    assert summarize(status)["title"] == "Working, but /mnt/disk1 on m1 is filling up"
 
 
 def test_a_mirror_waits_for_its_failed_disk_and_then_for_the_comparison() -> None:
@@ -63,7 +63,7 @@ def test_a_hanging_disk_that_leaves_is_not_awaited() -> None:
     world = Machines(4)
     world.behind = {"m1-2"}
     hangs = [{"code": "disk_slow", "node": "m1-4", "message": ""}]
-    summary = answers_of(world.told() | {"leaving": ["m1-4"]}, hangs)
+    summary = summarize(world.told() | {"leaving": ["m1-4"]}, hangs)
     assert summary["answers"][3]["because"] == "when /mnt/disk4 on m1 has left"
 
 

@@ -15,7 +15,7 @@ from peer.client.trust import FOR_OTHER_NAMES
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from peer.status.health_texts import remedy as remedy_of
-from peer.status.node_status import ACT, FINE, MAX_SKEW_S, free_bytes, used_part
+from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
 from peer.status.verdict import opinions
 from peer.status.verdict.answers import BY_ITSELF
 from tools.cli.cluster import text
@@ -101,7 +101,7 @@ def _reach(client: Client) -> Iterator[Finding]:
     """One OK finding if the reported views of which peers are alive agree, even if some peers report none. Warnings if
     the views differ or none can be fetched."""
     try:
-        found = opinions.judged(cast("Views", client.views()))["opinion"]
+        found = opinions.with_opinion(cast("Views", client.views()))["opinion"]
     except AtollError as problem:
         yield Finding("reach", WARNING, sentence(problem), "ask another peer with --endpoint")
         return
@@ -201,7 +201,7 @@ def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
 def coding(cluster: Cluster) -> Iterator[Finding]:
     """The code with its space, and what may fail under it. Its faults are among the findings of `health`."""
     if "coding" in cluster:
-        state = {FINE: OK, ACT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
+        state = {FINE: OK, URGENT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
         message = f"{text.space(cluster, before='')}. {text.coding(cluster)}"
         after = text.offer(cluster) if state == OK else "see the findings of `health`"
         yield Finding("code", state, message, after)

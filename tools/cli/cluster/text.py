@@ -35,7 +35,7 @@ CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
 
 def judged(answer: Mapping[str, object]) -> Cluster:
     """The answer of GET /v1/cluster, with the judgements that an older peer has not made."""
-    return answers.judged(cast("ClusterFacts", answer))
+    return answers.with_summary(cast("ClusterFacts", answer))
 
 
 def verdict(cluster: Cluster) -> str:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.status.verdict.answers import judged
+from peer.status.verdict.answers import with_summary
 from tests.support.api.listening import listening
 from tests.support.api.openapi_check import check
 from tests.support.cluster.tools import MIB, content
@@ -64,8 +64,8 @@ def test_figures_that_older_peers_do_not_report_are_shown_as_unknown(tmp_path: P
         assert [node["clock_skew_s"] is None for node in nodes] == [False, True, True]
         old = world.json_of("/v1/cluster", peer=1)
         assert "summary" not in old
-        assert [node["standing"]["down"] for node in judged(old)["nodes"]] == [False] * 3
-        assert judged(old)["summary"]["answers"][0]["answer"] == "Yes"
+        assert [node["standing"]["down"] for node in with_summary(old)["nodes"]] == [False] * 3
+        assert with_summary(old)["summary"]["answers"][0]["answer"] == "Yes"
         with listening(world) as stream:
             told = stream.until(lambda kind, data: kind == "requests" and data["nodes"][1]["all"] is not None)
             assert [node["bytes_in"] is None for node in told["nodes"]] == [False, True, True]
