@@ -62,13 +62,13 @@ AT_LEAST = 20
 """Every peer is asked for at least this many entries, however many peers there are."""
 
 Mark = tuple[int, int]
-"""The position of an entry in its peer's journal: the number of the process's start, and of the entry since then."""
+"""The position of an entry in its peer's journal: (how often the peer has started, number of the entry since then)."""
 START: Mark = (0, 0)
 """The mark before a peer's first entry."""
 
 
 class Entry(NamedTuple):
-    """One entry. Peers also send it in this form, in the message LOG."""
+    """Peers also send entries in this form, in the message LOG."""
 
     boot: int
     number: int
@@ -206,8 +206,6 @@ class ClusterJournal:
         ]
         self.recent.extend(records)
         return records
-
-    # --- helpers
 
     async def _fetch_entries(
         self, marks: Mapping[str, Mark], limit: int
