@@ -76,7 +76,7 @@ def _extra_hints(breakdown: Breakdown, epoch: Epoch) -> dict[str, str]:
     hints = {"free": f" Atoll keeps {binary_size_text(breakdown.floor)} of it free."}
     if breakdown.stale:
         hints["unfinished"] = f" Older than a week: {binary_size_text(breakdown.stale)}."
-    if epoch.seats is None and epoch.table.width >= 3:
+    if epoch.code is None and epoch.table.width >= 3:
         hints["redundancy"] = " See whether erasure coding takes less: `atoll ring set-code auto --plan`."
     if breakdown.for_root > NOTABLE_FOR_ROOT * sum(breakdown.rows):
         hints["reserve"] = (

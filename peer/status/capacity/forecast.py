@@ -1,12 +1,12 @@
 """Estimates the effects of a ring change: what members must write, how full they get, and what may then fail.
 
-Without an erasure code, each partition's chunks are stored as copies on its *owners*. With a code k+m, only small
-chunks are. Each large chunk becomes k + m fragments of 1/k of its size, and a member stores one fragment for each
-*seat* that it has in a partition.
+A ring (an `Epoch`) assigns the partitions of the data to members. A member is one disk, and its zone is its machine.
+Without an erasure code, a partition's chunks are stored as copies on its *owners*, of which it has `table.width`.
+With a code k+m, only small chunks are. Each large chunk becomes k + m (`code.width`) fragments of 1/k of its size,
+and a member stores one of them for each *seat* that it has in the partition. `seats` is None without a code.
 
-The estimates assume that all partitions hold the same amount of data. Members distinguish small chunks from large
-ones only under a code. Without one all chunks count as large, so the plan for a first code shows the most that it
-may have to write. Throughout, `base` is the ring before a change and `wanted` the ring after it.
+All estimates start from the data in an average partition (`Stored`). Throughout, `base` is the ring before a change,
+`wanted` is the ring after it, and `reports` has what the members report about themselves, by id.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from peer.reports.records import Gain, Terms
-from peer.reports.report import Report
-from peer.status.capacity import room
+from peer.reports.report import CodingReport, Report
+from peer.status.capacity.room import rounded_coarsely, spare_bytes
 from ring.changes import ChangeRefused, staying, zones_of
 from ring.code import tolerated_losses
 from ring.epoch import Epoch
@@ -27,11 +27,11 @@ from ring.space import FIVE, Survives, room_of, survives, usable_bytes, with_fiv
 from ring.table import moves
 
 FULLEST = 0.95
-"""A new code may fill a member's space up to this fraction. The rest is for metadata and for uneven partitions."""
+"""A new code may fill a member's room up to this fraction. The rest is for metadata and for uneven partitions."""
 
 
 class Stored(NamedTuple):
-    """The average bytes of data in one partition, without further copies and parity, by how they are stored now."""
+    """The bytes in an average partition, by how they are stored now. A chunk counts once, without its redundancy."""
 
     small: float
     """Chunks that are too small to be coded."""
@@ -40,7 +40,7 @@ class Stored(NamedTuple):
     coded: float
     """Large chunks that are stored as fragments."""
     rooms: Mapping[str, int] = MappingProxyType({})
-    """How many bytes each member's disk can hold in all, by id."""
+    """Not per partition: the `total_rooms` of the same reports, which show whether the data fits."""
 
     @property
     def total(self) -> float:
@@ -48,10 +48,10 @@ class Stored(NamedTuple):
 
     def of(self, member: str, ring: Epoch) -> float:
         """The bytes that `member` holds once all data is stored as `ring` prescribes."""
-        owned, large = ring.table.partitions_of(member), self.copies + self.coded
+        owned_partitions, large = ring.table.partitions_of(member), self.copies + self.coded
         if ring.seats is None:
-            return owned * (self.small + large)
-        return owned * self.small + ring.seats.seats_of(member) * large / ring.seats.code.k
+            return owned_partitions * (self.small + large)
+        return owned_partitions * self.small + ring.seats.seats_of(member) * large / ring.seats.code.k
 
 
 class Writes(NamedTuple):
@@ -63,78 +63,107 @@ class Writes(NamedTuple):
     """What each member receives, sorted by name."""
 
 
-def rooms(reports: Mapping[str, Report]) -> dict[str, int]:
-    """How many bytes each member's disk can hold in all, by id. Its reserve and other programs' files are excluded."""
-    spare = room.spare_bytes(reports)
+def total_rooms(reports: Mapping[str, Report]) -> dict[str, int]:
+    """Each member's *room*, by id: the bytes that it stores now, plus those that still fit on its disk."""
     return {
-        member: room.rounded_coarsely(reports[member].get("used_bytes", 0) + spare[member])
-        for member in spare
+        member: rounded_coarsely(reports[member].get("used_bytes", 0) + spare)
+        for member, spare in spare_bytes(reports).items()
     }
 
 
-def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
-    """Estimate the data in a partition. `reports` has the reports of the members that answered, by id.
+def estimate_stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
+    """Estimate the data in an average partition.
 
-    Each sum is divided by the partitions or seats of these members alone, so missing reports do not distort it.
+    Each sum is divided by the partitions or seats of only those members that report, so missing reports do not
+    distort it. Until all of them have scanned their chunks under a code, all copies count as large. So the plan for
+    a first code shows the most that it may have to write.
     """
     reported = {
         member.id: reports[member.id] for member in ring.members if "used_bytes" in reports.get(member.id, {})
     }
+    # A member has a coding report only if there is a code, or if it has fragments of a former one.
     codings = [coding for report in reported.values() if (coding := report.get("healing", {}).get("coding"))]
-    owned = max(1, sum(map(ring.table.partitions_of, reported)))
+    owned_partitions = max(1, sum(map(ring.table.partitions_of, reported)))
+    used_bytes = sum(report["used_bytes"] for report in reported.values())
     fragment_bytes = sum(coding["held_bytes"] for coding in codings)
-    as_copies = max(0, sum(report["used_bytes"] for report in reported.values()) - fragment_bytes) / owned
-    # Misplaced fragments have a former code or seat. Until a member has scanned for them ("looked"), all may be.
-    misplaced = sum(coding["data_bytes" if coding["looked"] else "held_bytes"] for coding in codings)
-    if (seats := ring.seats) is None:
-        return Stored(0.0, as_copies, misplaced * ring.table.width / owned, rooms(reported))
-    placed = sum(
-        max(0, coding["held_bytes"] - coding["moving_bytes"]) for coding in codings if coding["looked"]
-    )
-    coded_data = placed * seats.code.k + misplaced * seats.code.width
-    # Small chunks can be separated from large copies only once every member has scanned its chunks.
-    copies = as_copies
-    if len(codings) == len(reported) and all(coding["looked"] for coding in codings):
-        copies = min(as_copies, sum(coding["copy_bytes"] for coding in codings) / owned)
+    all_copies = large_copies = max(0, used_bytes - fragment_bytes) / owned_partitions
+    all_have_scanned = len(codings) == len(reported) and all(coding["looked"] for coding in codings)
+    if ring.seats is not None and all_have_scanned:
+        bytes_to_be_coded = sum(coding["copy_bytes"] for coding in codings)
+        large_copies = min(all_copies, bytes_to_be_coded / owned_partitions)
     return Stored(
-        as_copies - copies,
-        copies,
-        coded_data / max(1, sum(map(seats.seats_of, reported))),
-        rooms(reported),
+        small=all_copies - large_copies,
+        copies=large_copies,
+        coded=_estimate_coded(ring, reported, codings),
+        rooms=total_rooms(reported),
     )
 
 
-def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
+def _estimate_coded(ring: Epoch, members: Collection[str], codings: list[CodingReport]) -> float:
+    """The bytes of data that an average partition has in fragments, from the coding reports of these members.
+
+    A fragment is *seated* if it is where the ring wants it, and *misplaced* if it has a former code or seat. The
+    former code is unknown, so the data in misplaced fragments is measured by leaving out those that are parity.
+    """
+    seated_bytes = misplaced_data = 0
+    for coding in codings:
+        all_bytes, has_scanned = coding["held_bytes"], coding["looked"]
+        if has_scanned:
+            misplaced_bytes, misplaced_without_parity = coding["moving_bytes"], coding["data_bytes"]
+            seated_bytes += max(0, all_bytes - misplaced_bytes)
+            misplaced_data += misplaced_without_parity
+        else:
+            misplaced_data += all_bytes  # an upper limit
+    # Each byte of `misplaced_data` exists only once. So it is divided by the members' share of the ring in whole
+    # partitions, which is `owned_partitions / table.width` without a code, and `seat_count / code.width` with one.
+    if ring.seats is None:
+        owned_partitions = max(1, sum(map(ring.table.partitions_of, members)))
+        return misplaced_data * ring.table.width / owned_partitions
+    code, seat_count = ring.seats.code, max(1, sum(map(ring.seats.seats_of, members)))
+    # One seat holds 1/k of its partition's data.
+    return (seated_bytes * code.k + misplaced_data * code.width) / seat_count
+
+
+def estimate_writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
     """The copies and fragments that members gain between two rings, neither of which has a change under way."""
     moved = list(moves(base.table, wanted.table))
-    touched, copies = {move.partition for move in moved}, Counter(move.target for move in moved)
-    fragments, large = Counter[str](), data.copies + data.coded
+    touched = {move.partition for move in moved}
+    # By member, the number of partitions that it newly owns, and the number of its new seats.
+    new_partitions, new_seats = Counter(move.target for move in moved), Counter[str]()
+    large = data.copies + data.coded
     if wanted.seats is not None:  # new owners get small chunks, and members with new seats get fragments
         k = wanted.seats.code.k
-        for partition, row in enumerate(wanted.seats.rows):
-            for index, holder in enumerate(row):
+        for partition, seat_holders in enumerate(wanted.seats.rows):
+            for index, holder in enumerate(seat_holders):
                 if holder is not None and not base.is_seat(holder, partition, k, index):
                     touched.add(partition)
-                    fragments[holder] += 1
-        sizes = {peer: copies[peer] * data.small + fragments[peer] * large / k for peer in copies | fragments}
+                    new_seats[holder] += 1
+        sizes = {
+            member_id: new_partitions[member_id] * data.small + new_seats[member_id] * large / k
+            for member_id in new_partitions | new_seats
+        }
     elif base.seats is not None:  # the code is turned off, so all owners get copies of the coded chunks
         touched = set(range(wanted.table.partitions))
-        copies = Counter({owner: wanted.table.partitions_of(owner) for owner in wanted.table.member_ids})
-        sizes = {owner: count * data.coded for owner, count in copies.items()}
+        new_partitions = Counter(
+            {owner: wanted.table.partitions_of(owner) for owner in wanted.table.member_ids}
+        )
+        sizes = {owner: count * data.coded for owner, count in new_partitions.items()}
     else:
-        sizes = {owner: count * large for owner, count in copies.items()}
+        sizes = {owner: count * large for owner, count in new_partitions.items()}
     gains: list[Gain] = []
     for member in sorted(wanted.members, key=lambda member: member.name):
-        if copies[member.id] or fragments[member.id]:
+        if new_partitions[member.id] or new_seats[member.id]:
             size = round(sizes[member.id])
-            gains.append({"id": member.id, "name": member.name, "copies": copies[member.id], "bytes": size})
+            gains.append(
+                {"id": member.id, "name": member.name, "copies": new_partitions[member.id], "bytes": size}
+            )
             if wanted.seats is not None:
-                gains[-1]["fragments"] = fragments[member.id]
+                gains[-1]["fragments"] = new_seats[member.id]
     return Writes(len(touched), gains)
 
 
-def fills(wanted: Epoch, data: Stored) -> dict[str, float]:
-    """The fraction of its space that each active member uses once the ring is `wanted`, by id."""
+def fill_fractions(wanted: Epoch, data: Stored) -> dict[str, float]:
+    """The fraction of its room that each active member uses once the ring is `wanted`, by id."""
     return {
         member.id: data.of(member.id, wanted) / room_of(member, data.rooms)
         for member in wanted.members
@@ -147,9 +176,11 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
 
     The second condition lets a full cluster switch to a code that needs less space.
     """
-    before = fills(base, data)
+    before = fill_fractions(base, data)
     overfull = [
-        (fill, owner) for owner, fill in fills(wanted, data).items() if fill > max(FULLEST, before[owner])
+        (fill, owner)
+        for owner, fill in fill_fractions(wanted, data).items()
+        if fill > max(FULLEST, before[owner])
     ]
     if overfull:
         fill, fullest = max(overfull)
@@ -165,16 +196,16 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
 def is_mirror(ring: Epoch, served: Collection[str]) -> bool:
     """Whether the ring is two disks of one machine, each of which keeps working if the other fails.
 
-    That needs `atoll serve`. `served` has the ids of the members that run under it.
+    Only the supervisor `atoll serve` can keep one disk going alone. `served` has the ids of the members under it.
     """
     is_pair = len(ring.members) == ring.table.width == 2 and zones_of(ring.members) == 1
     return is_pair and all(member.id in served for member in ring.members)
 
 
-def terms(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
+def space_and_safety(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
     """A ring's usable space, and the losses that it survives when fully redundant. `served`: see `is_mirror`."""
-    ring = staying(ring)
-    losses = Survives(1, 0) if is_mirror(ring, served) else survives(ring)
+    ring = staying(ring)  # without the members that are leaving
+    losses = Survives(peers=1, zones=0) if is_mirror(ring, served) else survives(ring)
     needs_every_machine = losses.peers and not losses.zones and zones_of(ring.members) > 1
     return {
         "code": None if ring.code is None else str(ring.code),
@@ -186,25 +217,37 @@ def terms(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
     }
 
 
-def offer(ring: Epoch) -> str:
-    """The suggestion to use five replicas, with its costs; "" unless that lets any two disks fail (LOSS-2)."""
+def suggest_five_replicas(ring: Epoch) -> str:
+    """The suggestion to raise a ring with a code to five replicas; "" unless any two disks could then fail (LOSS-2)."""
     if with_five_replicas(ring) is None:
         return ""
     return (
         f"If 2 disks fail at once, listings and other requests can stop, because metadata has {ring.replicas} copies."
-        f" With `atoll ring set-replicas {FIVE}` they would go on. {costs(ring, FIVE)}"
+        f" With `atoll ring set-replicas {FIVE}` they would go on. {describe_replica_costs(ring, FIVE)}"
     )
 
 
-def costs(ring: Epoch, replicas: int) -> str:
-    """Describe what it costs to raise a ring with a code to this many `replicas` (FRAG-2, EVICT-2)."""
+def describe_replica_costs(ring: Epoch, replicas: int) -> str:
+    """Describe what it costs to raise a ring with a code to this many `replicas`."""
     assert ring.seats is not None
     code = ring.seats.code
+    # A put must leave k fragments after as many losses as the replicas tolerate (FRAG-2).
     needed = code.k + tolerated_losses(replicas)
     fragments = f"all {needed}" if needed == code.width else f"at least {needed} of {code.width}"
-    machines = f", and a dead machine only if {replicas} machines are" if zones_of(ring.members) > 1 else ""
+    removal = f"a dead disk is removed automatically only if {replicas} disks are left"  # EVICT-2
+    if zones_of(ring.members) > 1:
+        removal += f", and a dead machine only if {replicas} machines are"
     return (
         f"The costs: metadata and objects of up to {ring.seats.least_bytes // 1024} KiB take {replicas} copies;"
-        f" a put needs {fragments} fragments, or is stored as {replicas} copies until it can be coded;"
-        f" a dead disk is removed automatically only if {replicas} disks are left{machines}."
+        f" a put needs {fragments} fragments, or is stored as {replicas} copies until it can be coded; {removal}."
     )
+
+
+# Former names, kept for programs that import them.
+stored = estimate_stored
+writes = estimate_writes
+fills = fill_fractions
+terms = space_and_safety
+offer = suggest_five_replicas
+costs = describe_replica_costs
+rooms = total_rooms

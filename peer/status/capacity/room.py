@@ -1,8 +1,12 @@
 """Computes how much more data fits on each member and in the whole cluster.
 
+A member is one disk, its `zone` is its machine, and its `weight` is its nominal capacity in bytes. An `Epoch` is one
+version of the ring, which gives each partition of the data `table.width` members that keep copies. With an erasure
+code, `epoch.seats` also lists the members that hold each partition's fragments; without a code it is None.
+
 The figures come from the free space that the file systems report, not from their sizes, because other programs may
-use the same disks. Each disk keeps a reserve, its *floor*, which does not count as free. Throughout, `reports` has
-what the members report about themselves, and `free` is the result of `free_bytes`; both are keyed by member id.
+use the same disks. Throughout, `reports` has what the members report about themselves, and `free` is the result of
+`free_bytes`; both are keyed by member id.
 """
 
 from __future__ import annotations
@@ -21,6 +25,9 @@ from ring.expansion import Load
 from ring.members import ACTIVE
 from ring.space import usable_bytes
 
+MIB = 1 << 20
+SAMPLED_PARTITIONS = 64
+
 
 @cache
 def file_system(path: Path) -> str:
@@ -32,7 +39,7 @@ def file_system(path: Path) -> str:
 
 
 def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
-    """Free bytes above the floor, by member. Members that did not report them are absent.
+    """How many more bytes fit on each member's file system. Members that did not report that are absent.
 
     Members on the same file system split its free space equally.
     """
@@ -40,7 +47,10 @@ def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
     spare_by_member = {}
     for member, report in reports.items():
         if "room_bytes" in (storage := report.get("storage", {})):
-            spare = max(0, storage["room_bytes"] - report.get("used_bytes", 0))
+            holds_when_full = storage[
+                "room_bytes"
+            ]  # the reserve that each disk keeps free is already deducted
+            spare = max(0, holds_when_full - report.get("used_bytes", 0))
             # Space that this member is about to release, or has preallocated, is not shared with the others.
             exclusive = min(spare, storage.get("dying_bytes", 0) + storage.get("preallocated_bytes", 0))
             sharers = members_on[system] if (system := report.get("file_system")) else 1
@@ -55,9 +65,10 @@ def capacity_of(report: Report) -> int:
 
 
 def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
-    """Like `spare_bytes`, but limited by each member's capacity, and 0 for a member that reports a full disk."""
+    """How many more bytes each member accepts: its `spare_bytes`, limited by its capacity; 0 if it reports a full disk."""
     # Former members are left out: the last report of a replaced disk may name the file system of its successor.
-    spare, free = spare_bytes({member.id: reports.get(member.id, {}) for member in epoch.members}), {}
+    spare = spare_bytes({member.id: reports.get(member.id, {}) for member in epoch.members})
+    free = {}
     for member in epoch.members:
         if member.id in spare:
             report = reports[member.id]
@@ -74,62 +85,69 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ())
     """
     if not free:
         return None
-    placement = replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch
-    size = rounded_coarsely(_bytes_that_fit(placement, free, out))
+    size = rounded_coarsely(_bytes_that_fit(epoch, free, out))
     machines = _limiting_machines(epoch, free)
-    cause = machines and f" with {epoch.table.width} copies, limited by {machines}"
-    if size < 1 << 20:
+    cause = f" with {epoch.table.width} copies, limited by {machines}" if machines else ""
+    if size < MIB:
         return {"bytes": 0, "message": f"no room for more{cause or ': a disk is full'}"}
     return {"bytes": size, "message": f"room for about {_format_size(size)} more{cause}"}
 
 
 def _bytes_that_fit(epoch: Epoch, free: Mapping[str, int], out: Collection[str]) -> int:
+    if _falls_back_to_copies(epoch, out):
+        epoch = replace(epoch, seats=None)  # calculate without the code: `epoch.code` is now None, too
     writable = [member for member in epoch.members if member.state == ACTIVE and member.id not in out]
-    if not (out and writable):
-        return usable_bytes(epoch, free)
-    # How many bytes each member gets of one byte of new data.
-    shares = Load(0, 1, epoch.replicas, epoch.code).spread(writable)
+    if not out or not writable:
+        return usable_bytes(epoch, free)  # by the ring's own shares
+    one_byte = Load(copied_bytes=0, coded_bytes=1, replicas=epoch.replicas, code=epoch.code)
+    # How much each member stores for one byte of a new large object, whether that is coded or copied.
+    shares = one_byte.spread(writable)
     return int(min(free.get(member.id, member.weight) / shares[member.id] for member in writable))
 
 
-def _cannot_code(epoch: Epoch, out: Collection[str]) -> bool:
-    """Whether new data is stored as copies despite an erasure code, because too few members can accept fragments.
-
-    Only a sample of the partitions is checked.
-    """
-    if epoch.seats is None or not (epoch.seats.vacant or out):
+def _falls_back_to_copies(epoch: Epoch, out: Collection[str]) -> bool:
+    """Whether new data is stored as copies despite an erasure code, because too few members accept fragments."""
+    if epoch.seats is None:
         return False
-    return not all(
-        epoch.enough(partition, [index for index, holder in enumerate(row) if holder and holder not in out])
-        for partition, row in enumerate(epoch.seats.rows[:64])
-    )
+    if not out and not epoch.seats.vacant:  # every fragment has a member that accepts it
+        return False
+    for partition, holders in enumerate(epoch.seats.rows[:SAMPLED_PARTITIONS]):
+        storable_fragments = [index for index, holder in enumerate(holders) if holder and holder not in out]
+        if not epoch.enough(partition, storable_fragments):
+            return True
+    return False
 
 
 def _limiting_machines(epoch: Epoch, free: Mapping[str, int]) -> str:
-    """The names of the machines that fill up long before the others; "" if there are none, or if there is a code."""
+    """The names of the small machines without which at least twice as much new data would fit.
+
+    The result is "" if there are none, if there is a code, or if data has only one copy.
+    """
     table = epoch.table
     if epoch.seats is not None or table.width < 2:
         return ""
-    # A machine is tight if it could not hold its share of twice the data that fits now. It is named only if the
-    # other machines could hold all copies of that much.
-    doubled = 2 * max(usable_bytes(epoch, free), 1 << 20)
+    twice_as_much = 2 * max(usable_bytes(epoch, free), MIB)
     shares = {
         member: table.partitions_of(member.id) / table.partitions
         for member in epoch.members
         if member.id in free
     }
-    tight = {member.zone for member, share in shares.items() if free[member.id] < doubled * share}
-    elsewhere = sum(free[member.id] for member, share in shares.items() if share and member.zone not in tight)
-    return names(sorted(tight)) if elsewhere >= doubled * table.width else ""
+    too_small = {member.zone for member, share in shares.items() if free[member.id] < twice_as_much * share}
+    free_elsewhere = sum(
+        free[member.id] for member, share in shares.items() if share and member.zone not in too_small
+    )
+    all_copies_fit_elsewhere = free_elsewhere >= twice_as_much * table.width
+    return names(sorted(too_small)) if all_copies_fit_elsewhere else ""
 
 
 def unused_space_notes(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
     """A note that most free space is unusable because some machines are small, and that an erasure code may help."""
-    if not (len(epoch.members) > epoch.table.width >= 3 and (tight := _limiting_machines(epoch, free))):
+    code_may_help = len(epoch.members) > epoch.table.width >= 3  # a code needs at least three replicas
+    if not code_may_help or not (machines := _limiting_machines(epoch, free)):
         return []
     message = (
         f"The disks have {_format_size(sum(free.values()))} free, but new data lacks a copy when there is no room on"
-        f" {tight}. See what a code would hold: `atoll ring set-code auto --plan`."
+        f" {machines}. See what a code would hold: `atoll ring set-code auto --plan`."
     )
     return [{"code": "room_unused", "message": message}]
 
@@ -138,7 +156,8 @@ def _format_size(size: int) -> str:
     """Format a size of at least 1 KiB, such as "1.5 GiB" or "20 TiB"."""
     power = min((size.bit_length() - 1) // 10, 5)
     figure = size / 1024**power
-    return f"{figure:.{int(figure < 10)}f} {'KMGTP'[power - 1]}iB"
+    decimals = 1 if figure < 10 else 0
+    return f"{figure:.{decimals}f} {'KMGTP'[power - 1]}iB"
 
 
 def rounded_coarsely(size: int) -> int:

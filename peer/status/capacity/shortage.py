@@ -1,10 +1,12 @@
 """Advises the operator on disks that are full or filling up: free some space, wait, add disks, or delete data.
 
-The ring spreads data over all disks, so there is one piece of advice for the whole cluster. It is given only for
-machines that run `atoll serve`, because only they report their disks.
+The ring spreads data over all disks, so there is one piece of advice for the whole cluster. Start at `steps_for_room`.
+Advice is a list of steps: each names an action, and its `purpose` is a remark that is shown with it. It is given
+only for machines that run the supervisor `atoll serve`, because only they report their disks.
 
-A member's *room* is how many bytes it can hold in all, including what it holds now. The goal of the advice is that
-no member uses more than TARGET_FILL of its room.
+A member is one disk, its `zone` is its machine, and its `weight` is its nominal capacity in bytes. Its *room* is how
+many bytes it can hold in all, including what it holds now. The goal is that no member uses more than TARGET_FILL of
+its room. A member is *shedding* while it holds data that it is going to delete or hand over.
 """
 
 from __future__ import annotations
@@ -15,7 +17,8 @@ from functools import lru_cache
 from peer.reports.advice import Step, advice, step, with_alternative
 from peer.reports.records import Reason
 from peer.status import health_texts as texts
-from peer.status.capacity import forecast, room
+from peer.status.capacity import forecast
+from peer.status.capacity.room import capacity_of, free_bytes, rounded_coarsely
 from peer.status.members import Snapshot, in_order
 from peer.storage.datadir import floor_bytes
 from ring.expansion import TARGET_FILL, Load, disks_needed
@@ -30,30 +33,41 @@ WAIT = step("wait", purpose="the data has moved to the disks that have room, and
 
 
 def _estimate_load(snapshot: Snapshot) -> Load:
-    """Estimate how much data the cluster stores, by extrapolating from each member's share."""
+    """Estimate the bytes of data in the cluster, each counted once. `Load.spread` divides them among members.
+
+    Large chunks are counted apart from small ones, because only they can be erasure-coded.
+    """
     epoch = snapshot.epoch
-    data = forecast.stored(epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering})
-    scales = {
-        member.id: _used_bytes(snapshot, member.id) / expected
-        for member in snapshot.answering
-        if (expected := data.of(member.id, epoch))
+    reports = {member.id: snapshot.info(member.id) for member in snapshot.answering}
+    average_partition = forecast.estimate_stored(epoch, reports)
+    # Data in motion distorts that average. Each member suggests a correction: what it holds, over what it should hold.
+    corrections = {
+        member_id: _used_bytes(snapshot, member_id) / expected_bytes
+        for member_id in reports
+        if (expected_bytes := average_partition.of(member_id, epoch))
     }
-    # A member that is still fetching gives too low an estimate, and one that has yet to delete what it handed over
-    # too high a one. So use the highest estimate that cannot be too high, or the lowest that cannot be too low if
-    # that is more.
-    of_complete = (
-        scales[member_id] for member_id in scales.keys() - snapshot.lacking_fragments - epoch.joining
+    # A member that sheds nothing holds at most its share, and one that lacks nothing holds at least its share.
+    lacking = _members_lacking_data(snapshot)
+    lower_limits = [factor for member, factor in corrections.items() if not _is_shedding(snapshot, member)]
+    upper_limits = [factor for member, factor in corrections.items() if member not in lacking]
+    # Use the tightest upper limit, but never less than a lower limit.
+    correction = max([min(upper_limits, default=1.0), *lower_limits])
+    scale = correction * epoch.table.partitions
+    small, large = average_partition.small, average_partition.copies + average_partition.coded
+    return Load(
+        copied_bytes=rounded_coarsely(round(small * scale)),
+        coded_bytes=rounded_coarsely(round(large * scale)),
+        replicas=epoch.replicas,
+        code=epoch.code,
     )
-    of_not_shedding = (scale for member_id, scale in scales.items() if not _is_shedding(snapshot, member_id))
-    scale = max([min(of_complete, default=1.0), *of_not_shedding]) * epoch.table.partitions
-    small, large = (
-        room.rounded_coarsely(round(size * scale)) for size in (data.small, data.copies + data.coded)
-    )
-    return Load(small, large, epoch.replicas, epoch.code)
+
+
+def _members_lacking_data(snapshot: Snapshot) -> frozenset[str]:
+    """The members that may not have all of their share yet, whether of copies or of fragments."""
+    return snapshot.lacking_fragments | snapshot.epoch.joining
 
 
 def _is_shedding(snapshot: Snapshot, member: str) -> bool:
-    """Whether the member still holds data that it is going to delete or hand over."""
     workers = snapshot.healing(member).get("workers", ())
     is_deleting = any(worker["name"] == "garbage" and worker["queue"] for worker in workers)
     return is_deleting or snapshot.may_have_misplaced(member)
@@ -61,8 +75,8 @@ def _is_shedding(snapshot: Snapshot, member: str) -> bool:
 
 def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
     """Each member's free bytes once it has fetched the data that it still lacks, by id."""
-    epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
-    if fetching := free.keys() & (snapshot.lacking_fragments | epoch.joining):
+    epoch, free = snapshot.epoch, free_bytes(snapshot.epoch, snapshot.infos)
+    if fetching := free.keys() & _members_lacking_data(snapshot):
         active = [member for member in epoch.members if member.state == ACTIVE]
         expected = _estimate_load(snapshot).spread(active)
         for member_id in fetching:
@@ -79,7 +93,9 @@ def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
     if not (disk := snapshot.disks.of_member.get(member.id)):
         return reason
     reason = reason | texts.served_disk_full(member.zone, disk["path"], snapshot.info(member.id).get("full"))
-    return reason | advice(*steps) if (steps := steps_for_room(snapshot)) else reason
+    if steps := steps_for_room(snapshot):
+        return reason | advice(*steps)
+    return reason
 
 
 @lru_cache(maxsize=1)
@@ -88,10 +104,11 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
 
     The result is empty if there is enough room, or if the peers do not report theirs.
     """
-    epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
+    epoch, free = snapshot.epoch, free_bytes(snapshot.epoch, snapshot.infos)
     if not (free and snapshot.disks.of_member):
         return []
     rooms = {member: _room_of(snapshot, member, free) for member in epoch.members if member.state == ACTIVE}
+    # The ring raises its replicas to `wanted_replicas` as disks are added, so those copies must fit, too.
     load = _estimate_load(snapshot)._replace(replicas=max(epoch.replicas, epoch.wanted_replicas))
     expected = load.spread(list(rooms))
     reporting = [member for member in rooms if member.id in free]
@@ -107,20 +124,28 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     add_disks = _new_disk_steps(snapshot, load, rooms)
     if reclaim:
         reclaim += _new_disk_steps(snapshot, load, larger_rooms)
-        return with_alternative(reclaim, "you cannot spare that space", add_disks)
-    is_space_returning = freeing or any(_is_shedding(snapshot, member.id) for member in tight)
+        # This reads "do `first`; if `case`, do `second` instead".
+        return with_alternative(first=reclaim, case="you cannot spare that space", second=add_disks)
+    is_space_returning = bool(freeing) or any(_is_shedding(snapshot, member.id) for member in tight)
     if _is_data_moving(snapshot) or (is_space_returning and not add_disks):
         return [WAIT]
+    if not add_disks:
+        return []
     add_disks = _offer_fewer_copies(snapshot, load, rooms, add_disks)
-    return add_disks and with_alternative(add_disks, "you would rather store less", [step("delete")])
+    return with_alternative(first=add_disks, case="you would rather store less", second=[step("delete")])
 
 
 def _room_of(snapshot: Snapshot, member: Member, free: Mapping[str, int]) -> int:
-    """The member's room. If it has not reported its free space, that is its weight: its capacity in the ring."""
+    """The member's room. If it has not reported its free space, its weight is used instead."""
     if member.id not in free:
         return member.weight
     available = _used_bytes(snapshot, member.id) + free[member.id] + _bytes_being_freed(snapshot, member)
-    return min(available, snapshot.info(member.id)["storage"]["room_bytes"])
+    return min(available, _physical_room(snapshot, member))
+
+
+def _physical_room(snapshot: Snapshot, member: Member) -> int:
+    """The room that the member would have without a `--capacity`, and without other members on its file system."""
+    return snapshot.info(member.id)["storage"]["room_bytes"]
 
 
 def _used_bytes(snapshot: Snapshot, member: str) -> int:
@@ -157,13 +182,15 @@ def _offer_fewer_copies(
     remark = (
         f"the first new disks raise the copies to {load.replicas} and add no room, however large they are"
     )
-    keep_copies = step("run", purpose="first fix that number", command=f"atoll ring set-replicas {copies}")
     case = (
         "one copy is enough, although any failed disk then loses data"
         if copies == 1
         else f"{copies} copies are enough"
     )
-    return with_alternative([*disks[:-1], disks[-1] | {"purpose": remark}], case, [keep_copies, *fewer_disks])
+    # This step follows `case`, and pins the number of copies that `case` names.
+    pin_copies = step("run", purpose="first fix that number", command=f"atoll ring set-replicas {copies}")
+    disks_with_remark = [*disks[:-1], disks[-1] | {"purpose": remark}]
+    return with_alternative(first=disks_with_remark, case=case, second=[pin_copies, *fewer_disks])
 
 
 def _count_disks(disks: list[Step]) -> int:
@@ -196,24 +223,23 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
     info, disk = snapshot.info(member.id), snapshot.disks.of_member.get(member.id)
     if not disk or "disk_bytes" not in info or not snapshot.is_living(member.id):
         return None
-    size, storage = info["disk_bytes"], info["storage"]
     sharers = sum(
         snapshot.info(other.id).get("file_system") == info.get("file_system") for other in snapshot.living
     )
-    possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * size)) // sharers
-    # What is full may be a separate disk for the member's database, reported as (file system, path).
-    if (database_disk := info.get("rows_apart")) and not info.get("takes_rows"):
-        _, path = database_disk
+    possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * info["disk_bytes"])) // sharers
+    separate_database_disk, accepts_metadata = info.get("rows_apart"), info.get("takes_rows")
+    if separate_database_disk and not accepts_metadata:  # the full disk is the one with the database
+        _file_system, path = separate_database_disk
         return step("free", machine=member.zone, path=path, purpose=MOVE_OTHER_FILES), possible_room
     if present_room >= TARGET_FILL * possible_room:
         return None
-    if 0 < room.capacity_of(info) < storage["room_bytes"]:
-        return step("raise_capacity", machine=member.zone), storage["room_bytes"]
+    if 0 < capacity_of(info) < _physical_room(snapshot, member):  # `--capacity` is what limits the member
+        return step("raise_capacity", machine=member.zone), _physical_room(snapshot, member)
     return step("free", machine=member.zone, path=disk["path"], purpose=MOVE_OTHER_FILES), possible_room
 
 
 def _room_on_disk(disk_bytes: int) -> int:
-    """What a disk holds apart from its reserves: the floor of free space, and a ballast file of up to 1/4 of it."""
+    """The room on an empty disk. Atoll keeps `floor_bytes` free, and sets aside up to a quarter as much in a file."""
     return disk_bytes - floor_bytes(disk_bytes) * 5 // 4
 
 
@@ -223,13 +249,21 @@ def _new_disk_steps(snapshot: Snapshot, load: Load, rooms: Mapping[Member, int])
     The new disks are like the cluster's smallest or its largest disk. The smaller size wins a tie.
     """
     plans = []
-    rounded_rooms = tuple((member, room.rounded_coarsely(size)) for member, size in rooms.items())
-    for model in (pick(rooms, key=lambda member: member.weight) for pick in (min, max)):
-        # The --capacity of a machine also limits its new disks.
-        limit = room.capacity_of(snapshot.info(model.id))
-        size = max(MIN_DISK_BYTES, limit + 2 * floor_bytes(limit) if limit else model.weight)
-        disks_by_zone = disks_needed(load, rounded_rooms, limit or size, limit or _room_on_disk(size))
+    rounded_rooms = tuple((member, rounded_coarsely(size)) for member, size in rooms.items())
+    smallest, largest = (pick(rooms, key=lambda member: member.weight) for pick in (min, max))
+    for model in (smallest, largest):
+        if capacity := capacity_of(snapshot.info(model.id)):
+            # The `--capacity` of a machine also limits its new disks. They must be larger than that by their
+            # reserves, which two floors cover safely.
+            size = max(MIN_DISK_BYTES, capacity + 2 * floor_bytes(capacity))
+            new_weight = new_room = capacity
+        else:
+            size = max(MIN_DISK_BYTES, model.weight)
+            new_weight, new_room = size, _room_on_disk(size)
+        disks_by_zone = disks_needed(load, rounded_rooms, weight=new_weight, room=new_room)
         if disks_by_zone is not None:
             plans.append((disks_by_zone.total(), size, sorted(disks_by_zone.items())))
-    _, size, zones = min(plans, default=(0, 0, []))
-    return [step("add_disks", machine=zone, count=count, bytes=size) for zone, count in zones]
+    if not plans:
+        return []
+    _disk_count, size, counts_by_zone = min(plans)
+    return [step("add_disks", machine=zone, count=count, bytes=size) for zone, count in counts_by_zone]

@@ -1,6 +1,8 @@
 """Breaks the size of the cluster's disks, as `df` shows it, down into rows such as files, redundancy and free space.
 
-It adds up the figures that the members report, and does no I/O. `explain` turns the result into a table for users.
+It adds up the figures that the members (one for each disk) report. Files are cut into chunks, which are stored as
+copies or as erasure-coded fragments; tiny files are *inline*, in the metadata databases. *Garbage* is chunks that no
+file needs any more, but that have not been deleted yet.
 
 SPACE-1  The rows add up to the size of the file systems, each of which is counted once.
 SPACE-2  Redundancy is measured, as what the disks hold beyond one plain copy of each chunk. So it is right for any
@@ -25,10 +27,15 @@ class WhyUnknown(Enum):
     """Why no breakdown can be made."""
 
     OLDER_VERSION = auto()
+    """A member's software does not report its space."""
     OLDER_FORMAT = auto()
+    """The cluster still uses an old storage format."""
     TOO_FEW = auto()
+    """No owner of some partition has answered."""
     COUNTING = auto()
+    """A member has not finished adding up its files, or cannot measure its disk."""
     UNSETTLED = auto()
+    """The members disagree about the ring, or about who is down."""
 
 
 class Rows(NamedTuple):
@@ -61,17 +68,17 @@ class Breakdown(NamedTuple):
     """The part of `rows.unfinished` that is older than a week."""
     stale_uploads: int
     counted: bool
-    """False while a member is still counting its chunks or its garbage, so that some rows may be too small."""
+    """Whether all members have finished measuring their chunks and garbage. If not, some rows may be too small."""
 
 
 def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUnknown:
-    """`reports` has the reports of the members that answered, by id."""
+    """Add up the `reports` of the members that answered, which are keyed by id. `epoch` is the present ring."""
     spaces = {member: space for member, report in reports.items() if (space := report.get("space"))}
     if unknown := _why_unknown(epoch, reports, spaces):
         return unknown
-    content, disks = Counter[str](), Counter[str]()
+    files, disks = Counter[str](), Counter[str]()
     for space in spaces.values():
-        content.update(space["content"])
+        files.update(space["content"])
     file_systems = {
         name: system for space in spaces.values() for name, system in space["file_systems"].items()
     }
@@ -83,33 +90,37 @@ def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUn
 
     # How many copies of a chunk these members hold on average. Without dead members, that is the number of replicas.
     replicas = sum(map(epoch.table.partitions_of, spaces)) / epoch.table.partitions
+    # Garbage is reported as "waiting" for its deletion.
     garbage = sum(space["waiting_copies"] + space["waiting_fragments"] for space in spaces.values())
-    copies = sum(max(0, space["copies"] - space["waiting_copies"]) for space in spaces.values())
-    # The size of one plain copy of every chunk (SPACE-2).
-    chunk_data = round(copies / replicas + _data_in_fragments(epoch, reports, spaces))
-    inline = round(content["inline"] * replicas)  # small objects are in the databases, but count as files
+    needed_copies = sum(max(0, space["copies"] - space["waiting_copies"]) for space in spaces.values())
+    # Redundancy is what is on the disks beyond one plain copy (SPACE-2), both of chunks and of inline files.
+    chunks_on_disks = storage_total("live_bytes") - garbage  # "live" is all that has not been deleted
+    chunks_once = round(needed_copies / replicas + _data_in_fragments(epoch, reports, spaces))
+    inline_once = files["inline"]
+    inline_on_disks = round(inline_once * replicas)
+    deleted_but_not_freed = storage_total("dying_bytes")
     ballast = sum(space["ballast"] for space in spaces.values())  # set aside for deleting on a full disk
     rows = Rows(
-        current=content["current"],
-        old=content["old"],
-        unfinished=content["unfinished"],
-        compression=-content["saved"],
-        redundancy=max(0, storage_total("live_bytes") - garbage - chunk_data + inline - content["inline"]),
-        deleted=garbage + storage_total("dying_bytes"),
-        databases=max(0, sum(space["database"] for space in spaces.values()) - inline),
+        current=files["current"],
+        old=files["old"],
+        unfinished=files["unfinished"],
+        compression=-files["saved"],
+        redundancy=max(0, (chunks_on_disks - chunks_once) + (inline_on_disks - inline_once)),
+        deleted=garbage + deleted_but_not_freed,
+        databases=max(0, sum(space["database"] for space in spaces.values()) - inline_on_disks),
         reserve=storage_total("preallocated_bytes") + ballast + disks["for_root"],
         other=0,
         free=disks["free"],
     )
-    floors = {
+    floor_by_file_system = {
         reports[member].get("file_system") or member: space["floor"] for member, space in spaces.items()
     }
     return Breakdown(
         rows._replace(other=disks["size"] - sum(rows)),
         for_root=disks["for_root"],
-        floor=min(disks["free"], sum(floors.values())),
-        stale=content["stale"],
-        stale_uploads=content["stale_uploads"],
+        floor=min(disks["free"], sum(floor_by_file_system.values())),
+        stale=files["stale"],
+        stale_uploads=files["stale_uploads"],
         counted=all(space["counted"] for space in spaces.values()),
     )
 
@@ -127,13 +138,15 @@ def _why_unknown(
         return WhyUnknown.OLDER_VERSION
     if epoch.format_level < ACCOUNTS_LEVEL:
         return WhyUnknown.OLDER_FORMAT
-    for table in filter(None, (epoch.table, epoch.previous)):
-        if len(absent) >= table.width and any(map(absent.issuperset, table.all_owners)):
+    for table in filter(None, (epoch.table, epoch.previous)):  # during a ring change, also the former owners
+        owners_per_partition = table.width
+        if len(absent) >= owners_per_partition and any(map(absent.issuperset, table.all_owners)):
             return WhyUnknown.TOO_FEW
     if len(spaces) < len(reports) or not all(space["content"] for space in spaces.values()):
         return WhyUnknown.COUNTING
-    epoch_tags = {report["replication"]["epoch_tag"] for report in reports.values()}
-    if len(epoch_tags) > 1 or any(report["believes"].keys() != absent for report in reports.values()):
+    ring_versions = {report["replication"]["epoch_tag"] for report in reports.values()}
+    believed_down = (report["believes"].keys() for report in reports.values())
+    if len(ring_versions) > 1 or any(members != absent for members in believed_down):
         return WhyUnknown.UNSETTLED
     return None
 
@@ -143,15 +156,19 @@ def _data_in_fragments(
 ) -> float:
     """The size of the erasure-coded chunks, without parity and garbage.
 
-    A fragment is *seated* if it is on the member and in the code that the ring asks for, and otherwise *misplaced*.
+    A code cuts a chunk into k fragments and adds parity fragments. The ring assigns each fragment to a *seat* on a
+    member. A fragment is *seated* if it is there, and *misplaced* if it still has a former seat or code. The former
+    code is unknown, so members report how many bytes of their misplaced fragments are not parity.
     """
-    seated_bytes = misplaced_data = 0
+    seated_bytes = misplaced_without_parity = 0
     for member, space in spaces.items():
-        coding = reports[member]["healing"].get("coding")
-        moving, data = (coding["moving_bytes"], coding["data_bytes"]) if coding else (0, 0)
-        seated_bytes += max(0, space["fragments"] - space["waiting_fragments"] - moving)
-        misplaced_data += data
-    if epoch.seats is None:
-        return misplaced_data
+        misplaced_bytes = 0
+        if coding := reports[member]["healing"].get("coding"):
+            misplaced_bytes = coding["moving_bytes"]
+            misplaced_without_parity += coding["data_bytes"]
+        garbage = space["waiting_fragments"]
+        seated_bytes += max(0, space["fragments"] - garbage - misplaced_bytes)
+    if epoch.seats is None:  # there is no code now, so all fragments are misplaced
+        return misplaced_without_parity
     fragments_per_chunk = max(1, sum(map(epoch.seats.seats_of, spaces))) / epoch.table.partitions
-    return misplaced_data + seated_bytes * epoch.seats.code.k / fragments_per_chunk
+    return misplaced_without_parity + seated_bytes * epoch.seats.code.k / fragments_per_chunk

@@ -1,11 +1,12 @@
 """Finds out where an object is stored: which members should have its metadata and chunks, and which really do.
 
-An object has a *head*, which is its metadata record, and chunks. Each is assigned to a few members, its *owners*.
-With an erasure code, a large chunk is stored as fragments instead, and each fragment is assigned to a *seat* on one
-member.
+An object has a *head*, which is its metadata record, and chunks. Each belongs to a partition of the ring, and so to
+a few members, its *owners*. With an erasure code, a large chunk is stored as fragments instead, of which any k are
+enough to read it. Each fragment is assigned to a *seat* on one member, and is *misplaced* anywhere else.
 
-Each member that may hold a copy gets one message about all chunks of an answer, but fragments are asked for chunk by
-chunk. In the answer, `holds` is null if the member is dead, does not answer, or is too old to know the message.
+In the result, `holds` shows whether a member has a head, copy or fragment. It is None if the member is dead, does
+not reply, or runs a version that does not know the question. A chunk's `standing` has a short text ("word") and a
+severity ("look").
 """
 
 from __future__ import annotations
@@ -32,11 +33,13 @@ from ring.epoch import Epoch
 from ring.hashing import partition_of
 
 CHUNKS_MOST = 100
-"""The largest number of chunks in one answer."""
+"""The largest number of chunks in one result."""
 ASK_S = 2.0
 """How long to wait for a member's reply."""
 LOCATED_AT_ONCE = 10
 """How many chunks are searched for fragments concurrently."""
+PLACEMENT_BYTES = slice(3, 13)
+"""The part of a head's database key that decides its partition: the bucket's id and the number of the shard."""
 
 Located = Mapping[str, Collection[tuple[int, int]]]
 """The fragments of one chunk on each member that answered, as (k of the fragment's code, index of the fragment)."""
@@ -47,15 +50,18 @@ class Lookup:
 
     def __init__(self, replica: Replica, objects: Objects, snapshot: Callable[[], Snapshot]) -> None:
         self._replica = replica
-        self._send = replica.preference.patient(replica.send)
+        self._send = replica.preference.patient(replica.send)  # allows distant members more time
         self._objects = objects
         self._snapshot = snapshot
+        # `votes=False`: reply even to a peer that has another version of the ring.
         replica.serve_reading(messages.Holds, self._on_holds, Lane.LISTING, votes=False)
 
     async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> records.Lookup:
-        """List the owners of a key's head, or of the bucket's shard 0 if there is no key; during a change, the new ones.
+        """List the owners of a key's head. While the ring is changing, these are the new owners.
 
-        With a key and `chunks_from`, the answer also shows which owners hold the newest head (`holds`), and lists up
+        A bucket's heads are divided into shards. Without a key, the owners of the first shard are listed.
+
+        With a key and `chunks_from`, the result also shows which owners hold the newest head (`holds`), and lists up
         to CHUNKS_MOST chunks from that number on (`object`). Both are None if there is no such object. This reads
         the head, which may repair it.
         """
@@ -67,7 +73,8 @@ class Lookup:
         key_space = bucket_config.objects(epoch.partition_power)
         row = key_space.row_key(key) if key is not None else key_space.prefix(0)
         members = {member.id: member for member in epoch.members}
-        owner_ids = [owner for owner in self._replica.owners_of_row(row).sets[-1] if owner in members]
+        *_old_owners, new_owners = self._replica.owners_of_row(row).sets
+        owner_ids = [owner for owner in new_owners if owner in members]
         owners: list[records.Owner] = [
             {
                 "id": owner,
@@ -77,23 +84,23 @@ class Lookup:
             }
             for owner in owner_ids
         ]
-        answer: records.Lookup = {
+        result: records.Lookup = {
             "bucket": bucket,
             "key": None if key is None else key.decode(),
             "partition": partition_in(row),
-            "placement": row[3:13].hex(),
+            "placement": row[PLACEMENT_BYTES].hex(),
             "owners": owners,
         }
         if epoch.has_fragments:
-            answer["coded"] = True
+            result["coded"] = True
         if key is None or chunks_from is None:
-            return answer
+            return result
         # Ask before the object is read, because reading repairs the heads.
         holds = await self._ask_for_heads(row, bucket_config.generation, owner_ids)
         chunks = await self._describe_object(bucket, key, chunks_from)
         if chunks is None:
             holds = dict.fromkeys(owner_ids)
-        return answer | {
+        return result | {
             "owners": [owner | {"holds": holds[owner["id"]]} for owner in owners],
             "object": chunks,
         }
@@ -110,7 +117,7 @@ class Lookup:
         message = messages.Ballot(self._replica.tag, row, generation)
         poll = Poll(self._replica.env, self._send, message, living, ASK_S)
         await poll.run()
-        ballots = {member: reply.ballot for member, reply in poll.oks}
+        ballots = {member: reply.ballot for member, reply in poll.oks}  # a ballot is the version of a head
         newest = max(ballots.values(), default=NONE)
         if newest == NONE:
             return dict.fromkeys(owners)
@@ -155,7 +162,7 @@ class Lookup:
         }
 
     def _possible_holders(self, name: bytes) -> list[str]:
-        """The members that may hold a chunk: its present and former owners, and their fallbacks."""
+        """The members that may hold a chunk: its present and former owners, and those that stand in for absent ones."""
         partition = partition_of(name, self._replica.epoch.partition_power)
         return list(dict.fromkeys((*self._replica.places_of(name), *self._replica.fallbacks(partition))))
 
@@ -168,7 +175,7 @@ class Lookup:
         return listed
 
     async def _ask_for_copies(self, places: Mapping[bytes, Iterable[str]]) -> dict[tuple[str, bytes], bool]:
-        """Ask the members that `places` lists for each chunk whether they hold it.
+        """Ask the members that `places` lists for each chunk whether they hold it, in one message per member.
 
         The result is keyed by (member, chunk name). Members that are dead or do not answer are absent.
         """
@@ -194,8 +201,12 @@ class Lookup:
         Only the members with a seat are asked, unless fragments may still be elsewhere after a ring change. A member
         that fails to answer is not asked again.
         """
-        replica, located, silent = self._replica, dict[bytes, Located](), set[str]()
-        for start in range(0, len(chunks) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
+        replica = self._replica
+        if not replica.epoch.has_fragments:
+            return {}
+        located: dict[bytes, Located] = {}
+        silent: set[str] = set()
+        for start in range(0, len(chunks), LOCATED_AT_ONCE):
             epoch, polls = replica.epoch, []
             for name in chunks[start : start + LOCATED_AT_ONCE]:
                 members: Iterable[str] = (other.id for other in epoch.everybody)
@@ -208,6 +219,7 @@ class Lookup:
                 polls.append((name, asked, poll, poll.run()))
             for name, asked, poll, finished in polls:
                 await finished
+                # Members report a full copy as a fragment with k = 1, which is left out here.
                 located[name] = {
                     member: [(k, index) for k, index in reply.items if k > 1] for member, reply in poll.oks
                 }
@@ -230,7 +242,8 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         if not epoch.is_seat(member, partition, k, index)
     ]
     filled_seats = len(existing) - len(misplaced)
-    seats = _seat_records(snapshot, partition, located) if epoch.coded(chunk["size"]) or filled_seats else []
+    should_be_coded = epoch.coded(chunk["size"])
+    seats = _seat_records(snapshot, partition, located) if should_be_coded or filled_seats else []
     if not (seats or misplaced):
         return chunk
     has_copies = any(copy["holds"] for copy in chunk["copies"])

@@ -3,11 +3,12 @@
 It runs in the client, on the API's answers about the ring and the nodes, and does no I/O. Start at `Ranking`. The
 web UI has the same logic in `control/ring/partitions.js`, and a test compares the two.
 
+Each partition has a few *owners*, which keep its copies. A *live replica* is an owner that is up and has all its data.
 A *rank* is one byte, and a greater rank is worse. Its upper three bits are the health class. Its lower five bits are
 31 minus the number of live replicas.
 
-HEAT-1  A partition is never ranked better than it is. What was not reported is UNKNOWN. An owner counts as a live
-    replica only if a peer reports it alive. During a ring change, the worse of the old and the new set of owners
+HEAT-1  A partition is never ranked better than it is. What was not reported is UNKNOWN. An owner counts as up
+    only if a peer reports it alive. During a ring change, the worse of the old and the new set of owners
     counts. With an erasure code, missing fragments can make the class worse.
 """
 
@@ -26,8 +27,8 @@ if TYPE_CHECKING:
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
 """The health classes, from best to worst.
 
-MOVED and MOVING lack no copy, and are caused by a ring change. In a MOVING partition a new owner has yet to fetch
-its copy, perhaps after the change has ended. A MOVED partition only waits for the change to end.
+MOVED and MOVING are caused by a ring change, not by a fault. In a MOVING partition a new owner is still fetching the
+data from the others, perhaps after the change has ended. A MOVED partition only waits for the change to end.
 """
 CLASSES = ("full", "moved", "moving", "degraded", "unavailable", "unknown")
 WIDTH_MOST = 31
@@ -42,27 +43,27 @@ def class_of(rank: int) -> int:
 
 
 def live_of(rank: int) -> int:
-    """The number of live replicas in a rank: the owners that are up and have all their data."""
+    """The number of live replicas in a rank."""
     return WIDTH_MOST - (rank & 31)
 
 
 @dataclass(frozen=True, slots=True)
 class Owners:
-    """A table with one row of members for each partition."""
+    """A table with one row of members for each partition: its owners, or the holders of its erasure-coded fragments."""
 
     rows: Sequence[object]
     """The rows as they were reported: lists of indices into the ring's members, unless they are invalid."""
     width: int
     """The number of members in a row."""
     held: Mapping[str, array[int]]
-    """The partitions of each member, by id."""
+    """For each member id, the partitions in whose rows it appears."""
     bad: Sequence[int]
     """The partitions whose row is invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """The parsed ring of one epoch."""
+    """One version (epoch) of the ring, parsed into its tables."""
 
     epoch: Epoch
     members: tuple[tuple[str, str], ...]
@@ -103,7 +104,7 @@ class Ownership:
         ]
 
 
-def table_of(ring: Ring, known: Ownership | None = None) -> Ownership:
+def parse_ring(ring: Ring, known: Ownership | None = None) -> Ownership:
     """Parse the answer of `GET /v1/cluster/ring`. Returns `known` itself if epoch, members and owners are unchanged."""
     members = tuple((member["id"], member["name"] or member["id"] or "?") for member in ring["members"])
     rows, rows_before = ring["owners"], ring.get("before", ())
@@ -146,6 +147,7 @@ def _parse_owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
     """
     width = len(_as_list(rows[0])) if rows else 0
     held = [array("I") for _ in ids]
+    is_width_valid = 0 < width <= WIDTH_MOST
     bad = []
     valid_indices = frozenset(range(len(ids)))
     for partition, row in enumerate(rows):
@@ -153,7 +155,8 @@ def _parse_owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
             owners = valid_indices.intersection(row)  # type: ignore[arg-type]
         except TypeError:
             owners = frozenset()
-        if not 0 < len(owners) == len(_as_list(row)) == width <= WIDTH_MOST:
+        is_row_valid = len(owners) == width and len(_as_list(row)) == width
+        if not (is_width_valid and is_row_valid):
             bad.append(partition)
             continue
         for index in owners:
@@ -189,16 +192,16 @@ class Standing:
     """The state of the members, as far as the ranks depend on it."""
 
     voting: frozenset[str] = frozenset()
-    """The ids of the members that are up."""
+    """The ids of the members that are up, and so count towards a majority."""
     whole: frozenset[str] = frozenset()
-    """Those of them that have all their data, and so count as a replica."""
+    """The ids of the members that are up and have all their data: the live replicas."""
 
 
 def standing_of(nodes: Iterable[Node]) -> Standing:
-    voting = [node for node in nodes if not node["standing"]["down"]]
+    up = [node for node in nodes if not node["standing"]["down"]]
     return Standing(
-        frozenset(node["id"] for node in voting),
-        frozenset(node["id"] for node in voting if node.get("whole", True)),
+        voting=frozenset(node["id"] for node in up),
+        whole=frozenset(node["id"] for node in up if node.get("whole", True)),
     )
 
 
@@ -212,7 +215,7 @@ class Ranking:
         self._standing = Standing()
 
     def update(self, ring: Ring, nodes: Iterable[Node]) -> None:
-        table, standing = table_of(ring, self.table), standing_of(nodes)
+        table, standing = parse_ring(ring, self.table), standing_of(nodes)
         if table is not self.table or standing != self._standing:
             self._ranks_without_pending = ranks_of(table, standing)
             self.table, self._standing = table, standing
@@ -231,11 +234,14 @@ def ranks_of(table: Ownership, standing: Standing) -> bytes:
         for partition in table.changed:
             ranks[partition] = _at_least(MOVED, max(ranks[partition], former[partition]))
     if table.seats is not None:
-        living_holders = _count_per_partition(table.seats, standing.voting)
-        intact_holders = _count_per_partition(table.seats, standing.whole)
-        for partition, (living, intact) in enumerate(zip(living_holders, intact_holders, strict=True)):
-            if intact < table.seats.width:
-                ranks[partition] = _at_least(UNAVAILABLE if living < table.k else DEGRADED, ranks[partition])
+        up_counts = _count_per_partition(table.seats, standing.voting)
+        complete_counts = _count_per_partition(table.seats, standing.whole)
+        for partition, (holders_up, holders_complete) in enumerate(
+            zip(up_counts, complete_counts, strict=True)
+        ):
+            if holders_complete < table.seats.width:
+                health_class = UNAVAILABLE if holders_up < table.k else DEGRADED
+                ranks[partition] = _at_least(health_class, ranks[partition])
     return bytes(ranks)
 
 
@@ -261,17 +267,17 @@ def _ranks_by_table(owners: Owners, standing: Standing) -> bytearray:
     """Rank each partition by one table of owners.
 
     A partition is UNKNOWN if its row is invalid, UNAVAILABLE if no majority of its owners is up, FULL if all owners
-    count as a replica, and otherwise DEGRADED.
+    are live replicas, and otherwise DEGRADED.
     """
-    live, half = _count_per_partition(owners, standing.whole), owners.width // 2
-    votes = live if standing.voting == standing.whole else _count_per_partition(owners, standing.voting)
     width = owners.width
+    live = _count_per_partition(owners, standing.whole)
+    up = live if standing.voting == standing.whole else _count_per_partition(owners, standing.voting)
     # `translate` maps every count to its rank at once, which is much faster than a loop over the partitions.
     ranks = live.translate(
         bytes(_rank(FULL if count == width else DEGRADED, min(count, WIDTH_MOST)) for count in range(256))
     )
-    for partition, count in enumerate(votes):
-        if count <= half:
+    for partition, count in enumerate(up):
+        if count <= width // 2:
             ranks[partition] = _rank(UNAVAILABLE, live_of(ranks[partition]))
     for partition in owners.bad:
         ranks[partition] = RANK_UNKNOWN
@@ -293,7 +299,7 @@ def counts_of(ranks: bytes) -> Counts:
     return {name: classes.count(number) for number, name in enumerate(CLASSES)}
 
 
-def agreed(counts: Counts, reported: Partitions) -> tuple[Counts, int]:
+def corrected_counts(counts: Counts, reported: Partitions) -> tuple[Counts, int]:
     """Correct the map's `counts` where the cluster's own totals, `reported`, are worse.
 
     The peer knows of faults that it does not report by partition. Returns the corrected counts, and the number of
@@ -304,15 +310,26 @@ def agreed(counts: Counts, reported: Partitions) -> tuple[Counts, int]:
         return counts, 0
     reported_full, reported_unavailable = reported.get("full"), reported.get("unavailable")
     unavailable = max(counts["unavailable"], reported_unavailable or 0)
-    rest = max(0, total - unavailable - counts["unknown"])
-    full = min(counts["full"], rest if reported_full is None else reported_full, rest)
-    moving = min(counts["moving"], rest - full)
-    moved = min(counts["moved"], rest - full - moving)
+    # The remaining partitions are handed out to the classes, none of which may grow. What is left over is degraded.
+    left = max(0, total - unavailable - counts["unknown"])
+    full = min(counts["full"], left)
+    if reported_full is not None:
+        full = min(full, reported_full)
+    left -= full
+    moving = min(counts["moving"], left)
+    left -= moving
+    moved = min(counts["moved"], left)
+    left -= moved
     worse = counts | {
         "full": full,
         "moved": moved,
         "moving": moving,
-        "degraded": rest - full - moving - moved,
+        "degraded": left,
         "unavailable": unavailable,
     }
     return worse, counts["full"] - full
+
+
+# Former names, kept for programs that import them.
+table_of = parse_ring
+agreed = corrected_counts

@@ -1,11 +1,15 @@
 """Corrects the ring's zones after a disk has moved to another machine, so that copies are on separate machines.
 
-A member whose zone is not the machine on which it runs is a *stray* (ZONE-1). A stray proposes the ring change
-itself. Where it cannot, status shows the operator what to do. If there are strays, a snapshot's epoch is a
-`RealZonesEpoch`.
+Each member is one disk with its own peer process, and its zone in the ring should be the name of its machine. A member
+for which that is not so is a *stray* (ZONE-1). A stray proposes the ring change itself. Where it cannot, status shows
+the operator what to do.
+
+If there are strays, a snapshot's `epoch` (its version of the ring) is a `RealZonesEpoch`. Its `members` have their
+real machines as zones, `ring` is the ring as it is stored, and `rezoned` is the proposal that would correct the ring.
 
 ZONE-3  Zones are corrected only while every member accepts writes, and only if the data fits. A member's zone
-    changes at most once for each start of its peer, so `atoll node set` and `atoll ring abort` are not undone.
+    changes at most once for each start of its peer. So if the operator sets a zone by hand or aborts the correction,
+    the peer does not try again.
 """
 
 from __future__ import annotations
@@ -37,24 +41,34 @@ class View(Protocol):
 
 
 async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
-    """Try to `rezone` while zones and machines differ, until this member has left its initial `zone` (ZONE-3).
+    """Try to `rezone` while zones and machines differ. Ends when the ring changes this member's `zone` (ZONE-3).
 
     `board` is shared by the peers of this machine. A difference may be permanent, so a peer that is not a stray
-    itself polls the cluster less and less often.
+    itself polls the cluster less and less often, until something changes.
     """
-    last_seen: object = None
-    due_s = pause_s = 0.0
-    while (zones := {member.id: member.zone for member in replica.epoch.everybody}).get(replica.me) == zone:
-        in_zone = {member for member in zones if zones[member] == zone and view.is_living(member)}
-        elsewhere = in_zone - set(board.members())  # in this zone, but on another machine
-        is_stray = replica.me in replica.strays or board.notice().machine[0] != zone
-        if is_stray or (zones, elsewhere) != last_seen:
-            last_seen, due_s, pause_s = (zones, elsewhere), replica.env.now(), POLL_INTERVAL_S
-        if (is_stray or elsewhere or replica.strays) and replica.env.now() >= due_s:
-            due_s, pause_s = replica.env.now() + pause_s, min(2 * pause_s, MAX_POLL_INTERVAL_S)
+    env = replica.env
+    last_situation: object = None
+    next_poll_s = pause_s = 0.0
+    while True:
+        zones = {member.id: member.zone for member in replica.epoch.everybody}
+        if zones.get(replica.me) != zone:
+            return
+        in_my_zone = {member for member in zones if zones[member] == zone and view.is_living(member)}
+        on_other_machines = in_my_zone - set(board.members())
+        machine_name = board.notice().machine[0]
+        is_stray = replica.me in replica.strays or machine_name != zone
+        situation = zones, on_other_machines
+        if is_stray or situation != last_situation:  # poll at once, and begin again with the shortest pause
+            last_situation = situation
+            next_poll_s = env.now()
+            pause_s = POLL_INTERVAL_S
+        may_have_strays = is_stray or on_other_machines or replica.strays
+        if may_have_strays and env.now() >= next_poll_s:
+            next_poll_s = env.now() + pause_s
+            pause_s = min(2 * pause_s, MAX_POLL_INTERVAL_S)
             with suppress(AtollError):
                 await rezone(replica, await view.poll_snapshot())
-        await replica.env.sleep(replica.env.until_tick_s(POLL_INTERVAL_S))
+        await env.sleep(env.until_tick_s(POLL_INTERVAL_S))
 
 
 async def rezone(replica: Replica, snapshot: Snapshot) -> None:
@@ -65,18 +79,24 @@ async def rezone(replica: Replica, snapshot: Snapshot) -> None:
     if _is_unsafe_to_change(snapshot):
         return
     strays = (member for member in epoch.ring.members if member.id in epoch.strays)
-    unchanged_since_start = all(
-        member.zone == snapshot.info(member.id)["machine"]["zone"] for member in strays
-    )
+    unchanged_since_start = all(member.zone == _zone_at_start(snapshot, member) for member in strays)
     if unchanged_since_start and not _overfull_member(snapshot, epoch):
         await replica.change_ring(lambda base: epoch.rezoned if base == epoch.ring else base)
 
 
+def _zone_at_start(snapshot: Snapshot, member: Member) -> str:
+    return snapshot.info(member.id)["machine"]["zone"]
+
+
 def steps_to_correct_zones(snapshot: Snapshot) -> list[Step]:
-    """What the operator must do, or wait for, until the zones are the real machines; empty if they are."""
+    """What the operator must do, or wait for, until the zones are the real machines; empty if they are.
+
+    A step "wait" is shown as "wait until" and its `purpose`.
+    """
     epoch = snapshot.epoch
     previous_zones = {member.id: member.zone for member in epoch.previous_members}
-    if any(previous_zones.get(member.id, member.zone) != member.zone for member in epoch.members):
+    is_rezoning = any(previous_zones.get(member.id, member.zone) != member.zone for member in epoch.members)
+    if is_rezoning:
         return [step("wait", purpose="the data is spread over the machines again")]
     if not isinstance(epoch, RealZonesEpoch):
         return []
@@ -92,12 +112,15 @@ def steps_to_correct_zones(snapshot: Snapshot) -> list[Step]:
 def _is_unsafe_to_change(snapshot: Snapshot) -> bool:
     """Whether a member or a link is faulty, or data is still moving, so that a ring change could stall."""
     faulty = snapshot.non_voting | snapshot.behind | snapshot.read_only | snapshot.full
-    return bool(faulty or snapshot.reach.cuts) or snapshot.epoch.kind == "joint" or snapshot.epoch.unsettled
+    is_ring_changing, are_fragments_moving = snapshot.epoch.kind == "joint", snapshot.epoch.unsettled
+    return bool(faulty or snapshot.reach.cuts) or is_ring_changing or are_fragments_moving
 
 
 def _overfull_member(snapshot: Snapshot, epoch: RealZonesEpoch) -> Member | None:
     """A member that the corrected zones would fill beyond FULLEST, and further than now; None if there is none."""
-    data = forecast.stored(epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering})
-    before, after = forecast.fills(epoch, data), forecast.fills(epoch.rezoned, data)
+    data = forecast.estimate_stored(
+        epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering}
+    )
+    before, after = forecast.fill_fractions(epoch, data), forecast.fill_fractions(epoch.rezoned, data)
     overfull = [member_id for member_id, fill in after.items() if fill > FULLEST and fill > before[member_id]]
     return epoch.member(overfull[0]) if overfull else None

@@ -4,7 +4,8 @@ Every command builds a function from the present epoch (version of the ring), `b
 it to `_run`. That computes the plan: how many partitions and bytes would move, and an outlook with warnings. Unless
 only the plan was asked for, it then proposes the change.
 
-An epoch is *joint* while a change is under way, and then has both the old and the new owners.
+An epoch is *joint* while a change is under way, and then has both the old and the new owners. A member's zone is its
+machine. A *suspect* is a member that has stopped answering, but that gossip has not declared dead yet.
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ from peer.errors import NotFound, invalid_argument
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
-from peer.reports.records import Node, RingChange
+from peer.reports.records import Node, RingChange, Terms
 from peer.status.capacity import forecast, plans
 from peer.status.capacity.forecast import Stored
 from peer.status.cluster import ClusterView
 from peer.status.placement.ringview import epoch_of
-from peer.status.tolerance.coding import percent
+from peer.status.tolerance.recoding import percent
 from ring.changes import (
     ChangeRefused,
     aborted,
@@ -37,7 +38,7 @@ from ring.changes import (
 )
 from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities
-from ring.levels import READS
+from ring.levels import READS as NEWEST_FORMAT_LEVEL
 from ring.members import ACTIVE, LEAVING, Member
 from ring.space import recoverable
 from ring.wishes import AUTO, understood, with_wish
@@ -47,7 +48,7 @@ Change = Callable[[Epoch], Epoch]
 SUSPECT_S = 30.0
 """How long a removal waits for gossip to decide whether a suspect is alive.
 
-In a cluster of ten peers, a suspect has less time than this to refute the suspicion (`gossip.config`).
+That is long enough for gossip to decide in a cluster of ten peers (`gossip.config`).
 """
 LOOK_S = 0.1
 """How often the suspect's state is checked during that wait."""
@@ -93,23 +94,26 @@ class RingAdmin:
         replicas; this is refused if no majority is left to copy from. For a suspect, the method first waits up to
         SUSPECT_S, even with `plan`.
 
-        If all the peers are dead and a change under way would wait for them, that change is restarted without them.
-        It is aborted if too few peers would be left, unless that would undo an earlier removal.
+        If all the named peers are dead, a change under way may be waiting for them. That change is then restarted
+        without them, or aborted if too few peers would be left for it. If aborting it would bring back peers that it
+        removes, the command is refused.
         """
         nodes = await self._find_all(name)
         ids, title = [node.id for node in nodes], f"remove {self._describe_target(name, nodes)}"
         living = await self._living_members(ids)
         dead = [node for node in nodes if node.id not in living]
+        dead_ids = [node.id for node in dead]
 
         def change(base: Epoch) -> Epoch:
             self._refuse_lost_majority(base, dead)
-            wanted = retired(base, living, [node.id for node in dead]) if living else without_dead(base, *ids)
+            wanted = retired(base, living, dead_ids) if living else without_dead(base, *dead_ids)
             _refuse_undoing(base, wanted)
             return wanted
 
-        return await self._run(
-            title, change, plan, None if living else partial(self._remove_dead, dead), leaving=ids
-        )
+        if living:
+            return await self._run(title, change, plan, leaving=ids)
+        # `_remove_dead` can take several steps, because it may have to abort a change under way first.
+        return await self._run(title, change, plan, make=partial(self._remove_dead, dead), leaving=ids)
 
     async def change_member(
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool
@@ -129,29 +133,32 @@ class RingAdmin:
         It is refused if it does not suit the ring, or if the data would not fit.
         """
         try:
-            wish = understood(code)
+            normalized_code = understood(code)
         except ValueError as error:
             raise invalid_argument(str(error)) from None
 
         def change(base: Epoch) -> Epoch:
-            wanted = with_wish(base, wish)
+            wanted = with_wish(base, normalized_code)
             if wanted is not base:
                 forecast.refuse_overfull(base, wanted, self._estimate_stored(base))
             return wanted
 
-        answer = await self._run(f"code {wish}", change, plan, about_code=True)
-        if wish == AUTO and (outlook := answer["outlook"])["after"]["code"] is None:
+        answer = await self._run(f"code {normalized_code}", change, plan, about_code=True)
+        outlook = answer["outlook"]
+        if (
+            normalized_code == AUTO and outlook["after"]["code"] is None
+        ):  # "auto" chose copies: no code saves enough
             explanation = "No code that `auto` takes gains a tenth of space on these disks."
             outlook["afterwards"] = f"{explanation} {outlook['afterwards']}".strip()
         return answer
 
     async def upgrade(self, *, plan: bool) -> RingChange:
-        """Raise the ring's format level to READS, the highest that this peer can read.
+        """Raise the ring's format level to the highest that this peer can read.
 
         This is refused unless every member, even a dead one, has announced by gossip that it reads that level.
         Afterwards no member can go back to a version that cannot read it.
         """
-        return await self._run(f"format level {READS}", self._with_newest_format, plan)
+        return await self._run(f"format level {NEWEST_FORMAT_LEVEL}", self._with_newest_format, plan)
 
     async def abort(self) -> RingChange:
         """Abort the change under way, so that the ring stays as it was before.
@@ -161,9 +168,7 @@ class RingAdmin:
         """
         if self._replica.epoch.kind != "joint":
             raise RingRefused("no change of the ring is under way", code="NoChangeUnderWay")
-        return await self._run("abort", aborted, False, self._abort)
-
-    # --- helpers
+        return await self._run("abort", aborted, plan=False, make=self._abort)
 
     async def _find_all(self, name: str) -> tuple[Member, ...]:
         await self._view.poll_snapshot()  # a disk may have moved to another machine
@@ -185,18 +190,18 @@ class RingAdmin:
         `about_code` is true if the command sets the erasure code.
         """
         base = self._replica.epoch
-        nodes = await self._view.nodes()
+        nodes = await self._view.nodes()  # this polls all members
         try:
             wanted = change(base)
         except ChangeRefused as error:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        before = _ring_before_change(base)
-        data = self._estimate_stored(before)
+        origin = _ring_before_change(base)
+        data = self._estimate_stored(origin)
         planned = _plan(title, base, wanted, data)
         if about_code or base.has_fragments:
-            planned = self._with_coded_outlook(planned, nodes, before, wanted, data, about_code)
+            planned = self._with_coded_outlook(planned, nodes, origin, wanted, data, about_code)
         else:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
             afterwards = self._view.describe_tolerance_after(wanted) if differs else ""
@@ -292,62 +297,58 @@ class RingAdmin:
         return wanted
 
     def _with_newest_format(self, base: Epoch) -> Epoch:
-        wanted = upgraded(base, READS)
-        if wanted is not base and (behind := self._view.members_below(READS)):
+        wanted = upgraded(base, NEWEST_FORMAT_LEVEL)
+        if wanted is not base and (behind := self._view.members_below(NEWEST_FORMAT_LEVEL)):
             raise ChangeRefused(
                 "OldVersion",
-                f"these peers are not known to read format level {READS}: {', '.join(behind)};"
+                f"these peers are not known to read format level {NEWEST_FORMAT_LEVEL}: {', '.join(behind)};"
                 " start them with this version, or remove those that are gone for good, then try again",
             )
         return wanted
 
     def _estimate_stored(self, base: Epoch) -> Stored:
-        """Uses the reports of the poll that `_run` has just made."""
+        """The bytes of data in an average partition, from the members' last reports."""
         snapshot = self._view.snapshot()
-        return forecast.stored(base, {member.id: snapshot.info(member.id) for member in snapshot.answering})
+        return forecast.estimate_stored(
+            base, {member.id: snapshot.info(member.id) for member in snapshot.answering}
+        )
 
     def _with_coded_outlook(
         self,
-        change: RingChange,
+        planned: RingChange,
         nodes: Sequence[Node],
         base: Epoch,
         wanted: Epoch,
-        data: Stored,
+        per_partition: Stored,
         about_code: bool,
     ) -> RingChange:
         """Add the outlook for a ring that has, had or is to get an erasure code: space and safety before and after."""
-        served = self._view.snapshot().disks.served
-        before, after = forecast.terms(base, data, served), forecast.terms(wanted, data, served)
+        supervised = self._view.snapshot().disks.served  # the members that run under `atoll serve`
+        before = forecast.space_and_safety(base, per_partition, supervised)
+        after = forecast.space_and_safety(wanted, per_partition, supervised)
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
         sentences = [self._view.describe_tolerance_after(wanted)] if differs else []
-        if any(after[field] < before[field] for field in _SURVIVAL_FIELDS):
-            sentences.append(f"The data then survives fewer losses than now: {after['survives']}.")
-        elif (losses_after := recoverable(wanted).peers) < (losses_before := recoverable(base).peers):
-            sentences.append(
-                f"The loss of {losses_after + 1} disks can then destroy stored objects; now that takes {losses_before + 1}."
-            )
-        if wanted.code != base.code and (lost_bytes := before["usable_bytes"] - after["usable_bytes"]) > 0:
-            sentences.append(
-                f"Usable space shrinks by {percent(lost_bytes / before['usable_bytes']).lower()}."
-            )
+        sentences += _drawbacks(base, wanted, before, after)
         sentences += self._dead_member_warnings(base, wanted)
         if about_code:
-            sentences += self._shared_disk_warnings() if wanted.code else ()
-            sentences.append(forecast.offer(wanted))
+            if wanted.code:
+                sentences += self._shared_disk_warnings()
+            sentences.append(forecast.suggest_five_replicas(wanted))
         elif wanted.code is not None and wanted.replicas > base.replicas:
-            sentences.append(forecast.costs(wanted, wanted.replicas))
-        fills_now, gaining = forecast.fills(base, data), {gain["id"] for gain in change["nodes"]}
+            sentences.append(forecast.describe_replica_costs(wanted, wanted.replicas))
+        # The outlook shows how full a member will be only if it receives data, or gets fuller.
+        receivers = {gain["id"] for gain in planned["nodes"]}
+        fills_now = forecast.fill_fractions(base, per_partition)
         fills = {
             member_id: fill
-            for member_id, fill in forecast.fills(wanted, data).items()
-            if member_id in gaining or fill > fills_now.get(member_id, 0)
+            for member_id, fill in forecast.fill_fractions(wanted, per_partition).items()
+            if member_id in receivers or fill > fills_now.get(member_id, 0)
         }
-        change = plans.with_assessment(
-            change, nodes, None, afterwards=" ".join(filter(None, sentences)), fills=fills
-        )
-        size = round(data.total * base.table.partitions)
-        change["outlook"].update({"before": before, "after": after, "stored_bytes": size})
-        return change
+        afterwards = " ".join(filter(None, sentences))
+        planned = plans.with_assessment(planned, nodes, replicas=None, afterwards=afterwards, fills=fills)
+        stored_bytes = round(per_partition.total * base.table.partitions)
+        planned["outlook"].update({"before": before, "after": after, "stored_bytes": stored_bytes})
+        return planned
 
     def _shared_disk_warnings(self) -> Iterator[str]:
         """A warning for each file system that counts as several disks."""
@@ -363,7 +364,8 @@ class RingAdmin:
         dead = {member.id: member for member in base.members if not self._view.is_living(member.id)}
         removed = [member.name for member in dead.values() if wanted.member(member.id) is None]
         risk = lost_fragments(base, dead)
-        if not risk and base.unsettled and len(dead) > 1:
+        are_fragments_moving = base.unsettled
+        if not risk and are_fragments_moving and len(dead) > 1:
             risk = "Several peers are down while fragments are being moved or recoded"
         snapshot = self._view.snapshot()
         reports = (snapshot.info(member.id) for member in snapshot.answering)
@@ -379,9 +381,20 @@ class RingAdmin:
             yield f"Recoding cannot end without {names(down)}: start or remove what is down."
 
 
+def _drawbacks(base: Epoch, wanted: Epoch, before: Terms, after: Terms) -> Iterator[str]:
+    """Warn if `wanted` is less safe than `base`, or has less space. `before` and `after` have the figures of both."""
+    # A ring *survives* a loss if clients go on. Its data can still be *recoverable* after a greater loss.
+    if any(after[field] < before[field] for field in _SURVIVAL_FIELDS):
+        yield f"The data then survives fewer losses than now: {after['survives']}."
+    elif (losses_after := recoverable(wanted).peers) < (losses_before := recoverable(base).peers):
+        yield f"The loss of {losses_after + 1} disks can then destroy stored objects; now that takes {losses_before + 1}."
+    if wanted.code != base.code and (lost_bytes := before["usable_bytes"] - after["usable_bytes"]) > 0:
+        yield f"Usable space shrinks by {percent(lost_bytes / before['usable_bytes']).lower()}."
+
+
 def _plan(title: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange:
     """Sum up what must be written to get to `wanted`, in total and for each peer."""
-    partitions, gains = forecast.writes(_ring_before_change(present), wanted, data)
+    partitions, gains = forecast.estimate_writes(_ring_before_change(present), wanted, data)
     change: RingChange = {
         "change": title,
         "applied": False,
@@ -391,7 +404,7 @@ def _plan(title: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange
         "bytes": sum(gain["bytes"] for gain in gains),
         "nodes": gains,
     }
-    if wanted.seats is not None:
+    if wanted.code is not None:
         change["fragments"] = sum(gain["fragments"] for gain in gains)
     return change
 

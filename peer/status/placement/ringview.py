@@ -1,7 +1,8 @@
 """Builds the answer of /v1/cluster/ring: the owners of each partition, and where data has yet to move.
 
 An *epoch* is one version of the ring. It is *joint* while owners are changing, and then has both the old and the new
-table of owners. Otherwise it is *final*.
+table of owners. Otherwise it is *final*. A new owner first *merges* the metadata of a partition, and then fetches
+its chunks, which can outlast the joint epoch. With an erasure code, `epoch.seats` lists the holders of the fragments.
 """
 
 from __future__ import annotations
@@ -26,8 +27,6 @@ def bitmap(partitions: Iterable[int], power: int) -> bytearray:
 
 
 class RingView:
-    """Builds the answer, and caches the parts that do not change within an epoch."""
-
     def __init__(self) -> None:
         self._epoch: Epoch | None = None
         self._static_part: records.Ring | None = None
@@ -40,30 +39,30 @@ class RingView:
             self._epoch = epoch
         pending = self._pending_bitmap(snapshot)
         ring = self._static_part | {"upgrade_to": snapshot.upgrade_to}
-        return ring | {"pending": b64encode(pending).decode()} if "before" in ring or any(pending) else ring
+        if epoch.kind == "joint" or any(pending):
+            ring["pending"] = b64encode(pending).decode()
+        return ring
 
     def _pending_bitmap(self, snapshot: Snapshot) -> bytearray:
-        """The partitions whose metadata or chunks a new owner has yet to fetch.
-
-        Each member reports its own pending partitions. All partitions that it gains count instead in two cases: if
-        the epoch is joint and the member has no current report, or if it is merging metadata but is too old to
-        report partitions. In a final epoch a member's last report counts, however old it is.
-        """
-        epoch = snapshot.epoch
+        """The partitions whose metadata or chunks a new owner has yet to fetch."""
         pending = 0
-        for member in epoch.members:
-            info = snapshot.info(member.id)
-            reported = info.get("pending")
-            is_answering = snapshot.is_living(member.id) and member.id not in snapshot.silent
-            is_current = info.get("replication", {}).get("epoch_tag") == tag_of(epoch)
-            if epoch.kind == "joint" and not (is_answering and is_current):
-                reported = None  # there is no answer, or none about this epoch
-            elif reported is None and not snapshot.healing(member.id).get("merging"):
-                continue
-            bits = self._gained_partitions.get(member.id, b"") if reported is None else reported
-            pending |= int.from_bytes(bits, "little")
-        size = max(1, (1 << epoch.partition_power) >> 3)
-        return bytearray((pending & ((1 << (8 * size)) - 1)).to_bytes(size, "little"))
+        for member in snapshot.epoch.members:
+            pending |= int.from_bytes(self._pending_on(member.id, snapshot), "little")
+        size = max(1, (1 << snapshot.epoch.partition_power) >> 3)
+        pending &= (1 << (8 * size)) - 1  # a report may have too many bits
+        return bytearray(pending.to_bytes(size, "little"))
+
+    def _pending_on(self, member: str, snapshot: Snapshot) -> bytes | bytearray:
+        """The bitmap of the partitions that one member has yet to fetch. In a final epoch, even a stale report counts."""
+        info, all_gained = snapshot.info(member), self._gained_partitions.get(member, b"")
+        is_answering = snapshot.is_living(member) and member not in snapshot.silent
+        knows_this_epoch = info.get("replication", {}).get("epoch_tag") == tag_of(snapshot.epoch)
+        if snapshot.epoch.kind == "joint" and not (is_answering and knows_this_epoch):
+            return all_gained  # silence must not look like progress
+        if (reported := info.get("pending")) is not None:
+            return reported
+        # Older versions of the software report only whether they are still merging.
+        return all_gained if snapshot.healing(member).get("merging") else b""
 
 
 def epoch_of(epoch: Epoch) -> records.Epoch:
@@ -71,9 +70,9 @@ def epoch_of(epoch: Epoch) -> records.Epoch:
 
 
 def _static_part(epoch: Epoch) -> records.Ring:
-    """The part of the answer that is constant within an epoch: all but `upgrade_to` and `pending`."""
+    """The part of the answer that is constant within an epoch. `to_map` fills in `upgrade_to`, and adds `pending`."""
     table, before = epoch.table, epoch.previous
-    names = {member.id: member.name for member in epoch.everybody}
+    names = {member.id: member.name for member in epoch.everybody}  # including those that are being removed
     placements = [placement for placement in (table, before, epoch.seats) if placement is not None]
     ids = sorted({member for placement in placements for member in placement.member_ids})
     ring: records.Ring = {
@@ -89,7 +88,9 @@ def _static_part(epoch: Epoch) -> records.Ring:
         index = {member: number for number, member in enumerate(ids)}
         ring["code"] = str(epoch.seats.code)
         ring["holders"] = [[index[holder] if holder else None for holder in row] for row in epoch.seats.rows]
-    return ring if before is None else ring | {"before": _owner_indices(before, ids)}
+    if before is not None:
+        ring["before"] = _owner_indices(before, ids)
+    return ring
 
 
 def _owner_indices(table: Table, ids: Iterable[str]) -> list[list[int]]:

@@ -1,11 +1,11 @@
 """Tracks how much data the cluster stored on each of the last 30 days, and predicts when it will be full.
 
-A sample is a pair of a time, in seconds since 1970, and a size in bytes. `Sampler` stores the samples, and `with_forecast`
-adds the forecast to the cluster's status.
+A sample is a pair of a time, in seconds since 1970, and a size in bytes. `Sampler` stores the samples, and
+`with_forecast` adds the forecast to the cluster's status.
 
 GROW-1  A sample is the size of the data without copies and parity, so another disk, erasure code or number of
-    replicas does not change it. None is taken while data is moved or recoded. Copies that former owners have yet to
-    delete do count.
+    replicas does not change it. None is taken while data is moved or recoded. The size is estimated from the
+    disks' usage, so it is too high until a member has deleted the data that it handed over.
 GROW-2  A peer takes and stores a sample only if its disk has just written something else, so that an idle disk can
     spin down. A day without a sample is a day without change. Answers come from memory.
 GROW-3  Every peer reports its samples, and stores those of the others with its own. The last one of each day (UTC)
@@ -47,20 +47,29 @@ RECODING_PART = 0.05
 
 
 def merged(samples: Iterable[Sample], now_s: int) -> list[Sample]:
-    """Keep the last sample of today and of each of the DAYS days before, and the newest older one, in order."""
-    first_day = now_s // DAY_S - DAYS
-    past = sorted({(at_s, size) for at_s, size in samples if at_s <= now_s + AHEAD_S})
-    # The key is the day, so a later sample replaces an earlier one. All days before the first share one key.
-    return list({max(first_day - 1, min(sample[0], now_s) // DAY_S): sample for sample in past}.values())
+    """Keep the last sample of each day, in order. Of the days before the last DAYS, keep only the newest sample."""
+    today = now_s // DAY_S
+    last_by_day: dict[int, Sample] = {}
+    for at_s, size in sorted({(at_s, size) for at_s, size in samples if at_s <= now_s + AHEAD_S}):
+        last_by_day[_day_within(at_s, first=today - DAYS - 1, last=today)] = at_s, size
+    return list(last_by_day.values())
 
 
 def daily(samples: Iterable[Sample], now_s: int) -> list[int]:
     """The size at the end of each of the last DAYS days, and today. The list is shorter if the samples begin later."""
-    today, sizes = now_s // DAY_S, list[int]()
-    by_day = {max(today - DAYS, min(at_s // DAY_S, today)): size for at_s, size in merged(samples, now_s)}
+    today = now_s // DAY_S
+    by_day = {
+        _day_within(at_s, first=today - DAYS, last=today): size for at_s, size in merged(samples, now_s)
+    }
+    sizes: list[int] = []
     for day in range(min(by_day, default=today + 1), today + 1):
         sizes.append(by_day[day] if day in by_day else sizes[-1])
     return sizes
+
+
+def _day_within(at_s: int, *, first: int, last: int) -> int:
+    """The number of the day of `at_s`. Earlier days count as the day `first`, and later days as `last`."""
+    return max(first, min(at_s // DAY_S, last))
 
 
 def growth_a_day(sizes: Sequence[int]) -> int:
@@ -89,26 +98,32 @@ def days_left(room_bytes: float, growth_bytes: int) -> int | None:
     return max(1, round(days / step) * step)
 
 
-def measured(snapshot: Snapshot) -> forecast.Stored | None:
-    """Estimate the stored data from the members that have all their copies; None while that is unreliable (GROW-1)."""
+def estimate_per_partition(snapshot: Snapshot) -> forecast.Stored | None:
+    """The bytes of data in an average partition; None while the estimate would be unreliable (GROW-1).
+
+    Only members that have all their copies are used. The result has `small` chunks, which are always stored as copies,
+    and large chunks, which are `copies` or erasure-`coded`.
+    """
     epoch = snapshot.epoch
     complete = [member.id for member in snapshot.answering if member.id not in snapshot.lacking_copies]
     reports = {member: snapshot.info(member) for member in complete if "used_bytes" in snapshot.info(member)}
-    if epoch.unsettled or moves(snapshot) or not all(map(snapshot.has_counted_misplaced, reports)):
+    is_data_moving = epoch.unsettled or bool(moves(snapshot))
+    all_scanned_for_data_to_recode = all(map(snapshot.has_counted_misplaced, reports))
+    if is_data_moving or not all_scanned_for_data_to_recode:
         return None
     if not any(map(epoch.table.partitions_of, reports)):
         return None
-    data = forecast.stored(epoch, reports)
+    data = forecast.estimate_stored(epoch, reports)
     # A chunk that is being coded is stored both as copies and as fragments, and would count twice.
-    return None if epoch.seats is not None and data.copies > RECODING_PART * data.total else data
+    return None if epoch.code is not None and data.copies > RECODING_PART * data.total else data
 
 
-def _current_samples(snapshot: Snapshot, data: forecast.Stored | None, now_s: int) -> list[Sample]:
-    """The merged samples of all members, and a new one for `data` if its size differs from the last."""
+def _current_samples(snapshot: Snapshot, per_partition: forecast.Stored | None, now_s: int) -> list[Sample]:
+    """The merged samples of all members, and a new one if the present size is known and differs from the last."""
     known = merged((sample for info in snapshot.infos.values() for sample in info.get("growth", ())), now_s)
-    if data is None:
+    if per_partition is None:
         return known
-    size = round(data.total * snapshot.epoch.table.partitions)
+    size = round(per_partition.total * snapshot.epoch.table.partitions)
     if not known:
         return [(now_s, size)]
     last_s, last_size = known[-1]
@@ -117,7 +132,7 @@ def _current_samples(snapshot: Snapshot, data: forecast.Stored | None, now_s: in
 
 def with_forecast(room: Room, snapshot: Snapshot, now_s: int) -> Room:
     """Add the sizes of the last days and, if possible, a forecast to `room`, the status of the free space."""
-    epoch, data = snapshot.epoch, measured(snapshot)
+    epoch, data = snapshot.epoch, estimate_per_partition(snapshot)
     sizes = daily(_current_samples(snapshot, data, now_s), now_s)
     room = {**room, "daily_bytes": sizes}
     if growth := growth_a_day(sizes[:-1]):  # today is not over
@@ -125,10 +140,11 @@ def with_forecast(room: Room, snapshot: Snapshot, now_s: int) -> Room:
     if data is None or not data.total:
         return room
     space_per_byte = 1.0
-    if epoch.seats is not None:
+    if (code := epoch.code) is not None:
         # The free space is counted in large, coded objects. Small ones stay copies, and so use it up faster.
-        code = epoch.seats.code
-        space_per_byte += data.small / data.total * (epoch.table.width * code.k / code.width - 1)
+        replicas, fragments_per_chunk = epoch.table.width, code.width
+        cost_of_small_byte = replicas * code.k / fragments_per_chunk  # if a byte of a coded object costs 1
+        space_per_byte += data.small / data.total * (cost_of_small_byte - 1)
     if days := days_left(room["bytes"] / space_per_byte, growth):
         room["full_in_days"] = days
         room["message"] += f"; full in about {counted(days, 'day')}"
@@ -169,9 +185,11 @@ class Sampler:
         snapshot = await self._polled()
         now_s = self._env.clocks.cautious_us() // 1_000_000
         clock_jumped_back = any(at_s > now_s + AHEAD_S for at_s, _ in self.samples)
-        if not now_s or (clock_jumped_back and self._env.now() < self._started_s + PATIENCE_S):
+        is_time_unknown = now_s == 0  # the clock has not been checked against the other peers yet
+        has_just_started = self._env.now() < self._started_s + PATIENCE_S
+        if is_time_unknown or (clock_jumped_back and has_just_started):
             return
-        samples = _current_samples(snapshot, measured(snapshot), now_s)
+        samples = _current_samples(snapshot, estimate_per_partition(snapshot), now_s)
         if samples != self.samples:
             await self._notes.keep(KEY, samples)
             self.samples = samples
@@ -179,3 +197,4 @@ class Sampler:
 
 # Former names, kept for programs that import them.
 judged = with_forecast
+measured = estimate_per_partition

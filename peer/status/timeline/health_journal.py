@@ -1,7 +1,7 @@
 """Writes changes of the cluster's health into the journal, the list of recent events that operators see.
 
 It covers the verdict (healthy, degraded or unavailable), faulty disks, wrong clocks, backups with warnings, and the
-beginning and end of recoding.
+beginning and end of *recoding*: converting stored data to a new erasure code, or back to copies.
 
 Only the living member with the lowest id does this, because each check polls all peers, and all members would write
 the same entries. If the network is partitioned, each side has one such member.
@@ -84,22 +84,21 @@ class HealthJournal:
         self._journal.note(LEVELS[verdict], RING, f"verdict_{verdict}", message)
 
     def _note_recoding(self, coding: Coding | None, epoch: tuple[int, int]) -> None:
-        """Write one entry when data must be converted to the ring's erasure code or to copies, and one at the end.
+        """Write one entry when recoding begins, and one when it ends. `epoch` is the version of the ring.
 
-        This happens once for each version of the ring, so a single put that fell back to copies gets no entries.
+        A put stores copies if too few members accept fragments, and these copies are recoded later. That is routine,
+        so no entry is written once recoding has been complete in this version of the ring.
         """
-        if (
-            coding is not None
-            and coding["part"] is not None
-            and not self._is_recoding
-            and epoch != self._recoded_epoch
-        ):
+        fraction_done = None if coding is None else coding["part"]  # None unless data waits to be recoded
+        is_news = not self._is_recoding and epoch != self._recoded_epoch
+        form = "copies" if coding is None else coding["code"] or "copies"
+        if fraction_done is not None and is_news:
             self._is_recoding = True
-            message = f"data is being stored anew as {coding['code'] or 'copies'}"
+            message = f"data is being stored anew as {form}"
             self._journal.note(INFO, REPAIR, "recoding", message)
         elif coding is None or coding["done"]:
             if self._is_recoding:
-                message = f"all large chunks are stored as {(coding and coding['code']) or 'copies'}"
+                message = f"all large chunks are stored as {form}"
                 self._journal.note(INFO, REPAIR, "recoding_over", message)
             self._is_recoding, self._recoded_epoch = False, epoch
 
@@ -115,9 +114,11 @@ class HealthJournal:
             for member in snapshot.answering
             if member.id in snapshot.disks.of_member
         }
-        disks |= snapshot.disks.others
+        disks |= snapshot.disks.others  # those that hold no member of the ring
         for place, disk in disks.items():
-            where, code = f"{place[1]} on {place[0]}", DISK_CODES.get(disk["state"])
+            machine, path = place
+            where = f"{path} on {machine}"
+            code = DISK_CODES.get(disk["state"])  # None unless the disk is faulty
             if code and self._faulty_disks.get(place) != code:
                 self._faulty_disks[place] = code
                 level: Level = ERROR if disk["state"] == "failed" else WARNING
@@ -139,6 +140,7 @@ class HealthJournal:
                 if warning["code"] not in known_codes:
                     self._journal.note(WARNING, REPAIR, warning["code"], warning["message"])
             if known_codes and not warnings:
+                # The warnings also end if the backup's disk is unplugged, and another backup takes its place.
                 state = (
                     f"is away, and {backup.covered_by} is up to date" if backup.covered_by else "works again"
                 )

@@ -3,7 +3,8 @@
 spread       how copies are spread over machines, and how many members or machines may fail
 zones        finds members whose zone in the ring is not the machine on which they run
 seatmap      where the fragments of an erasure code are placed, computed once for each epoch
-coding       the status of erasure coding: tolerated failures, usable space, and the progress of recoding
+coding       the status of erasure coding: tolerated failures, health reasons, and the summary for the API
+recoding     how far the data has been converted to the present code, and what blocks that
 reach        which peers can reach each other, and how cut links lower the tolerance
 links        the health reasons and warnings about links that are cut or lose packets
 shared_rows  finds physical disks on which several members depend

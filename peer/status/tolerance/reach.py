@@ -1,12 +1,14 @@
 """Works out which peers cannot reach each other, and how that lowers the number of machines that may fail.
 
-The input is what each member reports about its links (`peer.membership.links`). This module does no I/O.
+Each member (one peer for each disk) probes its network links to the others, and reports those that fail. A member's
+zone is its machine.
 
 REACH-1  A peer contacts the members that store the data directly; no request is forwarded. So members may stop only
-    if every remaining peer still reaches a majority of the owners of every partition, and k holders of its
-    fragments.
-REACH-2  A member of an older version reports no links, so it is assumed not to reach the members that cannot reach
-    it. If a member is behind a cut link and its report does not arrive, it may depend on any other member.
+    if every remaining peer still reaches a quorum for every partition: a majority of its copies and, with an
+    erasure code, enough fragments to decode it.
+REACH-2  Missing information is read pessimistically. A member of an older version reports no links, so it is assumed
+    not to reach the members that cannot reach it. A member behind a cut link whose report does not arrive is assumed
+    to reach nobody.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ CUT_S: Final = 6.0
 
 
 class Place(NamedTuple):
-    """Where a peer runs. Peers at one place share their network, and clients may be unable to choose among them."""
+    """Where a peer runs. A cut link of one peer counts for its whole place, because a client may get any peer there."""
 
     zone: str
     host: str
@@ -36,8 +38,8 @@ def cut_from(report: Report, least_s: float = CUT_S) -> set[str]:
 class Reach:
     """The cut links of a cluster at one moment.
 
-    `places` has the members that are up, and `reports` the reports of those that answered, both by id. A link counts
-    as cut once it has failed for `least_s`.
+    `places` has the place of each member that is up, and `reports` the reports of those that answered, both by id. A
+    link counts as cut once it has failed for `least_s`.
     """
 
     def __init__(self, places: Mapping[str, Place], reports: Mapping[str, Report], least_s: float) -> None:
@@ -50,37 +52,39 @@ class Reach:
         """The cut links that members have reported, as (source, target)."""
         self._unreported = {target for _, target in self.cuts} - reports.keys()
         """Members behind a cut link whose own reports did not arrive (REACH-2)."""
-        assumed = {
+        assumed_for_older_versions = {
             (target, source) for source, target in self.cuts if "unreached" not in reports.get(target, {})
         }
         self.unreached: dict[Place, set[str]] = {}
         """For each place, the members that its peers cannot reach, or are assumed not to reach (REACH-2)."""
-        for source, target in self.cuts | assumed:
+        for source, target in self.cuts | assumed_for_older_versions:
             self.unreached.setdefault(places[source], set()).add(target)
 
     def views(self, gone: Collection[str] = ()) -> set[frozenset[str]]:
-        """The sets of members that the remaining peers would be unable to reach if the members in `gone` stopped.
+        """For each remaining place, the set of members that it could not reach if the members in `gone` stopped.
 
-        Peers see the network differently, so there can be several sets. The cluster must work without each of them.
+        `gone` itself is always among the sets. Stopping is safe if the cluster survives the loss of any one set.
         """
-        remaining = {place for member, place in self.places.items() if member not in gone}
-        # A remaining member without a report may reach nobody (REACH-2).
-        worst_case = frozenset(self.places if self._unreported.difference(gone) else gone)
-        return {
-            frozenset(gone),
-            worst_case,
-            *(frozenset({*gone, *self.unreached.get(place, ())}) for place in remaining),
-        }
+        stopped = frozenset(gone)
+        remaining_places = {place for member, place in self.places.items() if member not in stopped}
+        views = {stopped} | {stopped.union(self.unreached.get(place, ())) for place in remaining_places}
+        if self._unreported - stopped:  # a member remains that is assumed to reach nobody (REACH-2)
+            views.add(frozenset(self.places.keys()))
+        return views
 
     def margin(self, spread: Spread, unusable: Iterable[str]) -> Margin:
-        """Which machines may fail, from the viewpoint of every peer that would remain (REACH-1).
+        """How many machines may fail, and which must not, if every remaining peer is to reach its quorums (REACH-1).
 
-        The `unusable` members have failed already. The number of machines may be too low, but is never too high.
+        `spread` knows where the data is, and answers the same question for a network without cuts. The `unusable`
+        members have failed already. The number of machines may be too low, but is never too high.
         """
-        machines, needed = spread.margin(unusable := frozenset(unusable))
-        worst_cases = {self.places[member]: set(self.places) for member in self._unreported}
-        for place, unreached in (self.unreached | worst_cases).items():
-            local = spread.margin(unusable | unreached)
-            # If the machine of this place fails, what its peers could reach no longer matters.
-            machines, needed = min(machines, max(0, local.machines)), needed | (local.needed - {place.zone})
-        return Margin(machines, needed)
+        failed = frozenset(unusable)
+        may_fail, must_not_fail = spread.margin(failed)
+        reaching_nobody = {self.places[member]: set(self.places.keys()) for member in self._unreported}
+        for place, unreached in (self.unreached | reaching_nobody).items():
+            may_fail_here, must_not_fail_here = spread.margin(failed | unreached)
+            # A negative number means that a quorum is lost already. If that is so only at this place, it counts as 0.
+            may_fail = min(may_fail, max(0, may_fail_here))
+            # A place does not need its own machine: if that fails, no peer is left there.
+            must_not_fail |= must_not_fail_here - {place.zone}
+        return Margin(machines=may_fail, needed=must_not_fail)

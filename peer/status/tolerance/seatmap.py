@@ -5,7 +5,7 @@ Each partition has *owners*, which keep its metadata and small chunks as copies.
 are enough to read a chunk.
 
 Status asks about failures far more often than the ring changes. So partitions with the same members are grouped once
-for each epoch, and `coding` evaluates the groups instead of thousands of partitions. This module does no I/O.
+for each epoch, and each question checks the groups instead of thousands of partitions.
 """
 
 from __future__ import annotations
@@ -19,32 +19,42 @@ from peer.status.capacity import forecast
 from peer.status.tolerance.spread import Spread
 from ring.epoch import Epoch
 
+OwnerSets = tuple[tuple[str, ...], ...]
+"""The owners of a partition: one set of member ids, or during a ring change the old set and the new set."""
+
 
 class SeatMap:
-    """The placement of one epoch. Each `Spread` in it computes the failures that one kind of data tolerates.
+    """The placement of one epoch, with a `Spread` for each kind of data.
+
+    A `Spread` has sets of members, each of which needs a quorum: `least` of its members, or by default a majority.
+    It computes how many more members or machines may fail.
 
     Without a code, `k` and `width` are 0, and no partition lacks a holder.
     """
 
     def __init__(self, epoch: Epoch, owners_of: Callable[[int], Owners]) -> None:
         self._epoch = epoch
+        # `everybody` includes the members that a ring change under way removes.
         self._zones = {member.id: member.zone for member in (*epoch.everybody, *epoch.members)}
         self.k, self.width = (epoch.code.k, epoch.code.width) if epoch.code else (0, 0)
-        self._holders_by_owners: dict[tuple[tuple[str, ...], ...], Counter[frozenset[str]]] = {}
+        self._holders_by_owners: dict[OwnerSets, Counter[frozenset[str]]] = {}
         """For each combination of owners, how many of its partitions have each set of holders."""
         for partition, row in enumerate(epoch.seats.rows if epoch.seats else ()):
             counts = self._holders_by_owners.setdefault(owners_of(partition).sets, Counter())
-            counts[frozenset(filter(None, row))] += 1
+            counts[frozenset(filter(None, row))] += 1  # a vacant seat is None
         holder_sets = (holders for counts in self._holders_by_owners.values() for holders in counts)
-        self.spread = Spread(holder_sets, self._zones, self.k)
+        self.spread = Spread(holder_sets, self._zones, least=self.k)
         """The spread of the fragments."""
-        # A cached bound method would form a reference cycle.
         self.as_copies = lru_cache(maxsize=2)(partial(_count_stored_as_copies, epoch))
+        """A cached `_count_stored_as_copies`. It is no method, because caching one would form a reference cycle."""
 
     @cached_property
     def copies(self) -> Spread:
-        """The spread of the chunks that are stored as copies. One good copy is enough to read them."""
-        return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, 1)
+        """The spread of the chunks that are stored as copies. One good copy is enough to read them.
+
+        During a ring change the old owners count, because the new ones may not have the chunks yet.
+        """
+        return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, least=1)
 
     @cached_property
     def heads(self) -> Spread:
@@ -60,7 +70,7 @@ class SeatMap:
     @cached_property
     def offer(self) -> str:
         """The suggestion to raise the number of replicas to five; "" if that would not help."""
-        return forecast.offer(self._epoch)
+        return forecast.suggest_five_replicas(self._epoch)
 
     def hit(self, owners: Owners, short: frozenset[str], absent: frozenset[str]) -> tuple[int, int]:
         """Count the partitions of these `owners` that failures affect.
@@ -72,17 +82,21 @@ class SeatMap:
         for holders, partitions in self._holders_by_owners.get(owners.sets, {}).items():
             if len(holders) < self.width or not short.isdisjoint(holders):
                 degraded += partitions
-                unreadable += partitions * (len(holders - absent) < self.k)
+                if len(holders - absent) < self.k:
+                    unreadable += partitions
         return degraded, unreadable
 
     def unreadable(self, absent: frozenset[str]) -> int:
         """How many partitions have fewer than k holders without the `absent` members."""
         seats = self._epoch.seats
-        return 0 if seats is None or self.spread.spare(absent) >= 0 else seats.unreadable(absent)
+        if seats is None:
+            return 0
+        all_keep_k_holders = self.spread.spare(absent) >= 0  # much faster than counting
+        return 0 if all_keep_k_holders else seats.unreadable(absent)
 
 
 def _count_stored_as_copies(epoch: Epoch, refusing: frozenset[str]) -> int:
-    """How many partitions store new data as copies, because too few holders accept fragments (FRAG-2)."""
+    """How many partitions store new data as copies, because too few holders accept fragments if `refusing` do not."""
     rows = epoch.seats.rows if epoch.seats else ()
     # A row lists the holders of one partition. Many rows are equal, so each distinct row is checked only once.
     example_partition = {row: partition for partition, row in enumerate(rows)}
@@ -92,4 +106,4 @@ def _count_stored_as_copies(epoch: Epoch, refusing: frozenset[str]) -> int:
         )
         for row, partition in example_partition.items()
     }
-    return sum(map(has_too_few.__getitem__, rows))
+    return sum(has_too_few[row] for row in rows)

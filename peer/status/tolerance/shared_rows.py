@@ -47,28 +47,32 @@ def find_shared_disks(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:
 
 
 def _shared_disks(snapshot: Snapshot) -> list[SharedDisk]:
-    paths_by_disk: dict[tuple[str, str], dict[str, str]] = {}
+    # A member that shares its disk reports the path of another member on it. That path identifies the disk.
+    other_path_of = snapshot.disks.shares
+    path_of: dict[str, str] = {}
+    members_by_disk: dict[tuple[str, str], set[str]] = {}
     for member in snapshot.living:
         if disk := snapshot.disks.of_member.get(member.id):
-            # A member that shares a disk reports the path of another member on it. That path identifies the disk.
-            disk_key = snapshot.disks.shares.get(member.id, disk["path"])
-            paths_by_disk.setdefault((member.zone, disk_key), {})[member.id] = disk["path"]
+            path_of[member.id] = disk["path"]
+            disk_key = member.zone, other_path_of.get(member.id, disk["path"])
+            members_by_disk.setdefault(disk_key, set()).add(member.id)
     return [
-        SharedDisk(machine, sorted(paths.values()), set(paths))
-        for (machine, _), paths in paths_by_disk.items()
-        if not snapshot.disks.shares.keys().isdisjoint(paths) and len(paths) > 1
+        SharedDisk(machine, sorted(path_of[member] for member in members), members)
+        for (machine, _), members in members_by_disk.items()
+        if len(members) > 1 and any(member in other_path_of for member in members)
     ]
 
 
 def _shared_rows(snapshot: Snapshot) -> list[SharedRows]:
-    """The disks with the databases of several members. Members do not report a disk that is marked as a mirror."""
+    """The disks that hold a database apart from its data directory, and on which several members depend."""
     disks: dict[str, SharedRows] = {}
     for member in snapshot.living:
-        file_system, path = snapshot.info(member.id).get("rows_apart") or ("", "")
+        # This is None if the database is on the member's own disk, or on one that the operator marked as mirrored.
+        separate_database_disk = snapshot.info(member.id).get("rows_apart")
+        file_system, path = separate_database_disk or ("", "")
         if file_system:
-            disks.setdefault(file_system, SharedRows(member.zone or member.name, path, set())).members.add(
-                member.id
-            )
+            shared = disks.setdefault(file_system, SharedRows(member.zone or member.name, path, set()))
+            shared.members.add(member.id)
     # A member whose data directory is on such a disk depends on it, too.
     for member in snapshot.living:
         if disk := disks.get(snapshot.info(member.id).get("file_system", "")):

@@ -2,8 +2,8 @@
 
 Each partition of the data is stored on a few members, its *owners*, and needs a majority of them. Counting the
 living peers is not enough: two of three copies may be on one machine, and a dead disk affects only its own
-partitions. So this module checks every distinct set of owners. A machine is what the ring calls a zone. The module
-does no I/O.
+partitions. So this module checks every distinct set of owners. A member is one disk, and its zone in the ring
+is its machine. Two functions at the end word a caveat about permanent losses.
 """
 
 from __future__ import annotations
@@ -16,24 +16,8 @@ from peer.base.words import counted
 from ring.epoch import Epoch
 
 
-def permanent_loss_remark(epoch: Epoch, absent: Collection[str], may_fail: int, noun: str = "disk") -> str:
-    """A clause such as "only 1 disk may be lost for good"; "" if all `may_fail` members may be lost permanently.
-
-    To replace a lost member, the ring needs a majority of its voters, the members that decide on ring changes
-    (LOSS-1). So fewer members may be lost permanently than may be down for a while. `absent` are down already.
-    """
-    voters = epoch.voters()
-    return fewer(max(0, sum(voter not in absent for voter in voters) - len(voters) // 2 - 1), may_fail, noun)
-
-
-def fewer(survived: int, may_fail: int, noun: str) -> str:
-    """A clause such as "only 1 disk may be lost for good"; "" unless `survived` is less than `may_fail`."""
-    subject = f"only {counted(survived, noun)}" if survived else f"no further {noun}"
-    return f"{subject} may be lost for good" if survived < may_fail else ""
-
-
 class Margin(NamedTuple):
-    """Which machines may fail while every partition keeps enough usable owners."""
+    """How many machines may fail, and which must not, if every partition is to keep enough usable owners."""
 
     machines: int
     """This many machines may fail, whichever they are; -1 if a partition has too few owners already."""
@@ -53,6 +37,7 @@ class Spread:
         self._sets = {frozenset(owners) for owners in sets}
         self._machine_of = machine_of
         self._cache: dict[frozenset[str], tuple[Margin, int]] = {}
+        """The results of `margin` and `spare`, by the set of failed owners."""
         self.owners = frozenset().union(*self._sets)
         self.machines = frozenset(machine_of[owner] for owner in self.owners)
         """The machines that own at least one partition."""
@@ -104,5 +89,26 @@ class Spread:
         return Margin(may_fail, frozenset(needed))
 
 
+def permanent_loss_remark(epoch: Epoch, absent: Collection[str], may_fail: int, noun: str = "disk") -> str:
+    """The `loss_limit_clause` for a ring in which `may_fail` members may fail, and the `absent` ones are down already.
+
+    To replace a lost member, the ring needs a majority of its voters, the members that decide on ring changes
+    (LOSS-1). So fewer members may be lost permanently than may be down for a while.
+    """
+    voters = epoch.voters()
+    present, majority = sum(voter not in absent for voter in voters), len(voters) // 2 + 1
+    return loss_limit_clause(max(0, present - majority), may_fail, noun)
+
+
+def loss_limit_clause(survived: int, may_fail: int, noun: str) -> str:
+    """A clause such as "only 1 disk may be lost for good", where `survived` is the number of permanent losses allowed.
+
+    The result is "" unless that is less than `may_fail`, the number of members that may be down for a while.
+    """
+    subject = f"only {counted(survived, noun)}" if survived else f"no further {noun}"
+    return f"{subject} may be lost for good" if survived < may_fail else ""
+
+
 # Former names, kept for programs that import them.
 for_good = permanent_loss_remark
+fewer = loss_limit_clause

@@ -52,19 +52,21 @@ def reports(epoch: Epoch, small: int = 0, copies: int = 0, coded: int = 0) -> di
 
 
 def stored(epoch: Epoch, **sizes: int) -> Stored:
-    return forecast.stored(epoch, reports(epoch, **sizes))
+    return forecast.estimate_stored(epoch, reports(epoch, **sizes))
 
 
 def written(base: Epoch, wanted: Epoch, **sizes: int) -> Any:
-    gains = forecast.writes(base, wanted, stored(base, **sizes)).gains
+    gains = forecast.estimate_writes(base, wanted, stored(base, **sizes)).gains
     return pytest.approx(sum(one["bytes"] for one in gains), rel=0.02)
 
 
 def test_the_data_is_inferred_from_the_members_that_answer() -> None:
     epoch = ring(3, 4, "4+2")
     some = dict(list(reports(epoch, small=TB, copies=2 * TB, coded=8 * TB).items())[:5])
-    assert [256 * size for size in forecast.stored(epoch, some)[:3]] == pytest.approx([TB, 2 * TB, 8 * TB])
-    assert forecast.stored(epoch, {}) == Stored(0, 0, 0)
+    assert [256 * size for size in forecast.estimate_stored(epoch, some)[:3]] == pytest.approx(
+        [TB, 2 * TB, 8 * TB]
+    )
+    assert forecast.estimate_stored(epoch, {}) == Stored(0, 0, 0)
 
 
 def test_what_is_not_known_is_not_taken_for_less_than_it_is() -> None:
@@ -74,7 +76,7 @@ def test_what_is_not_known_is_not_taken_for_less_than_it_is() -> None:
         coding = one["healing"]["coding"]
         coding |= {"looked": False, "copy_bytes": 0, "moving_bytes": coding["held_bytes"]}
     for now in (epoch, with_code(epoch, None)):
-        data = forecast.stored(now, told)
+        data = forecast.estimate_stored(now, told)
         assert 256 * data.copies == pytest.approx(2 * TB)
         assert 8 * TB <= 256 * data.coded <= 12.01 * TB
 
@@ -86,16 +88,16 @@ def test_data_that_is_being_recoded_counts_with_its_own_size() -> None:
         coding = one["healing"]["coding"]
         coding |= {"moving_bytes": coding["held_bytes"], "data_bytes": coding["held_bytes"] // 2}
     for code in (Code(4, 2), None):
-        assert 256 * forecast.stored(with_code(before, code), told).coded == pytest.approx(8 * TB)
+        assert 256 * forecast.estimate_stored(with_code(before, code), told).coded == pytest.approx(8 * TB)
 
 
 def test_a_disk_that_holds_less_than_its_weight_limits_the_plan() -> None:
     coded = ring(3, 1, "2+1")
     told, plain = reports(coded, coded=7 * TB), with_code(coded, None)
-    forecast.refuse_overfull(coded, plain, forecast.stored(coded, told))
+    forecast.refuse_overfull(coded, plain, forecast.estimate_stored(coded, told))
     told[coded.members[0].id]["storage"] = {"room_bytes": 6 * TB}
-    data = forecast.stored(coded, told)
-    assert forecast.terms(coded, data)["usable_bytes"] == pytest.approx(12 * TB, rel=0.01)
+    data = forecast.estimate_stored(coded, told)
+    assert forecast.space_and_safety(coded, data)["usable_bytes"] == pytest.approx(12 * TB, rel=0.01)
     with pytest.raises(ChangeRefused, match=f"{coded.members[0].name} would be 117 % full"):
         forecast.refuse_overfull(coded, plain, data)
 
@@ -106,7 +108,7 @@ def test_each_change_of_code_writes_what_it_must() -> None:
     assert written(coded, with_code(coded, Code(4, 3)), small=TB, coded=8 * TB).expected < 4 * TB
     assert written(coded, with_code(coded, Code(2, 2)), small=TB, coded=8 * TB) == 16 * TB
     assert written(coded, with_code(coded, None), small=TB, coded=8 * TB) == 24 * TB
-    assert forecast.writes(coded, coded, stored(coded, coded=TB)) == (0, [])
+    assert forecast.estimate_writes(coded, coded, stored(coded, coded=TB)) == (0, [])
 
 
 def test_a_drain_moves_what_the_member_holds_and_a_further_replica_only_the_small_chunks() -> None:
@@ -115,7 +117,7 @@ def test_a_drain_moves_what_the_member_holds_and_a_further_replica_only_the_smal
     leaver = coded.members[0].id
     wanted = drained(coded, leaver)
     assert written(coded, wanted, **sizes) == reports(coded, **sizes)[leaver]["used_bytes"]
-    gains = forecast.writes(coded, wanted, stored(coded, **sizes)).gains
+    gains = forecast.estimate_writes(coded, wanted, stored(coded, **sizes)).gains
     seats = Counter({one["id"]: one["fragments"] for one in gains})
     assert seats == Counter(sum(wanted.seats.rows, ())) - Counter(sum(coded.seats.rows, ()))
     assert written(coded, with_replicas(coded, 4), **sizes) == TB
@@ -146,7 +148,7 @@ def test_a_code_is_refused_if_the_data_would_not_fit_but_never_if_it_needs_less(
     ],
 )
 def test_the_terms_of_a_ring(shape: tuple[int, int, str], code: str, usable_tb: float, survives: str) -> None:
-    terms = forecast.terms(ring(*shape), Stored(0, 0, 0))
+    terms = forecast.space_and_safety(ring(*shape), Stored(0, 0, 0))
     assert (terms["code"], terms["survives"]) == (code, survives)
     assert terms["usable_bytes"] == pytest.approx(usable_tb * TB, rel=0.03)
 
