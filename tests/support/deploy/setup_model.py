@@ -257,7 +257,7 @@ class Edges:
                 "observe_cluster": self._cluster,
                 "observe_place": self._look,
                 "check_takeover": self._check_takeover,
-                "compare": lambda *_: Comparison(Verdict([], [])),
+                "compare": lambda *_, **__: Comparison(Verdict([], [])),
                 "choose_target": lambda kit, *_: (self._newest(kit), Verdict([], [])),
                 "coverage_caveats": lambda *_, **__: [],
                 "opened_target": self._opened,
@@ -468,7 +468,7 @@ class Edges:
             return 0
 
         return SimpleNamespace(
-            prepare=lambda *_: None, size=0, run=restore, is_finished=True, is_refused=False
+            prepare=lambda **_: None, size=0, run=restore, is_finished=True, is_refused=False
         )
 
     def _check_takeover(self, medium: Medium, *_) -> str:

@@ -21,6 +21,7 @@ options    reads, converts and edits the options of `atoll serve` in atoll.toml
 Decide, without I/O:
 rules      decides the task, address, zone, drill phase and keys, and what --backup does
 kit_rules  decides whether and where a kit is written, and which old kits the user must keep
+left_out   updates the saved warnings about data that a restored cluster lacks
 plan       applies the rules to compute the options, secrets and kit that the machine should have
 
 Report and apply:

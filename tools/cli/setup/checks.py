@@ -1,8 +1,11 @@
 """The preflight checks of `atoll setup`, which run before it changes anything (SETUP-1).
 
 They cover the machine, its disks and options, the backup's location, and the path of the recovery kit (the file with
-the cluster's keys). This module also predicts the ring that will result, so that setup can show its capacity and fault
-tolerance in advance.
+the cluster's keys). This module also predicts the resulting *ring*, the cluster's disks and the placement of data on
+them, so that setup can show capacity and fault tolerance in advance.
+
+`plan.input_kit` is the kit that the run started from, and `plan.kit` the new one. A *drill* is a cluster that was restored
+as a test, and sends no alerts. The option `trial` marks a test installation, whose directories may share a disk.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ class Preflight:
         self._check_machine()
         if plan.task is Task.JOIN and ring is None:
             self.ring = self._ring_to_join()
-        if self.ring and self.ring.format_level > READS:
+        if self.ring and self.ring.format_level > READS:  # READS is the newest format that this version reads
             raise Conflict(
                 "the cluster's format is newer than this version of Atoll; install the others' version"
             )
@@ -92,7 +95,7 @@ class Preflight:
     @property
     def _has_other_machines(self) -> bool:
         hosts = {member.host for member in self.ring.members} if self.ring else set()
-        machines = self._plan.base_kit.machines if self._plan.task is Task.REINSTALL else {}
+        machines = self._plan.input_kit.machines if self._plan.task is Task.REINSTALL else {}
         return bool(self._plan.options.get("join")) or len(hosts) > 1 or len(machines) > 1
 
     def _check_machine(self) -> None:
@@ -101,9 +104,8 @@ class Preflight:
             raise Invalid(
                 f"the clock shows {time.strftime('%Y-%m-%d')}; set it, as with `timedatectl set-ntp true`"
             )
-        if service["ExecStart"] and (
-            service["User"] != system.USER or "atoll serve ;" not in service["ExecStart"]
-        ):
+        has_no_arguments = "atoll serve ;" in service["ExecStart"]  # systemd ends the command line with " ;"
+        if service["ExecStart"] and not (has_no_arguments and service["User"] == system.USER):
             raise Conflict(
                 f"{service['FragmentPath']} does not run a plain `atoll serve` as the user {system.USER};"
                 f" move its options to {plan.host.config_file}, remove it, and run `systemctl daemon-reload`"
@@ -118,7 +120,8 @@ class Preflight:
     def _ring_to_join(self) -> Epoch:
         """Fetch the ring of the cluster that this machine is to join, which also shows that it is reachable."""
         plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
-        namesake_address = None if plan.may_share_zone else plan.base_kit.machines.get(plan.host.name)
+        # A machine's zone is named after it, and two machines may share a zone only if that was chosen with --zone.
+        namesake_address = None if plan.has_chosen_zone else plan.input_kit.machines.get(plan.host.name)
         if namesake_address and not self.is_running and fetch_ring([namesake_address], keys):
             raise Conflict(
                 f"the cluster has a machine named {plan.host.name} already;"
@@ -153,7 +156,7 @@ class Preflight:
             must_be_healthy = disk.path in added and self._plan.task is not Task.REINSTALL
             if scans[disk.path].in_use or (disk.problem and must_be_healthy):
                 raise Invalid(disk.message)
-            if disk.problem or disk.shares:
+            if disk.problem or disk.shares:  # `shares`: another directory is on the same physical disk
                 self._warn(disk.message or disk.warning)
         return disk_plan
 
@@ -171,7 +174,7 @@ class Preflight:
             trial=bool(configured.get("trial")),
             code=parse_code(configured.get("code")),
             state=system.STATE,
-            forces_zone=plan.may_share_zone,
+            forces_zone=plan.has_chosen_zone,
         )
 
     @property
@@ -184,9 +187,10 @@ class Preflight:
         system.refuse_hidden(path, "mount the disk below /mnt")
         location = location_of(path)
         mount = location.mount
+        fstab_mount = location.listed_mount  # where /etc/fstab mounts the disk of `path`, or ""
         fstab_name = str(mount).replace(" ", r"\040")
         if mount == Path("/"):
-            looks_unmounted = location.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
+            looks_unmounted = fstab_mount.strip("/") or re.match("/(mnt|media)/", str(path))
             if (needs_own_disk or looks_unmounted) and not self._is_lenient:
                 problem = (
                     "is on the system's disk"
@@ -196,7 +200,7 @@ class Preflight:
                 raise Invalid(f"{path} {problem}; {_MOUNT_ADVICE}")
             key_note = ", beside the master key" if MASTER in self._plan.kit.secrets else ""
             self._warn(f"{path} is on the system's disk{key_note}, and would not survive a reinstallation")
-        elif Path(location.listed_mount) == mount:  # it is in /etc/fstab
+        elif Path(fstab_mount) == mount:
             if not _has_safe_mount_options(fstab_name):
                 self._warn(f"give {mount} the options defaults,nofail in {FSTAB}, so that each reboot works")
         elif not (
@@ -247,7 +251,8 @@ class Preflight:
             for peer in self.new_peers
         ]
         if self.ring is None:
-            is_new_cluster = members and not self._plan.host.member_dir
+            has_cluster_disk = self._plan.host.member_dir is not None
+            is_new_cluster = members and not has_cluster_disk
             return first_epoch(self.new_peers[0], code, members) if is_new_cluster else None
         ring = balanced_ring(self.ring)
         if self._plan.changes_zone:
@@ -266,33 +271,39 @@ class Preflight:
         self._check_mount(folder, needs_own_disk=False)
         if shares_disk(folder, self.directories) and not self._plan.options.get("trial"):
             problem = f"{folder} is on one of Atoll's disks, and would be lost with it"
+            # Refuse if the disk or the backup is new. An arrangement that already exists gets only a warning.
             if self.new_peers or not (folder.is_dir() and any(folder.iterdir())):
                 raise Invalid(f"{problem}; choose another disk")
-            self._warn(f"{problem}; add a backup on another disk")  # both are in use, so only warn
+            self._warn(f"{problem}; add a backup on another disk")
         if not folder.parent.is_dir():
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
 
     def check_replaceable(self, used_folders: Collection[str]) -> None:
-        """Refuse a new directory on a disk that could not be replaced while the service runs (see `system.is_pinned`).
-        If the disk is already in use, only warn."""
+        """Check that the service's disks can be replaced while it runs. A disk that is mounted directly below / cannot:
+        it is *pinned*, which means that the service keeps it open after `umount`. `used_folders` are the backup folders
+        from earlier runs."""
+        is_used_by_pinned_mount: dict[Path, bool] = {}
+        for path, is_used in self._is_used_by_directory(used_folders).items():
+            with suppress(OSError):  # a disk that has failed
+                if system.is_pinned(mount := system.mount_point(location_of(path))):
+                    is_used_by_pinned_mount[mount] = is_used_by_pinned_mount.get(mount) or is_used
+        for mount, is_used in is_used_by_pinned_mount.items():
+            if not (is_used or self._is_lenient):
+                raise Invalid(messages.pinned_mount_text(mount, is_refused=True))
+            self._warn(messages.pinned_mount_text(mount, is_refused=False))
+
+    def _is_used_by_directory(self, used_folders: Collection[str]) -> dict[Path, bool]:
+        """For each directory that the service will write to, whether it was already in use before this run."""
         plan, host = self._plan, self._plan.host
-        in_use = {
+        is_used = {
             path: bool(scan.member) or (host.is_installed and path in host.configured_dirs)
             for path, scan in host.disks.items()
         }
-        if rows := plan.options.get("rows"):
-            in_use[Path(rows)] = bool(host.member_dir)
+        if metadata_dir := plan.options.get("rows"):
+            is_used[Path(metadata_dir)] = host.member_dir is not None
         for folder in plan.state.folders:
-            in_use[Path(folder)] = folder in used_folders or os.path.exists(Path(folder, marks.MARKER))
-        pinned: dict[Path, bool] = {}
-        for path, is_used in in_use.items():
-            with suppress(OSError):  # a disk that has failed
-                if system.is_pinned(mount := system.mount_point(location_of(path))):
-                    pinned[mount] = pinned.get(mount) or is_used
-        for mount, is_used in pinned.items():
-            if not (is_used or self._is_lenient):
-                raise Invalid(messages.pinned_mount_text(mount, is_in_use=False))
-            self._warn(messages.pinned_mount_text(mount, is_in_use=True))
+            is_used[Path(folder)] = folder in used_folders or os.path.exists(Path(folder, marks.MARKER))
+        return is_used
 
     def check_kit(self) -> None:
         """Check that the kit can be written, is private, and is not stored with the data that its keys protect."""
@@ -370,10 +381,12 @@ async def _probe_folder(folder: Path) -> None:
 def refuse_if_old_cluster_runs(plan: SetupPlan, drill_flag: bool | None) -> None:
     """Refuse to restore a kit's cluster, or take over its backup, while that cluster still answers. With --drill, which
     only reads the backup, it may keep running."""
-    kit = plan.base_kit
+    if drill_flag:
+        return
+    kit, old_addresses = plan.input_kit, plan.state.former
+    # `earlier_keys` has entries of the form NAME=KEY. A restored cluster's kit keeps the old cluster's keys there.
     keys = kit.keys(CLUSTER) + [key.partition("=")[2] for key in kit.earlier_keys if key.startswith(CLUSTER)]
-    # `state.former` has the addresses of the old cluster's machines.
-    for address in () if drill_flag else plan.state.former:
+    for address in old_addresses:
         if (ring := fetch_ring([address], keys)) and ring.cluster_id != plan.host.cluster:
             invite = messages.INVITE_COMMAND.format(address.rpartition(":")[0])
             raise Conflict(
@@ -384,6 +397,7 @@ def refuse_if_old_cluster_runs(plan: SetupPlan, drill_flag: bool | None) -> None
 
 def usable_capacity(ring: Epoch) -> int:
     """The bytes of large objects that fit into the ring if its disks are empty."""
+    # A member's weight is the size of its disk, and the floor is the space that Atoll keeps free.
     free = {
         member.id: int(member.weight * (1 - RESERVED_FRACTION)) - floor_bytes(member.weight)
         for member in ring.members
@@ -393,7 +407,8 @@ def usable_capacity(ring: Epoch) -> int:
 
 def balanced_ring(ring: Epoch) -> Epoch:
     """Return the ring as it will be when all data has moved."""
-    ring = completed(ring) if ring.kind == "joint" else ring
+    if ring.kind == "joint":  # a change of the ring is under way
+        ring = completed(ring)
     for _ in range(MAX_REBALANCE_STEPS):
         previous, ring = ring, rebalanced(ring)
         if ring is previous:

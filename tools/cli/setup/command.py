@@ -1,8 +1,10 @@
 """The command `atoll setup`: its flags, and the sequence of plan, questions, confirmation and changes.
 
 --from names a *kit*, a text file with a cluster's keys. That is either a recovery kit, to reinstall a machine or
-restore a backup, or an invitation, which --invite prints so that a further machine can join. A *drill* is a trial
-restore that leaves the backup and alerts to the old cluster.
+restore a backup, or an invitation, which --invite prints so that a further machine can join.
+
+A restored cluster starts as a *drill*: a test, during which the old cluster may keep running. A drill only reads the
+backup, and sends no alerts. With --no-drill the new cluster replaces the old one, and begins to write the backup.
 """
 
 from __future__ import annotations
@@ -119,7 +121,7 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
             raise Invalid(
                 "setup needs systemd, which does not run here; see `atoll serve`, or docs/containers.md"
             )
-        system.refuse_hidden_program()
+        system.refuse_hidden_program()  # the service's sandbox must be able to reach this program
     os.umask(0o022)
     given_kit = None if source is None else kits.read(source)
     with nullcontext() if dry_run else system.lock():
@@ -200,10 +202,13 @@ def _start_plan(
         _remember_kit(plan, Path(source).resolve())
     # Two clusters must not write one backup. So the old cluster has to be down for a real restore, or to end a drill.
     starts_restore = plan.task is Task.RESTORE and not plan.is_repeated
-    if starts_restore or plan.work.resumes or (plan.state.drill and answers.drill is False):
+    ends_drill = plan.state.drill and answers.drill is False  # None means that neither flag was given
+    was_ending_drill = plan.state.is_drill_ending  # an interrupted run has begun to
+    if starts_restore or ends_drill or was_ending_drill:
         checks.refuse_if_old_cluster_runs(plan, answers.drill)
-    ends_reinstalled_drill = answers.drill is False and plan.state.drill and not plan.state.former
-    if plan.base_kit.drill and (starts_restore or ends_reinstalled_drill):
+    # A drill's kit does not list the old cluster's machines. The saved state does, unless a reinstallation erased it.
+    is_kit_of_drill, old_machines = plan.input_kit.drill, plan.state.former
+    if is_kit_of_drill and (starts_restore or (ends_drill and not old_machines)):
         plan.warnings.append(
             "this is the kit of a drill, so setup cannot see whether the real cluster still runs, or has a newer backup"
             " elsewhere; the real kit names all its backups"
@@ -214,7 +219,7 @@ def _start_plan(
 def _remember_kit(plan: SetupPlan, path: Path) -> None:
     """Record the kit's path, so that setup can later remind the user to move it off this machine."""
     plan.state.kits = list(dict.fromkeys((*plan.state.kits, str(path))))
-    if path.stat().st_mode & 0o044:
+    if path.stat().st_mode & (stat.S_IRGRP | stat.S_IROTH):
         plan.warnings.append(f"others may be able to read the keys in {path}; run `chmod 600` on it")
 
 
@@ -236,11 +241,17 @@ def _answers_from_flags(
     )
     answers.kit = answers.kit and answers.kit.expanduser().absolute()
     if alert:
-        secrets["alert"] = receivers(alert)
-    if answers.identity:
-        for_identities(text := read_input(answers.identity))
-        answers.identity = "\n".join(line for line in text.strip().splitlines() if not line.startswith("#"))
+        answers.secrets["alert"] = receivers(alert)
+    if answers.identity:  # so far the name of a file
+        answers.identity = _read_private_key(answers.identity)
     return answers
+
+
+def _read_private_key(file: str) -> str:
+    """Return the private key of a backup, without the file's comments."""
+    text = read_input(file)
+    for_identities(text)  # raises unless it is a valid key
+    return "\n".join(line for line in text.strip().splitlines() if not line.startswith("#"))
 
 
 def _invite() -> int:
@@ -255,14 +266,16 @@ def _invite() -> int:
     if is_loopback(host.peer.advertised_host):
         raise Conflict("other machines cannot reach this one; change that with `atoll setup --name ITS-NAME`")
     if host.unreadable:
-        raise Conflict(f"this machine cannot read its {min(host.unreadable)}; run `atoll setup` here first")
+        secret_name = min(host.unreadable)
+        raise Conflict(f"this machine cannot read its {secret_name}; run `atoll setup` here first")
     if sys.stdout.isatty():
         raise Invalid(
             f"an invitation holds keys, and is not shown. On the new machine, run:\n{INVITE_COMMAND.format(host.name)}"
         )
-    if stat.S_ISREG(os.fstat(1).st_mode):
+    if stat.S_ISREG(os.fstat(1).st_mode):  # standard output is redirected to a file
         os.fchmod(1, 0o600)
-    # If a command supplies the master key, the new machine gets that command instead of the key.
+    # A machine needs no root key, the administrator's, to join. If a command supplies the master key, which encrypts
+    # the data, the new machine gets that command instead.
     withheld = (ROOT, MASTER) if KEY_COMMAND in host.options else (ROOT,)
     with host.client() as client:
         invitation = Kit(INVITATION, str(date.today()), host.cluster, machine_addresses(client))

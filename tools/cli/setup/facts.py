@@ -12,6 +12,7 @@ import os
 import re
 import secrets
 import socket
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,7 +35,7 @@ from tools.cli.setup import kit as kits
 from tools.cli.setup import system
 from tools.cli.setup.host import Host, machine_addresses
 from tools.cli.setup.kit import CLUSTER, MASTER, ROOT, Kit, KitTarget
-from tools.cli.setup.options import SECRET_FILES
+from tools.cli.setup.options import PATH_OPTIONS, SECRET_FILES
 from tools.cli.setup.state import SetupState
 from tools.clikit.local_peer import local_client
 
@@ -57,13 +58,11 @@ class Facts:
     fresh_backup_key: tuple[str, str]
     """A newly generated (private, public) key pair, in case the plan adds a backup."""
     existing_files: frozenset[str] = frozenset()
-    """Which of the relevant paths exist: the master key's file, files that the kits' options name, and names for a new
-    kit."""
-    own_addresses: frozenset[str] = frozenset()
-    """The peer addresses in the kits that point to this machine."""
-    addresses: frozenset[str] = frozenset()
-    """Which of two IP addresses this machine has now: that of --advertise, and the one that it has advertised so
-    far."""
+    """The files that exist, of those that the plan asks about (see `_paths_of_interest`)."""
+    kit_addresses_here: frozenset[str] = frozenset()
+    """Of the machine addresses that the two kits list, those that point to this machine."""
+    present_ips: frozenset[str] = frozenset()
+    """Has the IP address given as --advertise, and the one advertised so far, each only if this machine has it now."""
     hostname: str = ""
 
 
@@ -74,7 +73,7 @@ class ClusterFacts:
     backups: Mapping[str, KitTarget]
     """The backups by name, without credentials."""
     machines: Mapping[str, str]
-    """One peer address for each zone."""
+    """One address for each zone. A zone is a group of disks that can fail together, normally one machine."""
     master: str | None
     """The fingerprint of the master key in use."""
     keep_s: Mapping[str, int]
@@ -108,13 +107,11 @@ def observe(
 ) -> Facts:
     unfinished_kit = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
     known_kits = [kit for kit in (given_kit, unfinished_kit) if kit]
-    home, user = (
-        os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}"),
-        os.environ.get("SUDO_USER", "root"),
-    )
-    paths = [host.options.get(SECRET_FILES[MASTER][0], ""), system.ETC / SECRET_FILES[MASTER][1]]
-    paths += [kit.options.get(name, "") for kit in known_kits for name in ("apply", "rows")]
-    paths += glob.glob(glob.escape(str(new_kit_path or f"{home}/atoll-kit")) + "*")
+    home = os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}")
+    user = os.environ.get("SUDO_USER", "root")
+    paths = _paths_of_interest(host, known_kits, str(new_kit_path or f"{home}/atoll-kit"))
+    kit_addresses = (address for kit in known_kits for address in kit.machines.values())
+    advertised_ips = (advertise, host.options.get("advertise"))
     identity = pyrage.x25519.Identity.generate()
     return Facts(
         host,
@@ -129,29 +126,42 @@ def observe(
             ROOT: ":".join(new_root_key()),
         },
         fresh_backup_key=(str(identity), str(identity.to_public())),
-        existing_files=frozenset(filter(os.path.lexists, map(str, paths))),
-        own_addresses=frozenset(
-            place for kit in known_kits for place in kit.machines.values() if _is_own_address(place)
-        ),
-        addresses=frozenset(
-            address for address in (advertise, host.options.get("advertise")) if address and is_own(address)
-        ),
+        existing_files=frozenset(filter(os.path.lexists, paths)),
+        kit_addresses_here=frozenset(filter(_is_own_address, kit_addresses)),
+        present_ips=frozenset(ip for ip in advertised_ips if ip and is_own(ip)),
         hostname=socket.gethostname(),
     )
+
+
+def _paths_of_interest(host: Host, known_kits: list[Kit], new_kit_path: str) -> list[str]:
+    """The master key's files, the paths in the kits' options, and the files whose names a new kit must avoid."""
+    option, default_file = SECRET_FILES[MASTER]
+    paths = [host.options.get(option, ""), system.ETC / default_file]
+    paths += [kit.options.get(name, "") for kit in known_kits for name in PATH_OPTIONS]
+    paths += glob.glob(glob.escape(new_kit_path) + "*")
+    return list(map(str, paths))
 
 
 def observe_cluster(host: Host, patience_s: float) -> ClusterFacts:
     with local_client(host.peer, patience_s) as client:
         backups, keep_s = {}, {}
         for backup in client.backups():
-            raw, to = backup.raw, ":".join(filter(None, (backup.raw["machine"], backup.to)))
+            raw = backup.raw
             backups[backup.name] = KitTarget(
-                to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"]
+                to=":".join(filter(None, (raw["machine"], backup.to))),
+                encrypt_to=raw["recipient"],
+                buckets=raw["buckets"],
+                bytes_per_s=raw["bytes_per_s"],
+                local=raw["local"],
             )
             keep_s[backup.name] = raw["keep_s"]
-        zones = [zone for zone, _ in {(node.raw["zone"], node.api_url) for node in client.nodes()}]
-        shared = frozenset(zone for zone in zones if zones.count(zone) > 1)
-        return ClusterFacts(backups, machine_addresses(client), client.encryption()["master"], keep_s, shared)
+        # Each disk is a node, and the nodes of one machine share their API URL.
+        machines = {(node.raw["zone"], node.api_url) for node in client.nodes()}
+        machine_counts = Counter(zone for zone, _ in machines)
+        shared_zones = frozenset(zone for zone, count in machine_counts.items() if count > 1)
+        return ClusterFacts(
+            backups, machine_addresses(client), client.encryption()["master"], keep_s, shared_zones
+        )
 
 
 def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPlace:
@@ -160,6 +170,7 @@ def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPl
     address = Address.parse(target.place)
 
     async def read_marks() -> Marks | None:
+        """Read the control files that every backup has. None if there are none."""
         credentials = Credentials(**target.credentials) if target.credentials else None
         store = guarded_store(address, credentials, target.local)
         try:
@@ -167,19 +178,22 @@ def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPl
         finally:
             await store.close()
 
-    if not (address.folder or "access_key" in (target.credentials or ())):
+    is_s3 = not address.folder
+    if is_s3 and "access_key" not in (target.credentials or ()):
         return PlaceStatus.UNKNOWN
     try:
-        if not (address.folder and _is_missing(address.folder)) and (marks := asyncio.run(read_marks())):
+        may_hold_backup = is_s3 or not _is_missing(address.folder)
+        if may_hold_backup and (marks := asyncio.run(read_marks())):
             return BackupAtPlace(marks.marker.fingerprint)
-        is_available = not address.folder or _is_mounted(Path(address.folder), is_trial)
+        if is_s3 or _is_mounted(Path(address.folder), is_trial):
+            return PlaceStatus.NO_BACKUP
     except (AtollError, OSError):
         return PlaceStatus.UNKNOWN
-    return PlaceStatus.NO_BACKUP if is_available else PlaceStatus.NOT_MOUNTED
+    return PlaceStatus.NOT_MOUNTED
 
 
 def _is_missing(folder: str) -> bool:
-    """Unlike `os.path.exists`, this raises for an I/O error, because a failing disk must not count as empty."""
+    """Whether the folder does not exist. An I/O error is raised, because a failing disk must not count as empty."""
     try:
         os.stat(folder)
     except FileNotFoundError:
@@ -191,7 +205,9 @@ def _is_mounted(folder: Path, is_trial: bool) -> bool:
     """Whether the backup's disk is mounted. An unmounted mount point looks like an empty disk, but is on the parent
     file system."""
     location = location_of(folder)
-    if not folder.parent.is_dir() or len(Path(location.listed_mount).parts) > len(location.mount.parts):
+    fstab_mount = Path(location.listed_mount)  # where /etc/fstab mounts the folder's disk
+    is_on_parent_file_system = len(location.mount.parts) < len(fstab_mount.parts)
+    if not folder.parent.is_dir() or is_on_parent_file_system:
         return False
     may_use_system_disk = is_trial and not re.match("/(mnt|media)/", str(location.real))
     return may_use_system_disk or not shares_disk(folder, [Path("/")])

@@ -44,7 +44,7 @@ def warnings(host: Host, peer: PeerConfig, *, has_other_machines: bool) -> Itera
         return
     if peer.trusted_proxies in ("", "off"):  # otherwise the ports are for the proxy only, and may lack TLS
         ports = [Ports(port, port, "tcp") for port in (peer.s3_port, peer.api_port)]
-        if command := _command_to_open(ports, 1, host.lan_address(peer)):
+        if command := _command_to_open(ports, used_count=1, address=host.lan_address(peer)):
             yield f"the firewall has no rule that lets browsers and S3 clients in; add one: {command}"
     if has_other_machines:
         last = min(peer.peer_port + max(PEER_PORT_COUNT, len(host.disks)) - 1, EVERY_PORT.last)
@@ -56,7 +56,8 @@ def warnings(host: Host, peer: PeerConfig, *, has_other_machines: bool) -> Itera
 def _command_to_open(
     wanted: Sequence[Ports], used_count: int, address: str, *, for_peers: bool = False
 ) -> str:
-    """Return the shell command that opens the `wanted` ports at `address`, or "" if they are open already."""
+    """Return the shell command that opens the `wanted` ports at `address`, or "" if they are open already. Only the
+    first `used_count` ports of each range must be open; the rest are for disks that are added later."""
     interface = stable_addresses(ipv6=":" in address).get(address, "")
     commands = []
     if (status := _query_firewall("ufw", "status", "verbose")).startswith("Status: active"):

@@ -45,8 +45,6 @@ PATIENCE_S = 60.0
 
 @dataclass(frozen=True)
 class Host:
-    """A snapshot of this machine."""
-
     name: str
     """The machine's zone, which by default is its host name."""
     disks: Mapping[Path, DiskScan]
@@ -91,7 +89,8 @@ class Host:
 
     def has_lost_address(self, address: str) -> bool:
         """Whether the disks recorded `address` as this machine's own, but the machine no longer has it."""
-        return any(disk.own_address == address != "" for disk in self.disks.values()) and not is_own(address)
+        was_own = address != "" and any(disk.own_address == address for disk in self.disks.values())
+        return was_own and not is_own(address)
 
     def lan_address(self, peer: settings.PeerConfig) -> str:
         """The address at which users reach this machine: the advertised one, unless that is on a VPN or has been
@@ -175,6 +174,7 @@ def _with_secrets(host: Host) -> Host:
         except (AtollError, OSError):
             unreadable.add(name)
     with suppress(AtollError):
+        # ROOT_OFF stands in for a root key that has been disabled.
         if host.member_dir and ROOT_OFF not in (keys := keys_in(host.member_dir / ROOT_FILE)):
             secrets[ROOT] = ":".join(keys)
     return replace(host, secrets=secrets, unreadable=frozenset(unreadable))
@@ -221,9 +221,10 @@ def _run_as_disk_owner(host: Host, *command: str) -> str:
     """Paths and commands may come from a data disk, whose owner must not gain root's rights through them (SETUP-5)."""
     if host.member_dir is None:
         return system.run(*command)
-    return system.run_as(
-        host.member_dir.stat().st_uid or (host.member_dir / PEER_FILE).lstat().st_uid, *command
-    )
+    owner_uid = host.member_dir.stat().st_uid
+    if owner_uid == 0:  # the directory may be a mount point that root owns, with another user's files in it
+        owner_uid = (host.member_dir / PEER_FILE).lstat().st_uid
+    return system.run_as(owner_uid, *command)
 
 
 def machine_addresses(client: Client) -> dict[str, str]:

@@ -4,7 +4,10 @@ A recovery kit is a TOML file with everything that is needed to get a cluster's 
 the locations and private keys of its backups. An invitation has the same format, and holds what a further machine needs
 to join. docs/internals/formats.md specifies both.
 
-Both contain secrets, so no error message quotes from them.
+Users keep kits in mails and notes, which wrap and quote lines, so parsing tries to undo that. Kits contain secrets, so
+no error message quotes from them.
+
+A *drill* is a cluster that was restored from a backup as a test. It has a kit of its own.
 """
 
 from __future__ import annotations
@@ -28,7 +31,9 @@ from tools.cli.setup import unwrap
 KIT: Final = "recovery kit"
 INVITATION: Final = "invitation"
 FORMAT: Final = 1
-CLUSTER, MASTER, ROOT = KEYS = "cluster-key", "master-key", "root-key"
+CLUSTER, MASTER, ROOT = "cluster-key", "master-key", "root-key"
+KEYS = CLUSTER, MASTER, ROOT
+"""The names of a cluster's keys: for traffic between its machines, for encrypting data, and for administration."""
 CERTIFICATE: Final = "tls-cert", "tls-key"
 RENEW_ADVICE: Final = "if you keep a recovery kit, renew it now on a server: sudo atoll setup --from OLD-KIT"
 _INSTRUCTIONS: Final = {
@@ -64,6 +69,7 @@ class KitTarget(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unkno
     buckets: list[str] = []
     bytes_per_s: int = 0
     local: bool = False
+    """Whether the URL may be a loopback or link-local address."""
 
     @property
     def machine(self) -> str:
@@ -75,12 +81,15 @@ class KitTarget(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unkno
         """The folder or URL, without the machine."""
         return self.to.removeprefix(f"{self.machine}:")
 
+    @property
+    def is_folder(self) -> bool:
+        return self.place.startswith("/")
+
 
 class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fields=True):
     """A recovery kit or an invitation. The field names are those of the file."""
 
     atoll: Literal["recovery kit", "invitation"]
-    """Which of the two this is."""
     written: str = ""
     """The date on which it was written."""
     cluster: str = ""
@@ -93,25 +102,28 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
     ACCESS:SECRET."""
     backups: dict[str, KitTarget] = {}
     backup_keys: list[str] = []
-    """The private keys of the backups."""
+    """The private keys that decrypt the backups."""
     earlier_keys: list[str] = []
     """Keys that have been replaced, as NAME=KEY."""
     drill: bool = False
-    """Whether this is the kit of a drill, a trial restore. It is written as a comment, because version 0.24.0 rejects
-    unknown fields."""
+    """Whether this is a drill's kit. It is written as a comment, because version 0.24.0 rejects unknown fields."""
+
+    @property
+    def is_invitation(self) -> bool:
+        return self.atoll == INVITATION
 
     def keys(self, name: str) -> list[str]:
         return self.secrets.get(name, "").splitlines()
 
     @property
     def checksum(self) -> str:
-        """Detects a mistyped key. It is written as the last line, so it also detects a truncated kit."""
+        """A hash of the keys, which reveals a typo in one. It is the last line, so it also reveals a truncated kit."""
         return _digest([*map(self.keys, KEYS), self.backup_keys])
 
     @property
     def edition(self) -> str:
-        """A hash of the current keys and the backups, which changes when a kit becomes outdated. It leaves out the
-        backups' private keys, so a server can compute it."""
+        """A hash of the newest keys, and of the backups' places and public keys. A server can compute the same hash for
+        its present state; if the two differ, the kit is outdated."""
         backups = sorted((target.place, target.encrypt_to or "") for target in self.backups.values())
         return _digest([*(self.keys(name)[:1] for name in KEYS), backups])
 
@@ -146,20 +158,24 @@ def toml_assignment(name: str, value: Any) -> str:
 
 def is_kit(text: str) -> bool:
     """Whether the text looks like a recovery kit or an invitation, even a damaged one."""
-    return bool(re.search(r'atoll="|secrets\.cluster-key=', _without_filler(text)))
+    return bool(re.search(r'atoll="|secrets\.cluster-key=', _squeezed(text)))
 
 
-def _without_filler(text: str) -> str:
+def _squeezed(text: str) -> str:
+    """Remove white space and the `>` of quoted mail, so that a phrase can be found however the lines were wrapped."""
     return re.sub(r"[\s>]", "", text.translate(_UNDO_TYPOGRAPHY))
 
 
 def parse(text: str, name: str) -> Kit:
-    """`name` is what error messages call the text. Raises Invalid if it is not an intact kit."""
+    """Return the kit in `text`, or raise Invalid. `name` is what error messages call the text."""
     return _possible_kits(text, name)[0]
 
 
 def _possible_kits(text: str, name: str) -> list[Kit]:
-    """Parse the text, and repair it if it was reformatted. Return all plausible results, the most likely first."""
+    """Parse the text, and return the kits that it may stand for, the most likely first.
+
+    There can be several if long lines were wrapped, because a line break may have replaced a space or split a word.
+    """
     if not text.strip():
         raise Invalid(f"{name} is empty; if it comes from `atoll setup --invite`, see that command's error")
     if not is_kit(text):
@@ -179,7 +195,7 @@ def _possible_kits(text: str, name: str) -> list[Kit]:
             helpful = (error for error in errors if not isinstance(error, _DamagedLine))
             raise next(helpful, original_error) from None
     for kit in kits:
-        kit.drill = "kitofadrill" in _without_filler(text)  # from _DRILL_NOTICE
+        kit.drill = _squeezed("kit of a drill") in _squeezed(text)  # a phrase of _DRILL_NOTICE
     # The checksum covers only the keys. So among valid results, prefer those whose backup folders exist.
     return sorted(kits, key=lambda kit: -sum(os.path.isdir(target.place) for target in kit.backups.values()))
 
@@ -204,8 +220,7 @@ def _decode(text: str, name: str) -> Kit:
 
 
 def read_input(name: str) -> str:
-    """Read a file, or standard input if `name` is `-`. In that case stdin is then reopened on the terminal, if there is
-    one, so that later prompts work."""
+    """Read a kit, a key or another secret from the file `name`, or from standard input if `name` is `-`."""
     if "\n" in name or "AGE-SECRET-KEY-" in name.upper():
         raise Invalid("give the name of a file with the private key or the kit, not the key itself")
     if name != "-":
@@ -216,7 +231,7 @@ def read_input(name: str) -> str:
     if sys.stdin.isatty():
         print("Paste it, then press Enter and Ctrl-D.", file=sys.stderr)
     text = text_of(sys.stdin.buffer.read(MAX_BYTES), "standard input")
-    if sys.stderr.isatty():
+    if sys.stderr.isatty():  # standard input is used up, so later prompts must read from the terminal
         with suppress(OSError):
             sys.stdin = open("/dev/tty")  # noqa: SIM115
     return text

@@ -1,9 +1,12 @@
-"""Decides whether and where `atoll setup` writes a recovery kit, and which old kits the user must keep. All functions
-are pure.
+"""Decides whether and where `atoll setup` writes a recovery kit, and which old kits the user must keep. Does no I/O.
 
-A recovery kit is a text file with a cluster's keys and the locations and private keys of its backups. The cluster does
-not store those private keys, so a new kit can be complete only if setup is given the old one. An invitation is a
-similar file that lets a further machine join.
+A recovery kit is a text file with a cluster's keys (cluster, master and root key), and the locations and private keys of
+its backups. The cluster does not store those private keys, so a new kit can be complete only if setup is given the old
+one. An *invitation* has the same format, and lets a further machine join. A *drill* is a cluster that was restored from
+a backup as a test; it has a kit of its own.
+
+A kit's *edition* is a hash of its current keys and its backups' locations and public keys. `state`, which setup saves
+between runs, has the edition of the newest kit. So setup can tell whether that kit is outdated without reading it.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from typing import NamedTuple
 from peer.objects.encryption.masters import fingerprint_of
 from tools.cli.setup.facts import Facts
 from tools.cli.setup.host import Host
-from tools.cli.setup.kit import INVITATION, KEYS, KIT, MASTER, Kit, KitTarget
+from tools.cli.setup.kit import KEYS, MASTER, Kit, KitTarget
 from tools.cli.setup.rules import belongs_to, numbered_names
 from tools.cli.setup.state import SetupState, Task
 
@@ -36,46 +39,50 @@ class MissingSecret(NamedTuple):
 
 def find_missing_secret(kit: Kit, master_fingerprint: str | None) -> MissingSecret | None:
     """`master_fingerprint` identifies the master key that the cluster uses, if any."""
-    if master_fingerprint and master_fingerprint not in (
-        fingerprint_of(bytes.fromhex(key)).hex() for key in kit.keys(MASTER)
-    ):
+    kit_fingerprints = (fingerprint_of(bytes.fromhex(key)).hex() for key in kit.keys(MASTER))
+    if master_fingerprint and master_fingerprint not in kit_fingerprints:
         return MissingSecret(SecretKind.MASTER_KEY)
     for name, target in kit.backups.items():
         if target.encrypt_to and not kit.private_key_for(target):
             return MissingSecret(SecretKind.PRIVATE_KEY, name)
-        if not target.place.startswith("/") and "access_key" not in (target.credentials or ()):
+        is_s3 = not target.is_folder
+        if is_s3 and "access_key" not in (target.credentials or ()):
             return MissingSecret(SecretKind.CREDENTIALS, name)
     return None
 
 
 def earlier_keys(new: Kit, old: Kit) -> list[str]:
     """Return the replaced keys, as NAME=KEY, that a new kit must carry over from the old one so that no key is lost."""
+    if old.is_invitation:
+        return []
     dropped = (f"{name}={key}" for name in KEYS for key in old.keys(name) if key not in new.keys(name))
-    return list(dict.fromkeys((*old.earlier_keys, *dropped))) if old.atoll == KIT else []
+    return list(dict.fromkeys((*old.earlier_keys, *dropped)))
 
 
 class KitRequest(NamedTuple):
     """The reasons that a run has to write a kit."""
 
-    is_needed: bool
-    """The run must not continue without a complete kit."""
-    is_asked: bool
-    """--kit asks for a file, even if an identical kit exists."""
-    adds_identity: bool
-    """--identity adds the private key of a backup."""
+    needs_kit: bool
+    """The run must not continue unless the user has, or gets, a complete kit."""
+    wants_new_file: bool
+    """--kit asks for a file, which is written even if the user's kit is up to date."""
+    adds_private_key: bool
+    """--identity gives the private key of a backup, to be added to the kit."""
 
 
 def make_request(
-    path: str | None, adds_identity: bool, is_repeated: bool, facts: Facts, state: SetupState
+    path: str | None, facts: Facts, state: SetupState, *, adds_private_key: bool, continues_run: bool
 ) -> KitRequest:
-    """`path` is the value of --kit. `is_repeated` is true if this run continues an interrupted one."""
-    is_new_path = path is not None and path not in state.kits
-    was_deleted = path is not None and not is_repeated and path not in facts.existing_files
-    work = state.work
+    """`path` is the value of --kit. `continues_run` is true if this run continues an interrupted one."""
+    known_paths, work = state.kits, state.work
+    is_new_path = path is not None and path not in known_paths
+    # If a kit was there before and has been moved away, the user wants another, unless this merely finishes that run.
+    is_file_absent = path is not None and path not in facts.existing_files
+    changes_keys_or_backups = work.task.creates_cluster or bool(work.backup) or state.is_drill_ending
     return KitRequest(
-        is_new_path or work.task.creates_cluster or bool(work.backup) or work.resumes,
-        is_new_path or was_deleted,
-        adds_identity,
+        needs_kit=is_new_path or changes_keys_or_backups,
+        wants_new_file=is_new_path or (is_file_absent and not continues_run),
+        adds_private_key=adds_private_key,
     )
 
 
@@ -84,7 +91,7 @@ class KitAction(Enum):
     NONE = auto()
     """The user's kit is up to date."""
     POSTPONE = auto()
-    """The kit given for a reinstallation is outdated, but the user may have a newer one."""
+    """The kit given after a reinstallation of the system is outdated, but the user may have a newer one."""
     ASK_FOR_OLD_KIT = auto()
     """Keys or backups have changed, and only the old kit has the backups' private keys."""
     SKIP_INCOMPLETE = auto()
@@ -96,40 +103,41 @@ class KitAction(Enum):
 def choose_action(
     new: Kit, current: Kit | None, state: SetupState, request: KitRequest, missing: MissingSecret | None
 ) -> KitAction:
-    """`new` is the kit that would be written. `current` is this cluster's kit or invitation, if the run has read
-    one."""
-    if not request.is_asked:
+    """Decide whether to write the kit `new`. `current` is this cluster's kit or invitation, if the run has read one."""
+    must_be_complete = request.needs_kit or request.adds_private_key
+    if not request.wants_new_file:
         if _is_up_to_date(new, current, state, request):
             return KitAction.NONE
         if current and state.work.task is Task.REINSTALL:
             return KitAction.POSTPONE
-        if state.edition and not (current or request.is_needed or request.adds_identity):
+        has_kit_elsewhere = current is None and bool(state.edition)
+        if has_kit_elsewhere and not must_be_complete:
             return KitAction.ASK_FOR_OLD_KIT
     if missing:
-        return (
-            KitAction.REFUSE_INCOMPLETE
-            if request.is_needed or request.adds_identity
-            else KitAction.SKIP_INCOMPLETE
-        )
+        return KitAction.REFUSE_INCOMPLETE if must_be_complete else KitAction.SKIP_INCOMPLETE
     return KitAction.WRITE
 
 
 def _is_up_to_date(new: Kit, current: Kit | None, state: SetupState, request: KitRequest) -> bool:
+    """Whether the recovery kit that the user already has is as good as `new`."""
     if current is None:
-        return state.edition == new.edition and not request.is_needed
-    if current.atoll == INVITATION:
-        return not request.is_needed
-    if current.drill != new.drill or (current.cluster not in ("", new.cluster)):
+        return state.edition == new.edition and not request.needs_kit
+    if current.is_invitation:  # the recovery kit was written on another machine, and we rely on that one
+        return not request.needs_kit
+    is_same_cluster = current.cluster in ("", new.cluster)  # the first kit may not have the cluster's id yet
+    if current.drill != new.drill or not is_same_cluster:
         return False
-    if state.work.task is not Task.REINSTALL and (current.secrets, current.options) != (
-        new.secrets,
-        new.options,
-    ):
+    # After a reinstallation the options come from the disks, so they may differ although the kit is still good.
+    has_same_settings = current.secrets == new.secrets and current.options == new.options
+    if not has_same_settings and state.work.task is not Task.REINSTALL:
         return False
-    credentials = [
-        {name: target.credentials for name, target in kit.backups.items()} for kit in (current, new)
-    ]
-    return (current.edition, current.checksum, credentials[0]) == (new.edition, new.checksum, credentials[1])
+    # The checksum adds the private keys and older key versions to the edition. Neither hash covers S3 credentials.
+    has_same_hashes = current.edition == new.edition and current.checksum == new.checksum
+    return has_same_hashes and _credentials(current) == _credentials(new)
+
+
+def _credentials(kit: Kit) -> dict[str, dict[str, str] | None]:
+    return {name: target.credentials for name, target in kit.backups.items()}
 
 
 def choose_path(requested: str | None, facts: Facts, is_drill: bool, used_paths: Collection[str]) -> str:
@@ -146,8 +154,9 @@ class KitAdvice(Enum):
     NEW = auto()
     NEW_OF_DRILL = auto()
     OF_REAL_CLUSTER = auto()
-    """Keep it: this cluster is only a drill (a trial restore), and the kit belongs to the real one."""
+    """Keep it: this cluster is only a drill, and the kit belongs to the real one."""
     NAMES_OTHER_BACKUP = auto()
+    """Keep it: it names a backup that the new kit does not."""
     KEEP = auto()
     REPLACED = auto()
     INVITATION = auto()
@@ -160,7 +169,7 @@ def choose_advice(old: Kit | None, new: Kit | None, host: Host, is_drill: bool) 
     """
     if old is None:
         return KitAdvice.KEEP
-    if old.atoll == INVITATION:
+    if old.is_invitation:
         return KitAdvice.INVITATION
     if is_drill and not belongs_to(host, old):
         return KitAdvice.OF_REAL_CLUSTER

@@ -36,7 +36,10 @@ INCOMPLETE = (
     " backup was damaged, unreadable, partial or outdated. `atoll backup check --from KIT --all` names damaged"
     " files, and `atoll backup restore BUCKET --from ...` gets files from another copy"
 )
-MIRROR = "1 disk; if the machine starts without it, Atoll waits for a command that `atoll status` prints"
+MIRROR_MAY_LOSE = (
+    "1 disk; if the machine starts without it, Atoll waits for a command that `atoll status` prints"
+)
+"""Completes the row "may fail" of setup's summary, for a machine with two disks that mirror each other."""
 RESTORE_REFUSED = "RestoreRefused"
 """The code of an error that running setup again cannot fix."""
 PASTED = "-"
@@ -45,7 +48,7 @@ _START_OVER = f"If all its disks are lost for good, put its files aside first: {
 _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISK_OF_OTHER_CLUSTER: (
         Conflict,
-        "{disk} belongs to another cluster than this {given}; give that cluster's, or use empty disks. A drill"
+        "{disk} belongs to another cluster than this {kit_or_invitation}; give that cluster's, or use empty disks. A drill"
         " has a kit of its own",
     ),
     Refusal.KEYS_OF_OTHER_CLUSTER: (Conflict, "{etc} has the keys of another cluster. " + _START_OVER),
@@ -58,9 +61,9 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         "this machine belongs to a cluster, but none of its disks is there. Mount them, or join with new"
         f" ones: {INVITE_COMMAND.format('OTHER-MACHINE')}\n{_START_OVER}",
     ),
-    Refusal.UNFINISHED_KIT_MISSING: (
+    Refusal.UNFINISHED_KIT_MISSING: (  # a backup that the unfinished run has added is unreadable without the kit
         Invalid,
-        "the last setup is unfinished, and needs its kit, {kit}; give it as --from."
+        "the last setup is unfinished, and needs its kit, {kit_path}; give it as --from."
         " If it is lost, remove {etc}/setup.json, and a backup that was added with it",
     ),
     Refusal.NOT_AN_ADDRESS: (
@@ -85,7 +88,7 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         "the other machines reach this one over a VPN, at {place}, but it lacks that address; start the VPN, or give"
         " its new address as --advertise",
     ),
-    Refusal.NOT_A_ZONE: (
+    Refusal.NOT_A_ZONE: (  # the example is a zone for the machines in Ann's home
         Invalid,
         "--zone takes a name of up to 63 letters, digits, dots and hyphens, such as ann",
     ),
@@ -164,18 +167,14 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
 def refusal_error(refusal: Refusal, facts: Facts, state: SetupState, place: str = "") -> AtollError:
     """`place` is the address, zone or backup location that the refusal is about."""
     error_type, template = _REFUSALS[refusal]
-    time, kit_kind = (
-        state.at or state.target_at or "the newest time",
-        facts.given_kit and facts.given_kit.atoll,
-    )
     return error_type(
         template.format(
             place=place,
             disk=facts.host.member_dir,
-            given=kit_kind,
+            kit_or_invitation=facts.given_kit.atoll if facts.given_kit else None,
             etc=system.ETC,
-            kit=state.work.kit,
-            time=time,
+            kit_path=state.work.kit,
+            time=state.at or state.target_at or "the newest time",
         )
     )
 
@@ -195,14 +194,15 @@ def restore_refused_error(reason: str) -> AtollError:
     )
 
 
-def pinned_mount_text(mount: Path, *, is_in_use: bool) -> str:
-    """Explain why a disk should not be mounted directly below /, and how to move it."""
+def pinned_mount_text(mount: Path, *, is_refused: bool) -> str:
+    """Explain why a disk should not be mounted directly below /, and how to move it. A disk that setup refuses is not
+    in use yet, so it can simply be mounted elsewhere."""
     suggested = Path("/mnt", "disk" if mount == Path("/mnt") else mount.name)
     problem = (
         f"the disk at {mount} is mounted directly below /, where the service does not notice that it is replaced, and"
         " may not start once it has failed"
     )
-    if not is_in_use:
+    if is_refused:
         return f"{problem}; mount it at {suggested}, and give that path"
     if suggested.is_relative_to(mount):  # the mount is /mnt itself, which a symlink cannot replace
         return (
@@ -215,6 +215,7 @@ def pinned_mount_text(mount: Path, *, is_in_use: bool) -> str:
 
 
 def newer_backup_error(place: str) -> AtollError:
+    """Advise a new restore from the newer backup at `place`. That restore will list the buckets that it lacks."""
     return Conflict(
         f"the backup at {place} has later changes than the one that this drill has read. To get them, restore anew on"
         f" empty disks, with --backup {shlex.quote(place)}; that names any buckets that are then left to restore",
@@ -229,24 +230,29 @@ def takeover_error(cause: AtollError, place: str, state: SetupState) -> AtollErr
     start_over = (
         f"For a new cluster on this machine: {MOVE_FILES_ASIDE}; then, with empty disks: {RESTORE_COMMAND}"
     )
-    remedies = {
-        "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(restore_command)};"
-        f" then run this command again.\n{start_over}",
-        "OtherBackupIsNewer": start_over,
-    }.get(cause.code, "If the backup has moved, add --backup PLACE.")
+    if cause.code == "OtherWriter":  # the text of this `cause` says whether repeating the restore would help
+        remedies = (
+            f"Only if that says to repeat the restore: {shlex.join(restore_command)};"
+            f" then run this command again.\n{start_over}"
+        )
+    elif cause.code == "OtherBackupIsNewer":
+        remedies = start_over
+    else:
+        remedies = "If the backup has moved, add --backup PLACE."
     text = f"this remains a drill: {cause}\n{remedies}\nTo keep this cluster without that backup, add --backup NEW-PLACE."
     return Conflict(text) if isinstance(cause, Conflict) else Invalid(text)
 
 
 def missing_secret_text(missing: MissingSecret, kit: Kit) -> str:
+    """Return the rest of a sentence that begins with "the recovery kit"."""
     match missing.kind:
         case SecretKind.MASTER_KEY:
             return "needs the master key, which this machine lacks; run this on another one"
         case SecretKind.PRIVATE_KEY:
             return f"needs the private key of the backup {missing.backup}; give --from OLD-KIT or --identity backup.key"
         case SecretKind.CREDENTIALS:
-            to = kit.backups[missing.backup].to
-            return f"needs the credentials for {to}; give it as --backup, with --backup-credentials-file"
+            url = kit.backups[missing.backup].to
+            return f"needs the credentials for {url}; give it as --backup, with --backup-credentials-file"
 
 
 _ADVICE: Mapping[KitAdvice, str] = {

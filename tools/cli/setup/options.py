@@ -2,7 +2,7 @@
 
 Options come from atoll.toml, from the service's environment file, and from the data disks, where each peer stores the
 options that it last ran with. This module converts all of them to one form, `Options`: a dict with the names that
-atoll.toml uses, such as `public-url`.
+atoll.toml uses, such as `public-url`. `PeerConfig` holds the same options as typed fields, under other names.
 """
 
 from __future__ import annotations
@@ -34,17 +34,26 @@ SECRET_FILES = {
 }
 """For each secret: the option that names its file, and the default name of that file in /etc/atoll."""
 PER_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
-"""Options that a recovery kit records only to reinstall the same machine. No other machine gets them."""
+"""Options that the recovery kit, a file from which setup can reinstall this machine, holds for no other machine."""
+PATH_OPTIONS = ("apply", "rows")
+"""Options whose path must exist: a file of buckets and users to create, and a directory for metadata."""
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
 """Options that send messages. A drill, which is a trial restore next to the real cluster, runs without them."""
 _NAME_BY_FIELD = {
-    field: option.flag.partition("/")[0][2:] for field, option in OPTIONS.items() if option.flag
+    field: option.flag.partition("/")[0][2:]  # `--x` and `--x/--no-x` become `x`
+    for field, option in OPTIONS.items()
+    if option.flag
 }
 REMEMBERED = {name for field, name in _NAME_BY_FIELD.items() if OPTIONS[field].remembered}
 """Options that a peer stores on its disk, and uses again at its next start."""
 SHARED = {*REMEMBERED, "port", "replicas", "chunk-size", "partition-power"}
 SHARED -= {"host", "advertise", "zone", "name", "capacity", *(option for option, _ in SECRET_FILES.values())}
-"""Options that are the same on all machines of a cluster, except for secrets."""
+"""Options that are the same on all machines of a cluster. Those that name a secret are not in this set."""
+IN_A_KIT = {*SHARED, *PER_MACHINE}
+_FIRST_START_OPTIONS = re.compile("root-|first-user|found|replace")
+"""Matches the options that set the root key, create the first user, create (found) a cluster, or replace a peer."""
+_PORT_OFFSETS = {"s3_port": 0, "api_port": 1, "peer_port": 2}
+"""The option `port` sets three fields of PeerConfig, to consecutive numbers."""
 NEW_FILE = (
     "# The options of `atoll serve` (docs/settings.md). After a change: systemctl restart atoll\n[serve]\n"
 )
@@ -58,9 +67,13 @@ def from_file(path: Path) -> Options:
 def from_environment(text: str) -> Options:
     """Parse the ATOLL_* variables in the text of a systemd environment file."""
     options: Options = {}
-    for variable, value in re.findall(r"""(?m)^\s*ATOLL_(\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)""", text):
+    assignment = (
+        r"""(?m)^\s*ATOLL_(\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)"""  # the value is "x", 'x' or x
+    )
+    for variable, raw_value in re.findall(assignment, text):
         name = variable.lower().replace("_", "-")
-        value = "".join(shlex.split(value)) if re.fullmatch(r"""(?s)(["']).*\1""", value) else value.strip()
+        is_quoted = re.fullmatch(r"""(?s)(["']).*\1""", raw_value)
+        value = "".join(shlex.split(raw_value)) if is_quoted else raw_value.strip()
         if value:
             options[name] = value.split(":") if name == "data" else value
     return options
@@ -87,22 +100,16 @@ def overlay(base: Options, overrides: Options) -> Options:
 
 
 def peer_config_fields(options: Options) -> dict[str, Any]:
-    """Convert options to keyword arguments of PeerConfig. Directories, seed addresses, secrets and one-time options are
-    left out."""
+    """Convert options to keyword arguments of PeerConfig. `data`, `join` and _FIRST_START_OPTIONS are left out."""
     config_fields: dict[str, Any] = {}
-    for field, name in (
-        ("s3_port", "port"),
-        ("api_port", "port"),
-        ("peer_port", "port"),
-        *_NAME_BY_FIELD.items(),
-    ):
+    port_fields = [(field, "port") for field in _PORT_OFFSETS]
+    for field, name in (*port_fields, *_NAME_BY_FIELD.items()):
         option, value = OPTIONS[field], options.get(name)
-        if value is None or name in ("data", "join") or re.match("root-|first-user|found|replace", name):
+        if value is None or name in ("data", "join") or _FIRST_START_OPTIONS.match(name):
             continue
         try:
             if name == "port":
-                # The three port fields come first, and get port, port + 1 and port + 2.
-                config_fields[field] = int(value) + len(config_fields)
+                config_fields[field] = int(value) + _PORT_OFFSETS[field]
             elif option.kind is bool:
                 config_fields[field] = str(value).lower() in ("true", "yes", "on", "1")
             else:
@@ -122,16 +129,19 @@ def edit_toml(text: str, changes: Options) -> str:
     # tomllib cannot write, so we edit the text with regular expressions. The same changes are made to the parsed
     # document, and the edit is accepted only if both agree.
     expected = tomllib.loads(text)
+    # If there is no [serve], `atoll serve` reads the table of the command `atoll peer`.
     table = "peer" if "peer" in expected and "serve" not in expected else "serve"
     if changes and table not in expected:
         text, expected[table] = f"{text}\n[{table}]\n", {}
     for name, value in reversed(changes.items()):
         for spelling in {name, name.replace("-", "_")} & expected[table].keys():
             del expected[table][spelling]
+            # Remove the line `name = ...`. If the value is an array, it may continue on further lines.
             text = re.sub(rf'(?m)^[ \t]*{spelling}\s*=\s*(\[("[^"]*"|[^\]"])*\])?.*\n?', "", text)
-        if value is not None and (header := re.search(rf"(?m)^\s*\[\s*{table}\s*\].*", text)):
-            text = f"{text[: header.end()]}\n{toml_assignment(name, value)}{text[header.end() :]}"
-        expected[table] |= {} if value is None else {name: value}
+        if value is not None:
+            expected[table][name] = value
+            if header := re.search(rf"(?m)^\s*\[\s*{table}\s*\].*", text):  # insert below `[table]`
+                text = f"{text[: header.end()]}\n{toml_assignment(name, value)}{text[header.end() :]}"
     with suppress(tomllib.TOMLDecodeError):
         if tomllib.loads(text) == expected:
             return text

@@ -17,7 +17,7 @@ import msgspec
 
 from peer.errors import Invalid
 from tools.cli.setup import system
-from tools.cli.setup.kit import KitTarget
+from tools.cli.setup.kit import Kit, KitTarget
 
 
 class Task(Enum):
@@ -55,10 +55,10 @@ class PendingWork(msgspec.Struct, omit_defaults=True):
     backup: str = ""
     """The name of the backup that the run adds or restores."""
     emptied: KitTarget | None = None
-    """The former settings of `backup`, without credentials, if the run removes and re-adds it because its location is
-    empty."""
+    """Set if the location of `backup` was found empty, so that the run removes the backup and adds it again. These
+    are the backup's settings, without credentials."""
     keep_s: int | None = None
-    """The retention period of `emptied`."""
+    """In that case, the backup's retention period."""
     operator: str = ""
     """The name of the operator account to create."""
     restart: bool = False
@@ -76,7 +76,7 @@ class SetupState(msgspec.Struct, omit_defaults=True):
     kits: list[str] = []
     """The paths of all kits that setup has written or read."""
     edition: str = ""
-    """`Kit.edition` of the newest kit. It shows whether the cluster's keys or backups have changed since."""
+    """A hash of the keys and backups in the newest kit. It shows whether the cluster's have changed since."""
     source: str = ""
     """`Kit.checksum` of the kit from which this cluster was restored. Empty if it was not restored."""
     former: list[str] = []
@@ -88,7 +88,7 @@ class SetupState(msgspec.Struct, omit_defaults=True):
     is_incomplete: bool = False
     """Whether the restore or the takeover of the backup partly failed. Running the command again repeats neither."""
     left_out: dict[str, list[str]] = {}
-    """Warnings about data that the restored backup lacks (CHOICE-1), grouped by `rules.topic_of`."""
+    """Warnings about data that the restored backup lacks (CHOICE-1), grouped by `left_out.topic_of`."""
     drill: bool = False
     """Whether this cluster is a drill. Peers also read this field, for `atoll status`."""
     inherits: str = ""
@@ -105,6 +105,17 @@ class SetupState(msgspec.Struct, omit_defaults=True):
         if self.drill:
             return DrillPhase.RUNNING
         return DrillPhase.ENDING if self.work.resumes else DrillPhase.NONE
+
+    def set_drill_phase(self, phase: DrillPhase) -> None:
+        self.drill = phase is DrillPhase.RUNNING
+        self.work.resumes = phase is DrillPhase.ENDING
+
+    @property
+    def is_drill_ending(self) -> bool:
+        return self.work.resumes
+
+    def was_restored_from(self, kit: Kit) -> bool:
+        return kit.checksum == self.source
 
     @property
     def is_restore_complete(self) -> bool:

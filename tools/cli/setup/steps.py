@@ -1,7 +1,8 @@
 """The steps with which `atoll setup` changes the machine and the cluster. `run` calls them in order.
 
 Each step can be repeated, so that the next run can finish an interrupted one (SETUP-3). The kit is the recovery kit,
-the file with the cluster's keys and the locations of its backups.
+the file with the cluster's keys and the locations of its backups. `plan.state` is saved between runs. It includes
+`plan.work`, which notes what the current run has begun. The service runs one process, a *peer*, for each disk.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import wraps
 from pathlib import Path
-from typing import ParamSpec, TypeVar
+from typing import Literal, ParamSpec, TypeVar
 
 import msgspec
 
@@ -22,6 +23,7 @@ from peer.base.textfile import read_text
 from peer.client.profile import Profile, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, StartupError, Unavailable
+from peer.runtime.settings import PeerConfig
 from peer.runtime.tls_options import links_url
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
 from tools.cli.setup import kit as kits
@@ -85,7 +87,7 @@ def write_kit(plan: SetupPlan) -> None:
     if kits.read(path) != plan.kit:
         raise AtollError(f"{path} does not hold what was written to it; remove it, and give another --kit")
     plan.state.kits.append(path)
-    plan.state.edition = plan.kit.edition
+    plan.state.edition = plan.kit.edition  # a hash by which later runs see that this kit is outdated
     plan.state.save()
 
 
@@ -101,16 +103,19 @@ def changed_files(plan: SetupPlan) -> dict[Path, str]:
         texts[host.config_file] = edit_toml(
             read_text(host.config_file) if host.config_file.exists() else NEW_FILE, changes
         )
-    row_dirs = [disk.rows.real for disk in host.disks.values() if disk.rows]
-    other_dirs = map(Path, filter(None, (plan.options.get("rows"), *plan.state.folders)))
-    texts |= system.unit_files([*host.disks, *row_dirs, *other_dirs])
+    # The service must be able to write to its disks, to metadata directories (`rows`) elsewhere, and to backup folders.
+    metadata_dirs = [disk.rows.real for disk in host.disks.values() if disk.rows]
+    backup_folders = plan.state.folders
+    other_dirs = [Path(path) for path in (plan.options.get("rows"), *backup_folders) if path]
+    texts |= system.unit_files([*host.disks, *metadata_dirs, *other_dirs])
     return {path: text for path, text in texts.items() if system.read_if_exists(path) != text}
 
 
 def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
     """Write the files, hand the data `directories` to the service, and start it. Return a new snapshot of the
     machine."""
-    texts, (uid, gid) = changed_files(plan), system.make_user()
+    texts = changed_files(plan)
+    uid, gid = system.make_user()
     plan.work.restart |= bool(texts)
     plan.state.save()
     for path, text in texts.items():
@@ -147,15 +152,16 @@ def _start_service(plan: SetupPlan) -> None:
 
 
 def _chown_data_directories(plan: SetupPlan, directories: list[Path]) -> None:
+    """Give the service its data directories. The owner of the `marker` file shows whose files they were until now."""
     for directory in directories:
         own_paths = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
         # `rows` holds a peer's database, and may be a link to another disk.
-        row_dirs = [
+        metadata_dirs = [
             path.resolve() for path in own_paths if path.name == "rows" and (path / "atoll.db").exists()
         ]
-        system.chown_to_service(directory, PEER_FILE, own_paths + row_dirs)
+        system.chown_to_service(directory, marker=PEER_FILE, contents=own_paths + metadata_dirs)
     if rows_option := plan.options.get("rows"):
-        system.chown_to_service(Path(rows_option), PEER_FILE, ())
+        system.chown_to_service(Path(rows_option), marker=PEER_FILE, contents=())
 
 
 def chown_backup_folders(plan: SetupPlan) -> None:
@@ -167,8 +173,8 @@ def chown_backup_folders(plan: SetupPlan) -> None:
         )
         try:
             if has_other_owner or (new_backup and new_backup.place == str(folder)):
-                system.chown_to_service(folder, MARKER, [folder.resolve()])
-        except Conflict:
+                system.chown_to_service(folder, marker=MARKER, contents=[folder.resolve()])
+        except Conflict:  # root owns the marker, and its files must not be given away unasked
             raise
         except (AtollError, PermissionError) as error:
             if not has_other_owner:
@@ -218,8 +224,8 @@ def wait_for_zone(host: Host) -> str:
     return problem and f"{problem}; `atoll status` says what Atoll waits for"
 
 
-def switch_webhooks(host: Host, verb: str) -> None:
-    """`verb` is "pause" or "resume"."""
+def switch_webhooks(host: Host, verb: Literal["pause", "resume"]) -> None:
+    """Pause or resume the webhooks on all peers. The messages call a peer by its disk, as users do."""
     with host.client() as client:
 
         def obstacle() -> str:
@@ -252,7 +258,7 @@ def add_backup(plan: SetupPlan, host: Host, name: str, *, takes_over: bool) -> s
 
 
 def _bucket_exists(client: Client, bucket: str) -> bool:
-    """Warn if the bucket has been removed, because a backup that starts over cannot list it."""
+    """Whether the bucket exists; warns if not. The cluster refuses to add a backup of a bucket that has been removed."""
     try:
         with suppress(Denied):  # it exists, but belongs to another tenant
             client.bucket(bucket)
@@ -272,8 +278,11 @@ def remove_backup(host: Host, name: str) -> None:
 
 @retry_if_unavailable
 def revalidate_backup(host: Host, name: str, target: KitTarget) -> None:
-    """Have the cluster check the backup's location. Only the cluster can tell its backup from an earlier one with the
-    same key, such as one on a replaced disk."""
+    """Set the backup to the location that it already has, which makes the cluster check what is stored there.
+
+    The folder could hold an earlier backup with the same key, as on a disk that was replaced and has been mounted again.
+    Only the cluster can tell the two apart.
+    """
     with host.client() as client:
         client.set_backup(name, target.to, local=target.local)
 
@@ -294,25 +303,33 @@ def make_operator(host: Host, name: str) -> str:
 
 def write_root_profile(host: Host) -> str:
     """Write the profile with which root's `atoll` commands reach the cluster. Return a warning, or ""."""
-    existing, peer, name, public_url = read_profiles(), host.peer, PROFILE, links_url(host.peer)
+    existing, peer = read_profiles(), host.peer
+    public_url = links_url(peer)
     if ROOT not in host.secrets:
         return ""
-    endpoints: list[tuple[str, str | None]]  # candidates, as (URL, CA file)
-    if peer.tls:  # Atoll's own certificate
-        ca_copy = profiles.keep_file(f"{name}.ca.pem", (peer.data / CA_FILE).read_bytes())
-        endpoints = [(local_url(peer), str(ca_copy))]
-    elif peer.serves_tls:  # the user's certificate is valid only for the public URL, which may not work yet
-        endpoints = [(public_url, None), (public_url, str(peer.tls_cert))]
-    else:
-        endpoints = [(local_url(peer), None)]
-    for url, ca_file in endpoints:
-        if not peer.tls_cert or members_of(Profile(name, (url,), ca_file=ca_file)):
-            # Ours becomes the default unless the user has other profiles. That of `atoll dev` does not count.
-            is_default = existing.default == "dev" or not existing.usable.keys() - {"dev", name}
-            access_key, _, secret_key = host.secrets[ROOT].partition(":")
-            # A sole profile is the default implicitly. Keep it so when ours is added.
-            if not (is_default or existing.default) and len(existing.usable) == 1:
-                profiles.set_default(*existing.usable)
-            profiles.write_profile(name, [url], access_key, secret_key, is_default, ca_file=ca_file)
-            return ""
+    for url, ca_file in _candidate_endpoints(peer, public_url):
+        # With the user's own certificate, use only an endpoint at which the cluster answers with its members.
+        if peer.tls_cert and not members_of(Profile(PROFILE, (url,), ca_file=ca_file)):
+            continue
+        # Ours becomes the default unless the user has other profiles. The profile of `atoll dev` does not count.
+        other_profiles = existing.usable.keys() - {"dev", PROFILE}
+        becomes_default = existing.default == "dev" or not other_profiles
+        is_implicit_default = not existing.default and len(existing.usable) == 1
+        if (
+            is_implicit_default and not becomes_default
+        ):  # the user's only profile would cease to be the default
+            profiles.set_default(*existing.usable)
+        access_key, _, secret_key = host.secrets[ROOT].partition(":")
+        profiles.write_profile(PROFILE, [url], access_key, secret_key, becomes_default, ca_file=ca_file)
+        return ""
     return f"{public_url} does not lead here, so root has no profile; enter the name in your DNS, and run this again"
+
+
+def _candidate_endpoints(peer: PeerConfig, public_url: str) -> list[tuple[str, str | None]]:
+    """Return the ways to reach the local peer, as (URL, CA file), the preferred one first."""
+    if peer.tls:  # Atoll issues its own certificate
+        ca_copy = profiles.keep_file(f"{PROFILE}.ca.pem", (peer.data / CA_FILE).read_bytes())
+        return [(local_url(peer), str(ca_copy))]
+    if peer.serves_tls:  # the user's certificate is valid only for the public URL, and may be self-signed
+        return [(public_url, None), (public_url, str(peer.tls_cert))]
+    return [(local_url(peer), None)]

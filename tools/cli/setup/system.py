@@ -29,7 +29,7 @@ PROGRAM = Path(sysconfig.get_path("scripts"), "atoll")
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")
 """The unit's sandbox hides these directories from the service."""
 SYSTEM_MOUNTS = ("/var", "/usr", "/opt")
-"""The service cannot run without these mounts anyway, so nobody replaces them while it runs."""
+"""Mount points of the operating system itself. Their disks are never replaced while the service runs."""
 COMMAND_TIMEOUT_S, CHOWN_TIMEOUT_S = 120, 24 * 3600
 
 
@@ -134,14 +134,18 @@ def refuse_hidden_program() -> None:
 
 def mount_point(location: Location) -> Path:
     """The mount point of a directory's disk. For a disk that is not mounted now, /etc/fstab gives it."""
-    return max(location.mount, Path(location.listed_mount or "/"))
+    fstab_mount = Path(location.listed_mount or "/")
+    return max(
+        location.mount, fstab_mount
+    )  # both lead to the directory, so the greater path is the deeper one
 
 
 def is_pinned(mount: Path) -> bool:
     """Whether the service would keep this disk open after `umount`.
 
-    That happens to a disk mounted directly below /. `unit_files` makes the parent of a mount point writable, but cannot
-    do that with /, so it has to name a path on the disk itself.
+    The service's sandbox mounts each path of `ReadWritePaths=` again, which keeps the disk of that path open. So
+    `unit_files` lists the parent of a mount point instead. For a disk directly below /, that would make the whole system
+    writable, so it has to list a path on the disk itself.
     """
     return len(mount.parts) == 2 and str(mount) not in SYSTEM_MOUNTS
 
@@ -153,10 +157,10 @@ def unit_files(directories: Iterable[Path]) -> dict[Path, str]:
         with suppress(OSError):  # a disk that has failed
             location = location_of(path)
             mount = mount_point(location)
-            mounts |= {mount_unit(mount)} - {"-.mount"}
+            mounts |= {mount_unit(mount)} - {"-.mount"}  # that is the unit of /, which is always mounted
             # Name the parent of the mount point, so that the disk can be replaced while the service runs.
             path = mount.parent if len(mount.parts) > 2 else location.real
-        writable.add(f'"-{path}"')
+        writable.add(f'"-{path}"')  # with the `-`, systemd ignores a path that is missing
     lines = [
         "# Written by each `atoll setup`. For your own changes, run `systemctl edit atoll`.",
         "[Unit]",
@@ -196,14 +200,14 @@ def write_file(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -
 def chown_to_service(directory: Path, marker: str, contents: Iterable[Path]) -> None:
     """Make the service's user the owner of `directory`, and create it if necessary.
 
-    If the file `marker` in it belongs to another user, that user's files among `contents` change owner too. The marker
-    changes last, so that an interrupted call can be repeated.
+    `marker` names a file that Atoll keeps in such a directory, so its owner is the user that Atoll ran as before. That
+    user's files among `contents` change owner too. The marker changes last, so that an interrupted call can be repeated.
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if (directory / marker).exists() and (former_uid := (directory / marker).lstat().st_uid) != user_id():
         if former_uid == 0 and directory.stat().st_uid != 0:
-            # The service may have renamed one of root's files to the marker, in order to be given all of them
-            # (SETUP-5).
+            # Whoever owns the directory could have renamed one of root's files to the marker. The `find` below would
+            # then hand all of root's files in `contents` to the service (SETUP-5).
             raise Conflict(f"{directory / marker} belongs to root; run `chown -R {USER}: {directory}`")
         selection = ("-uid", str(former_uid), "!", "-samefile", directory / marker)
         action = ("-exec", "chown", "-h", f"{USER}:", "{}", "+")

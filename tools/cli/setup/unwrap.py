@@ -4,6 +4,9 @@ A kit is a TOML file with a cluster's keys, and users keep it in mails and notes
 strings a kit needs no white space, so we drop all of it and put each assignment on a line again. Inside a string, a
 line break may have replaced a space or split a word. Keys and URLs have no spaces, but folders and passwords may, so a
 text can have several possible readings.
+
+The text is first joined into one line, with the control character \\0 or \\1 in place of each line break. In the patterns
+below, `[\\0\\1]` matches these two marks; it is not a backreference.
 """
 
 from __future__ import annotations
@@ -24,12 +27,13 @@ _BREAK_MEANINGS: Final = (
 _FILLER: Final = r"[\s>\0\1]*"
 """What reformatting may have inserted between any two characters."""
 _STRING: Final = r'"(?:\\[\0\1]*.|[^"\\])*"'
-_KIT: Final = re.compile(
-    rf'(?s){_FILLER.join("atoll=")}{_FILLER}".*?{_FILLER.join("check=")}{_FILLER}"[^"]*"', re.ASCII
-)
+_FIRST_NAME: Final = _FILLER.join("atoll=")  # with filler between the letters
+_LAST_NAME: Final = _FILLER.join("check=")
+_KIT: Final = re.compile(rf'(?s){_FIRST_NAME}{_FILLER}".*?{_LAST_NAME}{_FILLER}"[^"]*"', re.ASCII)
 """Matches a kit from its first assignment, `atoll = "..."`, to its last, `check = "..."`."""
 _ASSIGNMENT: Final = re.compile(r'[\w."-]+=(true|false|\d+|"|\[[^]]*]|{([^{}]|{[^{}]*})*})')
-"""Matches one assignment in a skeleton (see `_rebuild_toml`)."""
+"""Matches one assignment in a *skeleton*: a kit without white space and comments, and with a single `"` in place of each
+string, as in `atoll="written="backup-keys=[","]`."""
 _NAME_WITH_SPACES: Final = re.compile(r"(options\.[\w-]+|smtp-password|\bca)=\[?$")
 """Matches the name of a field whose value may contain spaces."""
 _TEXT_WITH_SPACES: Final = re.compile(r'"(([^/"]+:)?/(?!/)|ssh-|-----)')
@@ -55,14 +59,14 @@ def readings(text: str) -> list[str]:
 
 
 def _rebuild_toml(kit: str, breaks: dict[str, str]) -> str:
-    # The skeleton is the kit without white space and comments, and with a single `"` in place of each string. In that
-    # form a regular expression can find where each assignment ends.
+    """Reduce the kit to its skeleton, end each assignment with a newline, and put the repaired strings back."""
     skeleton, strings = "", []
     for token in re.findall(rf"{_STRING}|#[^\0\1]*|[^\s>\0\1]", kit):
         if token[0] == '"':
             strings.append(_repair_string(token, skeleton, breaks))
-        if token[0] != "#":
-            skeleton += token[0]
+            skeleton += '"'
+        elif token[0] != "#":  # a single character outside of strings and comments
+            skeleton += token
     remaining_strings = iter(strings)
     return re.sub('"', lambda _: next(remaining_strings), _ASSIGNMENT.sub(r"\g<0>\n", skeleton))
 
@@ -70,9 +74,12 @@ def _rebuild_toml(kit: str, breaks: dict[str, str]) -> str:
 def _repair_string(token: str, skeleton: str, breaks: dict[str, str]) -> str:
     """Repair one quoted string. `skeleton` is what precedes it, and so ends with the name of its field."""
     compact = re.sub(r"[\s\0\1]", "", token)
-    if skeleton == "atoll=":
+    if skeleton == "atoll=":  # the first field, whose value is "recovery kit" or "invitation"
         return compact.replace(">", "").replace("recoverykit", "recovery kit")
-    if not (_NAME_WITH_SPACES.search(skeleton[-100:]) or _TEXT_WITH_SPACES.match(compact)):
+    skeleton_end = skeleton[
+        -100:
+    ]  # longer than any name; searching the whole skeleton each time would be slow
+    if not (_NAME_WITH_SPACES.search(skeleton_end) or _TEXT_WITH_SPACES.match(compact)):
         return compact.replace(">", "")
     token = re.sub(r" [\0\1]+|[\0\1]+ ", " ", token)  # a break next to a space replaced nothing
     return re.sub(r"[\0\1]+", lambda marks: breaks[marks[0][0]], token)

@@ -15,6 +15,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Unavailable
 from peer.status.verdict.answers import MOVING
 from ring.changes import ChangeRefused
+from ring.epoch import Epoch
 from ring.space import survives
 from ring.wishes import AUTO, with_wish
 from tools.cli.backup.restore import opened_target
@@ -93,7 +94,7 @@ def _check_backup(host: Host, kit: Kit, name: str) -> int:
 
 def _wait_for_backup(client: Client, name: str) -> str:
     """Wait until the backup has copied all changes up to now. Return "", or the backup's status on timeout."""
-    now = client.backups()[0].as_of
+    now = client.backups()[0].as_of  # the server's clock, which every backup's status carries
 
     def obstacle() -> str:
         (backup,) = (backup for backup in client.backups(at_target=True) if backup.name == name)
@@ -114,27 +115,44 @@ def check_alerts(host: Host) -> None:
 def offer_safer_code(host: Host) -> None:
     """Print whether the cluster survives the loss of a machine. If it would with another erasure code, offer to
     switch."""
-    if (ring := host.ring()) is None:
+    current_ring = host.ring()
+    if current_ring is None:
         return
-    if survives(ring := balanced_ring(ring)).zones:
-        return note("Once the data is spread, any one machine may fail.")
+    ring = balanced_ring(current_ring)  # the placement once all data has moved
+    if _survives_machine_loss(ring):
+        note("Once the data is spread, any one machine may fail.")
+        return
+    recoded = _with_auto_code(ring)
+    if recoded is None or not _survives_machine_loss(recoded):
+        note("No machine may fail yet: that takes three.")  # three machines, so that two are still a majority
+        return
+    capacity = size_text(usable_capacity(recoded))
+    benefit = f"With {recoded.code or 'copies'}, which holds {capacity}, any machine may fail"
+    try:
+        with host.client() as client:
+            confirm(f"{benefit}, but not with {ring.code}. Switch?")
+            wait_while(lambda: _try_auto_code(client), SETTLE_TIMEOUT_S)
+            client.set_code(
+                AUTO
+            )  # changes nothing if the code is set; raises Conflict if the wait has timed out
+            note(f"{benefit}, once the data is recoded.")
+    except (UnsafeRefusal, Conflict):  # the user has not confirmed, or the cluster cannot switch now
+        note(f"No machine may fail yet. {benefit}. When status is healthy, run: atoll ring set-code auto")
+
+
+def _survives_machine_loss(ring: Epoch) -> bool:
+    return survives(ring).zones > 0  # a zone is a machine, or machines that can fail together
+
+
+def _with_auto_code(ring: Epoch) -> Epoch | None:
+    """Return the ring with the erasure code that Atoll would choose for it. None if no code is possible."""
     with suppress(ChangeRefused):
-        if survives(recoded := with_wish(ring, AUTO)).zones:
-            capacity = size_text(usable_capacity(recoded))
-            benefit = f"With {recoded.code or 'copies'}, which holds {capacity}, any machine may fail"
-            with suppress(UnsafeRefusal, Conflict), host.client() as client:
-                confirm(f"{benefit}, but not with {ring.code}. Switch?")
-                wait_while(lambda: _try_auto_code(client), SETTLE_TIMEOUT_S)
-                client.set_code(AUTO)
-                return note(f"{benefit}, once the data is recoded.")
-            return note(
-                f"No machine may fail yet. {benefit}. When status is healthy, run: atoll ring set-code auto"
-            )
-    return note("No machine may fail yet: that takes three.")
+        return with_wish(ring, AUTO)
+    return None
 
 
 def _try_auto_code(client: Client) -> str:
-    """Return "" on success, or the reason to try again later."""
+    """Have the cluster choose its erasure code. Return "" on success, or the reason to try again later."""
     try:
         client.set_code(AUTO)
     except Conflict as error:
@@ -154,6 +172,7 @@ def report_health(host: Host) -> int:
         )
         cluster = client.cluster().raw
     note("{title}. {told}".format_map(cluster["summary"]))
+    # Reasons are the faults that make the cluster unhealthy. Of the lesser warnings, only those about backups count.
     codes = {condition["code"] for condition in cluster["reasons"]} - MOVING
     codes |= {warning["code"] for warning in cluster["warnings"]} & BACKUP_WARNING_CODES
     if codes:
