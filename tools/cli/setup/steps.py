@@ -315,9 +315,8 @@ def write_root_profile(host: Host) -> str:
         other_profiles = existing.usable.keys() - {"dev", PROFILE}
         becomes_default = existing.default == "dev" or not other_profiles
         is_implicit_default = not existing.default and len(existing.usable) == 1
-        if (
-            is_implicit_default and not becomes_default
-        ):  # the user's only profile would cease to be the default
+        if is_implicit_default and not becomes_default:
+            # The user's only profile would cease to be the default once ours is added.
             profiles.set_default(*existing.usable)
         access_key, _, secret_key = host.secrets[ROOT].partition(":")
         profiles.write_profile(PROFILE, [url], access_key, secret_key, becomes_default, ca_file=ca_file)

@@ -135,9 +135,8 @@ def refuse_hidden_program() -> None:
 def mount_point(location: Location) -> Path:
     """The mount point of a directory's disk. For a disk that is not mounted now, /etc/fstab gives it."""
     fstab_mount = Path(location.listed_mount or "/")
-    return max(
-        location.mount, fstab_mount
-    )  # both lead to the directory, so the greater path is the deeper one
+    # Both are ancestors of the directory, so the greater path is the deeper one.
+    return max(location.mount, fstab_mount)
 
 
 def is_pinned(mount: Path) -> bool:

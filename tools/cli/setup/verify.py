@@ -132,9 +132,8 @@ def offer_safer_code(host: Host) -> None:
         with host.client() as client:
             confirm(f"{benefit}, but not with {ring.code}. Switch?")
             wait_while(lambda: _try_auto_code(client), SETTLE_TIMEOUT_S)
-            client.set_code(
-                AUTO
-            )  # changes nothing if the code is set; raises Conflict if the wait has timed out
+            # This changes nothing if the code is set by now, and raises Conflict if the wait has timed out.
+            client.set_code(AUTO)
             note(f"{benefit}, once the data is recoded.")
     except (UnsafeRefusal, Conflict):  # the user has not confirmed, or the cluster cannot switch now
         note(f"No machine may fail yet. {benefit}. When status is healthy, run: atoll ring set-code auto")
