@@ -76,9 +76,8 @@ def _repair_string(token: str, skeleton: str, breaks: dict[str, str]) -> str:
     compact = re.sub(r"[\s\0\1]", "", token)
     if skeleton == "atoll=":  # the first field, whose value is "recovery kit" or "invitation"
         return compact.replace(">", "").replace("recoverykit", "recovery kit")
-    skeleton_end = skeleton[
-        -100:
-    ]  # longer than any name; searching the whole skeleton each time would be slow
+    # No name is longer than this, and searching the whole skeleton for each string would be slow.
+    skeleton_end = skeleton[-100:]
     if not (_NAME_WITH_SPACES.search(skeleton_end) or _TEXT_WITH_SPACES.match(compact)):
         return compact.replace(">", "")
     token = re.sub(r" [\0\1]+|[\0\1]+ ", " ", token)  # a break next to a space replaced nothing
