@@ -1,4 +1,4 @@
-"""The two notifiers that a peer runs for each receiver of alerts, and the weekly reminder. Pure.
+"""The two notifiers that a peer runs for each receiver of alerts, and the weekly reminder. Does no I/O.
 
 A notifier decides when to send, and shares its record of the reported faults with the other peers. There are two for the
 sake of rolling upgrades: a peer of version 0.27 or older that finds an unknown fault in the record would report it as
@@ -59,7 +59,7 @@ class Channel:
         original_faults = {fault for fault in faults if fault.partition(" ")[0] in ORIGINAL_CODES}
         is_due = original.is_reminder_due(now_s, wall_us) and extended.is_reminder_due(now_s, wall_us)
         remind = is_due and not self.reported_faults.isdisjoint(faults)
-        # The extended notifier reminds, because the original's turn may be with an old peer, which sends no reminders.
+        # The extended notifier reminds, because the original one may leave sending to an old peer, which never reminds.
         results = [
             (original, original.evaluate(original_faults, others[0], now_s, wall_us)),
             (

@@ -1,4 +1,4 @@
-"""Detects the faults that do no harm yet but need attention in time, so that alerts report them. Pure.
+"""Detects the faults that do no harm yet but need attention in time, so that alerts report them. Does no I/O.
 
 They are slow or unreliable disks, expiring certificates, a broken installation, and space that is running out. A fault is
 a string: a code, or "CODE SUBJECT". `reported` has the faults that the operator has already been alerted to. Such a fault

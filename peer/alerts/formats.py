@@ -1,4 +1,4 @@
-"""Builds the HTTP request for an alert in the format of the service behind a webhook, which is recognised by its URL. Pure.
+"""Builds the HTTP request for an alert in the format of the service behind a webhook, which is recognised by its URL.
 
 ALERT-5  No text in a message becomes markup or a mention.
 ALERT-6  No alert counts as a successful ping at Healthchecks, where it would hide a missing heartbeat.

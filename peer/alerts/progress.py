@@ -1,4 +1,4 @@
-"""Distinguishes a repair that advances from one that has stalled. Pure.
+"""Distinguishes a repair that advances from one that has stalled. Does no I/O.
 
 Over a slow link, a peer may need hours to catch up. The cluster is degraded during that time, but no operator has to act,
 so an alert is sent only if the repair stalls.

@@ -29,10 +29,9 @@ _POST_QUANTUM: Final = "a post-quantum key of `age-keygen -pq`, which Atoll cann
 
 
 class Cipher(Protocol):
-    """Encrypts and decrypts files.
+    """A failed decryption raises TargetError, with the cause `keys` if the file is for another key, else `damaged`.
 
-    Opening raises TargetError with the cause `keys` if the file is for another key, and otherwise `damaged`. A stream
-    may already have yielded blocks by then.
+    A stream may already have yielded blocks by then.
     """
 
     suffix: str

@@ -27,8 +27,6 @@ FORMAT: Final = 1
 
 
 class VersionDescription(NamedTuple):
-    """What a record says about one version of a key."""
-
     area: str
     """The bucket, or the pseudo-bucket for accounts or bucket settings."""
     key: bytes
@@ -38,8 +36,8 @@ class VersionDescription(NamedTuple):
     state: dict[str, Any]
     """All other metadata, such as ETag and tags."""
     hash: str | None = None
-    """The BLAKE3 of the unencrypted content, in hex. None if there is no content, or if the record reuses the content of
-    an earlier record, which the cluster cannot decrypt. The hash in the file name is checked in any case."""
+    """The BLAKE3 of the unencrypted content, in hex. None if there is no content. Also None if the content is reused from
+    an earlier record, because the cluster cannot decrypt it to hash it. The hash in the file name is checked in any case."""
     size: int | None = None
 
 

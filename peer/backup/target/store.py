@@ -101,7 +101,7 @@ class Store(Protocol):
 
 
 def certificate_expiry_s(store: Store) -> int:
-    """Return the Unix time at which the store's TLS certificate expires, if the last request found it near; else 0."""
+    """Return the Unix time at which the store's TLS certificate expires, if that is soon; else 0."""
     return getattr(store, "expires_s", 0)
 
 
