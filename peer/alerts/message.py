@@ -1,4 +1,4 @@
-"""Composes the text of an alert: which faults have begun or ended, and then what `atoll status` shows. Pure.
+"""Composes the text of an alert: which faults have begun or ended, and then what `atoll status` shows. Does no I/O.
 
 A fault is a string: a code, or a code and its subject, as in "degraded" or "down nas-1-disk2". Like the status that a
 user with the role viewer sees, a message names no bucket or key.
@@ -62,18 +62,17 @@ class Message(NamedTuple):
 def compose_message(
     cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over: Sequence[str], still: Sequence[str] = ()
 ) -> Message:
-    """`begun` and `over` are the new and the resolved faults. A reminder has only `still`, the faults that persist."""
+    """Compose an alert from `cluster`, the status document, and `snapshot`, the peers' reports from which it was made.
+
+    `begun` and `over` are the new and the resolved faults. A reminder has only `still`, the faults that persist.
+    """
     summary = cluster["summary"]
     filling = {name: used for name, used in used_fractions(cluster, snapshot).items() if used >= FILLING}
-    shortage, shortage_remedy = _describe_shortage(cluster, filling, "room_short" in still)
+    shortage, shortage_remedy = _describe_shortage(cluster, filling, reminds_of_it="room_short" in still)
     title, advice = summary["title"], list(summary["advice"])
     if shortage and cluster["verdict"] != "unavailable":  # deleting needs a majority
         advice.append(shortage_remedy)
-    if (
-        shortage
-        and cluster["verdict"] == "healthy"
-        and not any(cause.is_serious for cause in leading_causes(cluster))
-    ):
+    if shortage and cluster["verdict"] == "healthy" and not _has_serious_cause(cluster):
         title = f"Working, but {shortage}"
     lines = [
         *_change_lines(cluster, begun, over, still),
@@ -82,6 +81,11 @@ def compose_message(
         *_detail_lines(cluster, filling),
     ]
     return Message(f"Reminder: {title}" if still else title, lines, begun, over)
+
+
+def _has_serious_cause(cluster: Cluster) -> bool:
+    """Whether the status's own title names a serious problem, which a shortage of space must not displace."""
+    return any(cause.is_serious for cause in leading_causes(cluster))
 
 
 def _change_lines(
@@ -110,10 +114,13 @@ def _detail_lines(cluster: Cluster, filling: Mapping[str, float]) -> Iterator[st
         yield f"- {name} is {100 * used:.0f} % full"
 
 
-def _describe_shortage(cluster: Cluster, filling: Mapping[str, float], is_short: bool) -> tuple[str, str]:
-    """Return a phrase about the lack of space, and its remedy; both are "" if there is enough. Status has no such warning.
+def _describe_shortage(
+    cluster: Cluster, filling: Mapping[str, float], *, reminds_of_it: bool
+) -> tuple[str, str]:
+    """Return a phrase about the lack of space, and its remedy; both are "" if there is enough.
 
-    `filling` has the used fraction of each peer that is filling up. With `is_short`, any forecast is mentioned.
+    The status document has the figures and perhaps a remedy, but no such phrase. `filling` has the used fraction of each
+    peer that is filling up. `reminds_of_it` is true in a reminder of the fault "room_short".
     """
     status_remedy = cluster["room"].get("remedy") if "room" in cluster else None
     if filling:
@@ -122,7 +129,8 @@ def _describe_shortage(cluster: Cluster, filling: Mapping[str, float], is_short:
         advice = status_remedy or remedy("disk_full", disks(cluster, filling))
         return f"{disks_are} {'nearly full' if nearly_full else 'filling up'}", advice
     days = cluster["room"].get("full_in_days") if "room" in cluster else None
-    if days and (is_short or days < SHORT_DAYS):
+    # A reported "room_short" stays open until the forecast is well above SHORT_DAYS, and its reminder needs the figure.
+    if days and (reminds_of_it or days < SHORT_DAYS):
         return f"the disks will be full in about {counted(days, 'day')}", status_remedy or SPACE_REMEDY
     return "", ""
 
@@ -132,16 +140,17 @@ def _describe_faults(cluster: Cluster, faults: Collection[str]) -> Iterator[str]
     subjects_by_code: dict[str, list[str]] = {}
     for code, _, subject in (fault.partition(" ") for fault in faults):
         subjects_by_code.setdefault(code, []).append(subject)
-    for code in (code for code in PHRASES | subjects_by_code if code in subjects_by_code):
+    known_codes = [code for code in PHRASES if code in subjects_by_code]
+    unknown_codes = [code for code in subjects_by_code if code not in PHRASES]
+    for code in known_codes + unknown_codes:
         phrase, subjects = PHRASES.get(code, f"{code} {{}}"), subjects_by_code[code]
         if code == "objects_damaged":
-            subjects = subjects[-1:]  # the highest of 1, 10, 100...
+            # There is a fault for each threshold that the count has reached: 1, 10, 100... The highest sorts last.
+            subjects = subjects[-1:]
         elif code == "down":
             subjects = places(cluster, subjects)  # a machine, or "PATH on MACHINE", in place of a peer's name
         elif code in DISK_WARNINGS:
             subjects = disks(cluster, subjects)
-        yield (
-            (phrase.replace("{} is", "{} are") if len(subjects) > 1 else phrase)
-            .format(names(subjects))
-            .strip()
-        )
+        if len(subjects) > 1:
+            phrase = phrase.replace("{} is", "{} are")
+        yield phrase.format(names(subjects)).strip()

@@ -1,22 +1,19 @@
-"""Decides when a receiver of alerts (a mail address or webhook) gets a message, and which peer sends it. Pure.
+"""Decides when a receiver of alerts (a mail address or webhook) gets a message, and which peer sends it. Does no I/O.
 
-Every peer that is configured with the receiver runs a `Notifier`. It polls the cluster's faults and the `NotifierState` of
-the other peers, and all apply the same rule to choose the sender. They do not use consensus, because the loss of a
-majority must be reported, too.
+Every peer that is configured with the receiver runs a `Notifier`. Every few seconds the peer **polls**: it asks all peers
+for their health, from which it derives the current faults, and for the `NotifierState` of their notifiers. All notifiers
+then sort the peers in the same way, and the first has the **turn** to send. They do not use consensus, because the loss
+of a majority must be reported, too.
 
 Nothing is queued. A message is due while the current faults differ from those in the last message, so a receiver that was
 down gets a single message with the current state.
 
 ALERT-1  A fault is reported once it has lasted `alert_after_s`.
-ALERT-2  A fault is reported as resolved once it has been absent for a delay from `resolve_after_s`, which grows with each
-    such report. Other messages resolve nothing. So a flapping fault causes few messages.
+ALERT-2  Faults are reported as resolved only when one of them has been absent for a delay, and that delay grows with each
+    such message (`resolve_after_s`). So a fault that comes and goes causes few messages.
 ALERT-3  Among peers that reach each other, one sends, and the others adopt its record of the message. A message is repeated
     only if its sender dies before another peer has polled it, or does not get the receiver's answer.
 ALERT-4  After a failed send the turn passes to the next peer, and the pause grows with the failures of all peers.
-ALERT-7  A peer with nothing to send flags that in its polls. The peers whose turn comes after it then skip their own polls,
-    as long as they had nothing to send either and know of no change to the ring or its members.
-ALERT-8  Each poll asks all peers, so a peer does not poll while `max_pollers` living peers precede it. Unless one of them
-    flags that it has nothing to send, the peer checks every `spare_poll_interval_s` that they can still send.
 """
 
 from __future__ import annotations
@@ -29,8 +26,9 @@ from peer.base.backoff import Backoff
 
 
 class AlertTimes(NamedTuple):
+    """The settings of the notifiers, and of the loop in `peer.alerts.service` that polls for them."""
+
     poll_interval_s: float = 5.0
-    """A large cluster is polled up to four times less often."""
     alert_after_s: float = 60.0
     resolve_after_s: Sequence[float] = (60.0, 300.0, 1500.0, 7200.0)
     """The delays for the first, second, third and any further resolution (ALERT-2)."""
@@ -40,13 +38,15 @@ class AlertTimes(NamedTuple):
     """A peer that has not polled for this long was frozen, and is treated as if it had just started."""
     retry: Backoff = Backoff(15.0, 900.0)
     max_pollers: int = 6
+    """Only this many peers poll at `poll_interval_s`."""
     spare_poll_interval_s: float = 300.0
+    """How often the remaining peers poll."""
     remind_after_s: float = 7 * 86_400.0
 
 
 TIMES: Final = AlertTimes()
 _REMINDER: Final = ""
-"""A due reminder is delayed like a fault of this name, so that peers on standby poll and learn of it (ALERT-7)."""
+"""The key of a due reminder in `Notifier._changed_since_s`. No fault has an empty name."""
 
 
 class SentRecord(NamedTuple):
@@ -92,7 +92,6 @@ class Notifier:
         self._is_first = False  # in the order of senders, as of the last poll
 
     def adopt(self, record: SentRecord, now_s: float) -> None:
-        """Take over a record if it is later than this notifier's own."""
         if record > self.state.last_sent:
             self.state = self.state._replace(last_sent=record, failures=0)
             self._last_sent_s, self._changed_since_s = now_s, {}
@@ -109,7 +108,7 @@ class Notifier:
         """Return the message that this peer must send now, if any.
 
         `others` has the states of the other living peers with this receiver, by member id, from a poll just now; `adopt`
-        their records first. With `remind`, a message becomes due even if no fault has changed.
+        their records first. With `remind`, a reminder of the open faults becomes due even if none has changed.
         """
         if now_s - self._last_poll_s > self._times.max_poll_gap_s:
             self._polling_since_s, self._changed_since_s = now_s, {}
@@ -118,6 +117,8 @@ class Notifier:
         self.state = self.state._replace(is_warmed_up=is_warmed_up)
         changed = set(faults).symmetric_difference(self.state.last_sent.faults)
         if remind:
+            # A reminder waits `alert_after_s` like a new fault. During that wait this peer is not idle, so the peers that
+            # skipped their polls start polling again, and will see that the reminder was sent.
             changed.add(_REMINDER)
         self._changed_since_s = {fault: self._changed_since_s.get(fault, now_s) for fault in changed}
         if not changed:  # nothing is left to retry
@@ -129,23 +130,27 @@ class Notifier:
         return due
 
     def is_reminder_due(self, now_s: float, wall_us: int) -> bool:
-        """Either clock suffices: the wall clock spans restarts, and the monotonic one is immune to a wrong stamp."""
+        """Whether the last message is `remind_after_s` old by either clock.
+
+        The wall clock spans restarts, and the monotonic one is immune to a wrong stamp.
+        """
         age_by_wall_s = (wall_us - self.state.last_sent.stamp_us) / 1e6
         return max(now_s - self._last_sent_s, age_by_wall_s) >= self._times.remind_after_s
 
     @property
     def is_idle(self) -> bool:
-        """Whether it is able to send, but has nothing to send."""
+        """Whether this notifier could send, but has nothing to send. Other peers may then skip their polls."""
         state = self.state
         return state.is_warmed_up and not (self._changed_since_s or state.is_sending or state.failures)
 
-    def stand_by(self, now_s: float) -> None:
-        """Skip a poll, but stay warmed up, because an idle peer watches the cluster (ALERT-7)."""
+    def stay_warmed_up(self, now_s: float) -> None:
+        """Note a skipped poll after which this peer must still be able to send at once."""
         self._last_poll_s = now_s
 
-    def step_aside(self) -> None:
-        """Skip a poll because enough other peers poll (ALERT-8), and give up this peer's turn so that it blocks none."""
-        self.state, self._last_poll_s = self.state._replace(is_warmed_up=False), -math.inf
+    def give_up_turn(self) -> None:
+        """Note that this peer stops polling for a long time. It sorts last until it has warmed up again."""
+        self.state = self.state._replace(is_warmed_up=False)
+        self._last_poll_s = -math.inf
 
     def on_sent(self, notification: Notification, now_s: float) -> None:
         self.state = self.state._replace(is_sending=False)
@@ -158,7 +163,8 @@ class Notifier:
         """Return whether this peer may send now.
 
         Warmed-up peers come first, then those with the fewest failures, then the lowest id. A peer must be first in two
-        polls in a row: by then its predecessor has either seen that, or shows that it is sending (ALERT-3).
+        polls in a row. By then the peer that had the turn before has polled, too: either it knows that it has lost the
+        turn, or its state shows that it is sending. So the two never both send (ALERT-3).
         """
         states = {**others, self._me: self.state}
         failures = sum(state.failures for state in states.values())
@@ -166,13 +172,17 @@ class Notifier:
             self._last_failure_s = now_s
         self._total_failures = failures
         first = min(states, key=lambda id: (not states[id].is_warmed_up, states[id].failures, id))
-        was_first, self._is_first = self._is_first, first == self._me and self.state.is_warmed_up
+        was_first = self._is_first
+        self._is_first = first == self._me and self.state.is_warmed_up
         may_retry = not failures or now_s - self._last_failure_s >= self._times.retry.pause_s(failures - 1)
         anyone_sending = any(state.is_sending for state in states.values())
         return was_first and self._is_first and may_retry and not anyone_sending
 
     def _due_notification(self, faults: set[str], now_s: float, wall_us: int) -> Notification | None:
-        """A message lists every fault that has begun, however recently, so that one incident makes one message."""
+        """Return a message if some change has lasted long enough.
+
+        The message also lists more recent changes, so that one incident makes one message.
+        """
         last, times = self.state.last_sent, self._times
         begun, resolved = sorted(faults.difference(last.faults)), sorted(set(last.faults) - faults)
         resolutions = last.resolutions if now_s - self._last_sent_s < times.flap_reset_s else 0
@@ -181,10 +191,11 @@ class Notifier:
         if any(now_s - self._changed_since_s[fault] >= resolve_after_s for fault in resolved):
             return Notification(begun, resolved, SentRecord(stamp_us, tuple(sorted(faults)), resolutions + 1))
         if any(now_s - self._changed_since_s[fault] >= times.alert_after_s for fault in begun):
-            # Faults that ended only recently stay in the record (ALERT-2).
+            # No absent fault has been absent for long enough, so they all stay in the record as open (ALERT-2).
             return Notification(
                 begun, [], SentRecord(stamp_us, tuple(sorted({*faults, *last.faults})), resolutions)
             )
-        if now_s - self._changed_since_s.get(_REMINDER, math.inf) >= times.alert_after_s:
+        reminder_since_s = self._changed_since_s.get(_REMINDER)
+        if reminder_since_s is not None and now_s - reminder_since_s >= times.alert_after_s:
             return Notification([], [], SentRecord(stamp_us, last.faults, resolutions))
         return None

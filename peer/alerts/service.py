@@ -1,11 +1,20 @@
 """Polls cluster health and sends alerts. Every peer that has `--alert` runs this loop.
 
-For each receiver (a mail address or webhook) the peer has a `Channel` of two notifiers, state machines that decide when to
-send and which peer does it. Peers read the states of each other's notifiers from their status reports.
+A `Notifier` is a state machine that decides when a receiver (a mail address or webhook) gets a message, and which peer
+sends it; normally that is the peer with the lowest id. A poll fetches every peer's status report, which includes the
+states of its notifiers.
 
-A poll asks every peer, so most peers skip theirs. Peers take turns in the order of their ids, and a peer's *predecessors*
-are those with a lower id that have all its receivers. It skips a poll while enough predecessors poll (ALERT-8), or while
-one of them is a *watcher*: a peer that polls and has nothing to send (ALERT-7).
+Each receiver has a `Channel` of two notifiers, for the sake of rolling upgrades. The **original** one handles the kinds of
+fault that Atoll 0.27 knows. The **extended** one handles newer kinds, and hides them from old peers, which cannot detect
+them and would announce them as resolved.
+
+Polls are expensive, so a peer leaves them to its **predecessors**: the peers with a lower id that have all its receivers,
+and so would send before it. The first rule below saves polls in a quiet cluster, and the second during an incident.
+
+ALERT-7  A peer that polls and has nothing to send is a **watcher**, and says so in its poll requests. A peer skips its
+    polls while a predecessor is a watcher, unless it has something to send or knows of a change to the cluster's members.
+ALERT-8  A peer skips its polls while it has `max_pollers` living predecessors that can send. If it hears from no watcher,
+    it still polls every `spare_poll_interval_s`, to check that they can.
 """
 
 from __future__ import annotations
@@ -43,13 +52,13 @@ TEST_TARGET: Final = "@alert"
 RECORDS_KEY: Final = b"alerts"
 """The row of this peer's database that stores what was last sent."""
 EXTENDED_SUFFIX: Final = "/later"
-"""In that row, the record of a receiver's second notifier has the receiver's id with this suffix (ALERT-9)."""
+"""In that row, the record of an extended notifier is stored under the receiver's id with this suffix."""
 WATCHER_TIMEOUT_POLLS: Final = 2.5
 """A peer polls again when it has not heard from a watcher for this many poll intervals."""
 
 
 class Alerts:
-    """The alerts of one peer. `board` is the memory that it shares with its machine's supervisor under `atoll serve`."""
+    """The alerts of one peer. `board` is memory shared with the supervisor, the process that starts a machine's peers."""
 
     def __init__(
         self,
@@ -67,8 +76,8 @@ class Alerts:
         self._stored_records: dict[str, SentRecord] = {}
         self._store_task: asyncio.Task[None] | None = None
         self._member_count = 1
-        self._progress = Progress(times.alert_after_s)
-        self._polls = cluster.polls
+        self._repair_progress = Progress(stall_after_s=times.alert_after_s)
+        self._polls = cluster.polls  # sends this peer's poll requests, and answers those of others
         self._polls.on_watcher = self._on_watcher
         # Member id -> its boot number, because a restart may change a member's receivers.
         self._predecessors: dict[str, int | None] = {}
@@ -79,10 +88,12 @@ class Alerts:
 
     def report(self) -> dict[str, AlertReport]:
         """The states of this peer's notifiers, by receiver id, for the other peers."""
-        return {
-            id: {**_encode_state(channel.notifiers[0]), "later": _encode_state(channel.notifiers[1])}
-            for id, channel in self._channels.items()
-        }
+        reports: dict[str, AlertReport] = {}
+        for id, channel in self._channels.items():
+            original, extended = channel.notifiers
+            # "later" is the protocol's name for the extended notifier, which later versions added.
+            reports[id] = {**_encode_state(original), "later": _encode_state(extended)}
+        return reports
 
     async def watch(self) -> NoReturn:
         me = self._cluster.peer()["id"]
@@ -96,7 +107,7 @@ class Alerts:
 
     @property
     def _notifiers(self) -> dict[str, Notifier]:
-        """All notifiers, by the key of their stored record."""
+        """The keys are those of the stored records."""
         return {
             key: notifier
             for id, channel in self._channels.items()
@@ -105,7 +116,7 @@ class Alerts:
 
     @property
     def _poll_interval_s(self) -> float:
-        """Each poll asks all peers, so a large cluster is polled less often."""
+        """Each poll asks all peers, so beyond 20 members the interval grows with their number, up to fourfold."""
         return self._times.poll_interval_s * min(max(1, self._member_count / 20), 4)
 
     @property
@@ -113,12 +124,15 @@ class Alerts:
         return all(notifier.is_idle for notifier in self._notifiers.values())
 
     def _pause_s(self) -> float:
-        """An idle peer shortens its pause to wake together with other periodic work. A busy one must not (ALERT-3)."""
-        pause_s = max(self._poll_interval_s, self._cluster.min_pause_s)
-        return self._env.until_tick_s(pause_s) if self._is_idle else pause_s
+        pause_s = max(self._poll_interval_s, self._cluster.min_pause_s)  # longer on an overloaded machine
+        if self._is_idle:
+            return self._env.until_tick_s(pause_s)  # shortened, to share a wake-up with other periodic work
+        # A peer sends only if it is first in line in two polls in a row. These must be a full interval apart, so that the
+        # previous sender polls in between and does not send, too (ALERT-3).
+        return pause_s
 
     def request_poll(self) -> None:
-        """Call this when the ring, a member or this peer's condition has changed."""
+        """Poll next time even if there is a watcher. Call this when the membership or a peer's condition has changed."""
         self._must_poll = True
 
     def _is_predecessor(self, member: str) -> bool:
@@ -130,18 +144,22 @@ class Alerts:
             self._watcher_seen_s = self._env.now()
 
     async def _poll_or_skip(self) -> None:
-        now_s, times, is_watcher = self._env.now(), self._times, False
+        now_s, times = self._env.now(), self._times
         enough_others_poll = sum(map(self._is_predecessor, self._working_predecessors)) >= times.max_pollers
-        check_is_due = now_s - max(self._last_poll_s, self._watcher_seen_s) >= times.spare_poll_interval_s
+        last_news_s = max(self._last_poll_s, self._watcher_seen_s)
+        must_check_on_them = now_s - last_news_s >= times.spare_poll_interval_s
         has_watcher = now_s - self._watcher_seen_s < WATCHER_TIMEOUT_POLLS * self._poll_interval_s
+        is_watcher = False
         try:
-            if enough_others_poll and not check_is_due:  # ALERT-8
+            if enough_others_poll and not must_check_on_them:  # ALERT-8
+                # This peer may now miss faults, so the others must not wait for it to send.
                 for notifier in self._notifiers.values():
-                    notifier.step_aside()
+                    notifier.give_up_turn()
                 self._must_poll = True
             elif has_watcher and not self._must_poll:  # ALERT-7
+                # The watcher shows that no fault is being missed, so this peer stays ready to replace it.
                 for notifier in self._notifiers.values():
-                    notifier.stand_by(now_s)
+                    notifier.stay_warmed_up(now_s)
             else:
                 await self._poll()
                 is_watcher = self._is_idle
@@ -150,27 +168,28 @@ class Alerts:
 
     async def _poll(self) -> None:
         self._must_poll = True  # stays set if the poll fails
-        # A watcher has nothing to send, so it may reuse the poll that the health journal has just made.
+        # A watcher has nothing to send, so it may reuse a poll that another task has just made.
         await self._cluster.refresh(force=not self._polls.is_watcher)
-        snapshot, now_s = self._cluster.snapshot(), self._env.now()
-        cluster, self._member_count = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
-        advances = self._progress.advances(snapshot, now_s)
+        snapshot, now_s = self._cluster.snapshot(), self._env.now()  # the members and their status reports
+        cluster = self._cluster.overview_of(snapshot)  # what `atoll status` shows
+        self._member_count = len(snapshot.epoch.members)
+        repair_advances = self._repair_progress.advances(snapshot, now_s)  # only a stalled repair is a fault
         for receiver in self.receivers:
-            self._send_due_alerts(receiver, cluster, snapshot, now_s, advances=advances)
+            self._send_due_alerts(receiver, cluster, snapshot, now_s, repair_advances=repair_advances)
         if self._board is not None:
-            # The supervisor sends its own alert when no peer of this machine runs, unless other machines do.
+            # If all peers of this machine stop, the supervisor sends an alert, unless another machine will send one.
             self._board.others_alert[0] = self._other_machines_alert(snapshot)
         self._update_predecessors(snapshot)
         self._last_poll_s, self._must_poll = now_s, not self._is_idle
         self._store_records()
 
     def _send_due_alerts(
-        self, receiver: Receiver, cluster: Cluster, snapshot: Snapshot, now_s: float, *, advances: bool
+        self, receiver: Receiver, cluster: Cluster, snapshot: Snapshot, now_s: float, *, repair_advances: bool
     ) -> None:
         channel, others = self._channels[receiver.id], _states_of_others(snapshot, receiver)
         channel.adopt(others, now_s)  # also from dead peers, which may have sent the last message
         living = [{id: state for id, state in states.items() if snapshot.is_living(id)} for states in others]
-        faults = current_faults(cluster, snapshot, channel.reported_faults, advances=advances)
+        faults = current_faults(cluster, snapshot, channel.reported_faults, advances=repair_advances)
         for notifier, due in channel.evaluate(faults, living, now_s, self._env.wall_us()):
             is_reminder = not (due.begun or due.resolved)
             still = sorted(faults & channel.reported_faults) if is_reminder else []
@@ -179,18 +198,21 @@ class Alerts:
 
     def _other_machines_alert(self, snapshot: Snapshot) -> bool:
         """Whether each of this peer's receivers is also configured on a living peer of another machine."""
-        zone = next(member.zone for member in snapshot.epoch.members if member.id == snapshot.me)
-        elsewhere = {member.id for member in snapshot.living if member.zone != zone}
-        return all(elsewhere & _states_of_others(snapshot, receiver)[0].keys() for receiver in self.receivers)
+        my_machine = next(member.zone for member in snapshot.epoch.members if member.id == snapshot.me)
+        elsewhere = {member.id for member in snapshot.living if member.zone != my_machine}
+        for receiver in self.receivers:
+            original_states, _ = _states_of_others(snapshot, receiver)
+            if elsewhere.isdisjoint(original_states):
+                return False
+        return True
 
     def _update_predecessors(self, snapshot: Snapshot) -> None:
-        """A predecessor must have every notifier that this peer has. So an old peer, which has no second one, is none."""
+        # A predecessor must run every notifier that this peer runs. That excludes old peers, which have no extended ones.
         by_notifier = [
             states for receiver in self.receivers for states in _states_of_others(snapshot, receiver)
         ]
-        predecessors = {member.id for member in snapshot.answering if member.id < snapshot.me}.intersection(
-            *by_notifier
-        )
+        lower_ids = {member.id for member in snapshot.answering if member.id < snapshot.me}
+        predecessors = lower_ids.intersection(*by_notifier)
         self._predecessors = {member: self._cluster.boot_of(member) for member in predecessors}
         self._working_predecessors = {
             member for member in predecessors if not any(states[member].failures for states in by_notifier)
@@ -203,7 +225,7 @@ class Alerts:
         notification: Notification,
         compose: Callable[[], Message],
     ) -> None:
-        """The notifier must learn the outcome even if `compose` raises, because no peer sends until it has."""
+        """Send a message and report the outcome to the notifier, even if `compose` raises. Until then no peer sends."""
         problem = "the software has failed"
         try:
             message = compose()
@@ -213,7 +235,8 @@ class Alerts:
                 notifier.on_failed()
             else:
                 notifier.on_sent(notification, self._env.now())
-        # Unprivileged users read the journal, so only the log gets the address, and the problem, which may quote it.
+        # Unprivileged users can read the cluster's journal of events. So the receiver's address appears only in the log,
+        # and so does the problem, which may quote the address.
         label = f"receiver {self.receivers.index(receiver) + 1} of --alert"
         if problem:
             log.warning("an alert has not reached %s, and is tried again: %s", receiver.name, problem)
@@ -276,7 +299,7 @@ def _record_keys(receiver_id: str) -> tuple[str, str]:
 
 
 def _encode_state(notifier: Notifier) -> StanceReport:
-    """The keys are part of the protocol between peers."""
+    """Return the state in its wire format, whose older names are fixed by the protocol between peers."""
     last_sent, is_sending, is_warmed_up, failures = notifier.state
     return StanceReport(told=last_sent, sending=is_sending, seasoned=is_warmed_up, failures=failures)
 
@@ -290,7 +313,7 @@ def _decode_state(report: StanceReport) -> NotifierState:
 def _states_of_others(
     snapshot: Snapshot, receiver: Receiver
 ) -> tuple[dict[str, NotifierState], dict[str, NotifierState]]:
-    """For each of the receiver's two notifiers, the states that the other members last reported, by member id."""
+    """Return the states of the other members' original and extended notifiers for a receiver, each by member id."""
     reports = {
         member: report
         for member, info in snapshot.infos.items()
