@@ -1,9 +1,12 @@
 """Implements `Store`, the storage interface of a backup, on a local folder. Several processes may use the folder at once.
 
 A file is written under a temporary name in `.atoll/.incoming`, synced, and renamed into place; then the folders above it
-are synced (BATCH-1). Files of concurrent writers go through these steps in batches. Only `probe` creates `.atoll`, so
-nothing is written into the empty mount point of an absent disk. Symbolic links below the root are never followed, which
-is why folders are opened one level at a time, by descriptor. Windows can only read the folder.
+are synced. These three steps **commit** it. The files of tasks that have a `BatchWriter` are committed in batches, so that
+they share disk flushes.
+
+Only `probe` creates `.atoll`, the folder of the backup's control files, so nothing is written into the empty mount point
+of an absent disk. Symbolic links below the root are never followed, which is why folders are opened one level at a time,
+by descriptor. Windows can only read the folder.
 
 A disk can hang, so all system calls run in threads, with a deadline. An ExitStack named `cleanup` owns the descriptors
 of an operation, and is closed in that thread, too.
@@ -50,6 +53,7 @@ BATCH_THREADS: Final = 32
 QUICK_S: Final = 0.001
 """A batch stays in one thread while each file takes less than this: more threads would only compete for the GIL."""
 QUICK_SLACK_S: Final = 0.01
+"""By how much a batch may fall behind that pace in total, before it uses more threads."""
 SMALL_BYTES: Final = 16 << 10
 """A file of up to this size waits for its batch in memory, which saves a switch to a thread."""
 BATCH_OPEN_FILES: Final = 4096
@@ -77,6 +81,7 @@ class _Operation:
         self.cleanup = ExitStack()
         """Closed in the thread, after the last step."""
         self.needs_cleanup = True
+        """A step that has already closed everything clears this, which saves `end` a switch to the thread."""
         self.timed_out = False
         self._idle = idle
         try:
@@ -107,22 +112,25 @@ class _Operation:
         return self.cleanup.pop_all()
 
     async def end(self) -> None:
-        """Run the cleanup. The thread is then reused, unless it has missed a deadline and may be stuck."""
-        is_reusable = not self.needs_cleanup
+        """Run the cleanup, and release the thread. A thread that may still be busy is told to exit, and is not reused."""
+        is_reusable = False
         try:
-            if not is_reusable:
-                closed = self._submit(self.cleanup.close)
-                if self.timed_out:
-                    closed.cancel()
-                    return
-                with suppress(_DiskError):
-                    await self._wait_for(closed, CLOSE_DEADLINE_S)
-                is_reusable = True
+            if self.needs_cleanup:
+                await self._clean_up()
+            is_reusable = not self.timed_out
         finally:
-            if is_reusable and not self.timed_out:
+            if is_reusable:
                 self._idle.append(self._worker)
             else:
                 self._worker.steps.put(None)
+
+    async def _clean_up(self) -> None:
+        closed = self._submit(self.cleanup.close)
+        if self.timed_out:
+            closed.cancel()  # do not wait; the thread cleans up if its stuck step ever returns
+        else:
+            with suppress(_DiskError):
+                await self._wait_for(closed, CLOSE_DEADLINE_S)
 
     def _submit(self, step: Callable[[], T]) -> asyncio.Future[T]:
         loop = asyncio.get_running_loop()
@@ -148,7 +156,7 @@ class _Operation:
             async with asyncio.timeout(deadline_s):
                 return await done
         except OSError as error:  # includes TimeoutError
-            self.timed_out = done.cancelled()
+            self.timed_out = done.cancelled()  # our timeout cancels `done`; an error of the step does not
             raise _DiskError(error) from None
 
 
@@ -175,7 +183,7 @@ class _WorkerThread:
             if step is None:
                 return
             step()
-            del step  # it may hold a block
+            del step  # frees the data that it refers to
 
 
 class _DiskError(Exception):
@@ -199,7 +207,9 @@ class _Draft:
     """Whether another file of its batch takes care of syncing the folders above `folder_fd`."""
     error: Exception | None = None
     is_abandoned: bool = False
+    """Whether its writer has stopped waiting. If that was a cancellation, the batch skips the file's remaining steps."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when its batch has been committed, or has failed."""
 
     def close(self) -> None:
         file, self.file_fd = self.file_fd, -1
@@ -211,6 +221,14 @@ class _Draft:
             self.close()
         if self.folder_fd < 0:
             _unlink(self.incoming_fd, self.temporary_name)
+
+
+# Two caches that the files of one batch share.
+_OpenFolders = dict[tuple[bytes, ...], int]
+"""By the path of its parent, the descriptor of a folder into which the batch has renamed a file."""
+_SyncedFolders = dict[tuple[object, ...], _Draft]
+"""By a folder's inode and path, the draft that syncs it. The path alone is not enough, because a folder may be deleted and
+created again during the batch."""
 
 
 class FolderStore:
@@ -231,35 +249,49 @@ class FolderStore:
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         writer = _batch_writer_for(name)
-        block, ended = await read_at_least(blocks, BLOCK_BYTES)
-        # A task without a batch writer commits its file at once. Otherwise the file joins a batch: a small one while it
-        # is still in memory, a larger one after it has been written to INCOMING.
-        if writer is not None and ended and len(block) <= SMALL_BYTES:
+        block, is_only_block = await read_at_least(blocks, BLOCK_BYTES)
+        if writer is None:
+            await self._put_alone(name, block, blocks, is_only_block=is_only_block)
+            return
+        if is_only_block and len(block) <= SMALL_BYTES:  # the batch will write it to INCOMING
             self._refuse_if_stuck("write", name)
             await self._batches.wait_for_room()
-            self._batches.add(draft := _Draft(_encoded_parts(name), ExitStack(), block), len(block), writer)
-            await self._wait_for_batch(draft, name, writer)
-            return
+            draft = _Draft(_encoded_parts(name), ExitStack(), unwritten=block)
+            self._batches.add(draft, len(block), writer)
+        else:
+            async with self._operation("write", name) as operation:
+                draft, unsynced_bytes = await self._stream_to_draft(operation, name, block, blocks)
+                await self._batches.wait_for_room()
+                draft.cleanup = operation.hand_over_cleanup()  # the batch closes the file from now on
+                self._batches.add(draft, unsynced_bytes, writer)
+        await self._wait_for_batch(draft, name, writer)
+
+    async def _put_alone(
+        self, name: str, block: bytes, rest: AsyncIterator[bytes], *, is_only_block: bool
+    ) -> None:
+        """Write a file and commit it at once, without a batch."""
         async with self._operation("write", name) as operation:
-            if ended and writer is None:
+            if is_only_block:
                 await operation.run_once(
                     lambda cleanup: self._commit(self._begin_draft(cleanup, name, block))
                 )
-                return
-            draft = await operation.run(self._begin_draft, operation.cleanup, name, block)
-            unsynced = len(block)
-            while block := (await read_at_least(blocks, BLOCK_BYTES))[0]:
-                await operation.run(_append, draft, block)
-                if (unsynced := unsynced + len(block)) >= MAX_UNSYNCED_BYTES:
-                    await operation.run(os.fsync, draft.file_fd)
-                    unsynced = 0
-            if writer is None:
+            else:
+                draft, _ = await self._stream_to_draft(operation, name, block, rest)
                 await operation.run(self._commit, draft)
-                return
-            await self._batches.wait_for_room()
-            draft.cleanup = operation.hand_over_cleanup()
-            self._batches.add(draft, unsynced, writer)
-        await self._wait_for_batch(draft, name, writer)
+
+    async def _stream_to_draft(
+        self, operation: _Operation, name: str, block: bytes, rest: AsyncIterator[bytes]
+    ) -> tuple[_Draft, int]:
+        """Write a file to INCOMING. Return it, and how many of its bytes are not synced yet."""
+        draft = await operation.run(self._begin_draft, operation.cleanup, name, block)
+        unsynced_bytes = len(block)
+        while block := (await read_at_least(rest, BLOCK_BYTES))[0]:
+            await operation.run(_append, draft, block)
+            unsynced_bytes += len(block)
+            if unsynced_bytes >= MAX_UNSYNCED_BYTES:
+                await operation.run(os.fsync, draft.file_fd)
+                unsynced_bytes = 0
+        return draft, unsynced_bytes
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
         """Creates a hard link."""
@@ -278,7 +310,7 @@ class FolderStore:
             try:
                 await draft.ended.wait()
             finally:
-                draft.is_abandoned = True
+                draft.is_abandoned = True  # matters only if the wait was cancelled
             if isinstance(draft.error, OSError):
                 raise self._to_target_error(draft.error, "write", name)
             if draft.error is not None:
@@ -287,13 +319,15 @@ class FolderStore:
     async def _commit_batch(self, drafts: Sequence[_Draft]) -> None:
         """Like `_commit`, but each step is done for all files before the next step begins."""
         operation = None
+        open_folders: _OpenFolders = {}
+        synced_by: _SyncedFolders = {}
         try:
             operation = _Operation(self._idle)
             await operation.run(self._write_batch, operation.cleanup, drafts)
             # Sync in reverse order: the last file's writeback ends last, so the others are then quick.
             await operation.run(_for_all, partial(_try_step, _sync_and_close), drafts[::-1])
-            await operation.run(_for_all, partial(_try_step, partial(self._rename, {})), drafts)
-            await operation.run(_for_all, partial(_sync_folders, {}), drafts[::-1])
+            await operation.run(_for_all, partial(_try_step, partial(self._rename, open_folders)), drafts)
+            await operation.run(_for_all, partial(_sync_folders, synced_by), drafts[::-1])
         except Exception as error:  # noqa: BLE001 - the waiting tasks get it
             for draft in drafts:
                 draft.error = error.args[0] if isinstance(error, _DiskError) else error
@@ -364,6 +398,7 @@ class FolderStore:
         return 0
 
     async def has_versions(self, name: str) -> bool:
+        """Unlike a versioned S3 bucket, a folder keeps no old version of a file that is replaced or deleted."""
         return False
 
     async def now_us(self) -> int:
@@ -413,10 +448,10 @@ class FolderStore:
             await self._end(operation)
 
     async def _end(self, operation: _Operation, threads: int = 1) -> None:
-        """If the operation timed out, count its `threads` as stuck. Its own thread exits last, so it represents them
-        all."""
+        """End an operation. If it timed out, count its threads as stuck; a batch may have several."""
         await operation.end()
         if operation.timed_out:
+            # The operation's own thread waits for its helper threads, so it can stand in for each of them.
             self._stuck += [operation.thread] * threads
 
     def _to_target_error(self, error: OSError, verb: str, name: str) -> TargetError:
@@ -448,7 +483,6 @@ class FolderStore:
     def _open_below_root(
         self, cleanup: ExitStack, parts: builtins.list[bytes], *, create: bool = False
     ) -> int:
-        """Open a folder below the root, and return its descriptor."""
         try:
             folder = os.open(self._root, _FOLDER_FLAGS)
         except FileNotFoundError:
@@ -543,27 +577,26 @@ class FolderStore:
         self._rename({}, draft)
         _sync_folders({}, draft)
 
-    def _rename(self, siblings: dict[tuple[bytes, ...], int], draft: _Draft) -> None:
+    def _rename(self, open_folders: _OpenFolders, draft: _Draft) -> None:
         """Move a draft to its final name, creating folders as needed.
 
-        `siblings` maps a parent path to an open subfolder into which this batch has already renamed a file. Going
-        through that folder's `..` is quicker than descending from the root.
+        If a sibling of its folder is open, going through that sibling's `..` is quicker than descending from the root.
         """
         *parents, file_name = draft.parts
-        grandparent = tuple(parents[:-1])
+        above_folder = tuple(parents[:-1])
         for attempts_left in reversed(range(20)):
             try:
-                if grandparent and (sibling := siblings.get(grandparent)) is not None:
+                if above_folder and (sibling := open_folders.get(above_folder)) is not None:
                     folder = _open_folder(sibling, b"../" + parents[-1], create=True)
                     draft.cleanup.callback(os.close, folder)
                 else:
                     folder, sibling = self._open_below_root(draft.cleanup, parents, create=True), None
                 os.rename(draft.temporary_name, file_name, src_dir_fd=draft.incoming_fd, dst_dir_fd=folder)
                 draft.folder_fd, draft.has_sibling = folder, sibling is not None
-                siblings[grandparent] = folder
+                open_folders[above_folder] = folder
                 return
             except FileNotFoundError:  # a concurrent delete has removed an empty folder on the path
-                siblings.pop(grandparent, None)
+                open_folders.pop(above_folder, None)
                 if not attempts_left:
                     raise
             except OSError as error:
@@ -573,9 +606,10 @@ class FolderStore:
                 self._turn_incoming_into_pruned(draft.cleanup, error)
 
     def _turn_incoming_into_pruned(self, cleanup: ExitStack, disk_full: OSError) -> None:
-        """Rename INCOMING to PRUNED, so that pruning can write its mark on a disk that is too full for a new folder.
+        """Create the folder PRUNED on a disk that is too full for a new folder, by renaming INCOMING.
 
-        Other writers have INCOMING open by descriptor, so they can continue.
+        Pruning, which frees space by deleting old data, must first write a file in PRUNED. Without this it could never
+        start. Other writers have INCOMING open by descriptor, so they can continue.
         """
         control_folder = self._open_below_root(cleanup, [CONTROL_FOLDER])
         if PRUNED.decode() in os.listdir(control_folder):
@@ -850,21 +884,20 @@ def _sync_and_close(draft: _Draft) -> None:
     draft.close()
 
 
-def _sync_folders(synced_by: dict[tuple[int | bytes, ...], _Draft], draft: _Draft) -> None:
+def _sync_folders(synced_by: _SyncedFolders, draft: _Draft) -> None:
     """Sync all folders above a renamed file, since the writer that created one may not have synced it yet.
 
-    The files of a batch share `synced_by`, so that each folder is synced once. An error here therefore fails the entire
-    batch.
+    Each folder is synced for only one file of a batch, and the others rely on that. An error here therefore fails the
+    entire batch.
     """
     if draft.has_sibling:
         os.fsync(draft.folder_fd)
-    elif draft.folder_fd >= 0:
-        for depth in reversed(range(len(draft.parts))):
-            if (
-                synced_by.setdefault((os.fstat(draft.folder_fd).st_ino, *draft.parts[:depth]), draft)
-                is not draft
-            ):
-                break
+    elif draft.folder_fd >= 0:  # it was renamed
+        for depth in reversed(range(len(draft.parts))):  # from the file's folder up to the root
+            folder_id = (os.fstat(draft.folder_fd).st_ino, *draft.parts[:depth])
+            syncing_draft = synced_by.setdefault(folder_id, draft)  # atomic, as threads share the dict
+            if syncing_draft is not draft:
+                break  # that draft also syncs the folders above
             os.fsync(draft.folder_fd)
             if depth:
                 _change_folder(draft.folder_fd, b"..")

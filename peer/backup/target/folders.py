@@ -1,11 +1,18 @@
 """Works out from the file names in one key's backup folder which versions the key had when, and what may be pruned.
 
-The folder holds contents (a version's bytes), records (a version's metadata from some time on) and removals. Records and
-removals belong to a slot: each version id is one slot, and all null versions, which replace one another, share one.
+Each key has its own folder at the target (where the backup is stored). Files there are added, never modified:
+
+content  the bytes of a version. Its name has the version's modification time, but does not say which version it is.
+record   the metadata of a version. It is written after the content, and names it. New tags or a new lock add a record.
+removal  an empty file, which says that a version was deleted.
+
+The name of a record or removal has a time and a **slot**. The slot is the version id, or NULL for all versions that were
+written without versioning, which replace one another. Each file of a slot supersedes the one before it. **Pruning**
+deletes the files that were superseded before the **horizon**, which is now minus the retention period.
 
 FOLDER-1  A key's state at time T is, for each slot, the last record or removal whose time is at most T.
-FOLDER-2  Pruning may stop anywhere in a list from `Folder.prunable`. That changes no state at or after the horizon, and
-    never gives a slot a version at a time when it had another version or none.
+FOLDER-2  Pruning may be interrupted after any file. States at or after the horizon never change. An earlier state may
+    lose a version, but never shows a wrong one, because the files of a slot are deleted oldest first.
 """
 
 from __future__ import annotations
@@ -29,11 +36,12 @@ from peer.backup.target.store import Entry, Store
 from peer.base.times import DAY_US
 
 MIN_ORPHAN_AGE_US = 7 * DAY_US
-"""A content without a record is kept this much longer, because S3 dates a multipart upload by its start."""
+"""A content without a record is deleted only if the target dates it this long before the horizon. It may be younger than
+it looks, because S3 dates a multipart upload by its start."""
 
 
 class Horizon(NamedTuple):
-    """A file may be pruned if it was superseded by this time, which is given by two clocks. Both must agree."""
+    """The horizon, by each of two clocks. A file counts as old only if it is old by both."""
 
     named_us: int
     """Compared with the times in file names, which come from the cluster's clocks."""
@@ -52,6 +60,8 @@ class Folder:
         """The files of each slot, oldest first. At equal times, a record comes after a removal."""
         self.contents: list[Content] = []
         self.entries: dict[Content | Record | Removal, Entry] = {}
+        """What the listing showed of each file. `Entry.modified_us` is when the target stored the file, whereas
+        `Content.modified_us` is the time in a content's name."""
         for entry in entries:
             file = parse_file_name(name, entry.name[len(name) :])
             if file is None or file in self.entries:
@@ -66,7 +76,7 @@ class Folder:
                 files.sort(key=lambda file: (file.time_us, isinstance(file, Record), self.entries[file].name))
 
     def at(self, time_us: int | None = None) -> list[Record]:
-        """Return the versions at a time, or the latest ones, oldest first (FOLDER-1). They need not be intact."""
+        """Return the records of the key's state at a time, or of its latest state, oldest version first (FOLDER-1)."""
         records = []
         for files in self.slots.values():
             last = next(
@@ -87,40 +97,53 @@ class Folder:
         return entry is not None and entry.size == record.content_sent.size
 
     def summand(self) -> int:
-        """Sum `summand_of` over the latest versions. One that is not intact adds a value that the cluster cannot match."""
+        """Return this key's share of the checksum by which the backup is compared with the cluster.
+
+        The cluster adds up a hash of each version's metadata digest, and so does this. For a damaged version it hashes
+        the file name instead, so that the checksums differ and the version is copied again.
+        """
         return sum(
             summand_of(self.name, record.digest if self.is_intact(record) else record.name)
             for record in self.at()
         )
 
     def unrecorded(self, time_us: int | None = None) -> list[Content]:
-        """Return the contents that have no record, and whose version was not known to be removed by `time_us` (or ever).
+        """Return the contents whose record may be missing from the state at `time_us`, or from the latest state.
 
-        For each of them, either a copy was interrupted or the target has lost the record.
+        Either their copy was interrupted, or the target has lost the record. A content without a record is harmless,
+        and is not returned, in the three cases that are numbered below.
         """
+        # 1. Its version was copied again. The new content then has the same time in its name, and has a record.
         records = (file for file in self.entries if isinstance(file, Record))
         recorded_times = {record.content.modified_us for record in records if record.content}
         candidates = [content for content in self.contents if content.modified_us not in recorded_times]
         if not candidates:
             return []
-        # The writer can say that it gave a content up, with a removal in a special slot (`unrecorded_slot_of`). Any other
-        # removal, and any file of the null slot, may have ended the versions that are older than it.
-        special_slots = {unrecorded_slot_of(content) for content in self.contents}
-        used_slots, ended_us = set(), 0
-        for file in chain.from_iterable(self.slots.values()):
-            if time_us is None or file.time_us <= time_us:
-                used_slots.add(file.slot)
-                if file.slot == NULL or (isinstance(file, Removal) and file.slot not in special_slots):
-                    ended_us = max(ended_us, file.time_us)
+        files = [file for file in self._slot_files() if time_us is None or file.time_us <= time_us]
+
+        # 2. It was abandoned, because its version was deleted in the middle of the copy. The backup notes that with a
+        # removal whose slot is not a version id, but is derived from the content's name.
+        abandon_slots = {unrecorded_slot_of(content) for content in self.contents}
+        abandoned = {file.slot for file in files} & abandon_slots
+
+        # 3. Its version may have been deleted or overwritten since. We do not know which version that is, so every later
+        # removal of a version counts, and so does every later write to the NULL slot.
+        def ends_a_version(file: Record | Removal) -> bool:
+            return file.slot == NULL or (isinstance(file, Removal) and file.slot not in abandon_slots)
+
+        last_end_us = max((file.time_us for file in files if ends_a_version(file)), default=0)
         return [
             content
             for content in candidates
-            if content.modified_us > ended_us and unrecorded_slot_of(content) not in used_slots
+            if unrecorded_slot_of(content) not in abandoned and content.modified_us > last_end_us
         ]
 
     def prunable(self, horizon: Horizon) -> list[list[str]]:
-        """Return a list of file names for each slot with old files. Delete each list in order, and abandon it at the
-        first failure (FOLDER-2). A content comes after the last record that refers to it."""
+        """Return the names of the superseded files, in one list for each slot.
+
+        The caller must delete each list in order, and skip its rest after a failure (FOLDER-2). A content comes after
+        the last record that refers to it.
+        """
         references: dict[Content | None, int] = {}
         for file in self.entries:
             if isinstance(file, Record):
@@ -138,35 +161,39 @@ class Folder:
                 name_lists.append(names)
         return name_lists
 
-    def unused(self) -> list[Content]:
-        """Return the contents to which no record refers."""
-        used = {file.content for file in self.entries if isinstance(file, Record)}
-        return [content for content in self.contents if content not in used]
+    def unreferenced(self) -> list[Content]:
+        """Return all contents that no record names, including those that `unrecorded` regards as harmless."""
+        referenced = {file.content for file in self.entries if isinstance(file, Record)}
+        return [content for content in self.contents if content not in referenced]
 
     def orphans(self, horizon: Horizon) -> list[str]:
-        """Return the names of the unused contents that may be deleted.
+        """Return the names of the unreferenced contents that pruning may delete.
 
-        Such a content may be one whose record the target has lost. So it is kept while the folder has any removal, and
-        while the file that may have replaced it is newer than the horizon.
+        If the target has lost a record, its content can still be recovered by hand. So an unreferenced content is kept
+        for as long as any file that may have ended its version is retained.
         """
-        unused = self.unused()
-        if not unused or any(isinstance(file, Removal) for file in self.entries):
+        unreferenced = self.unreferenced()
+        if not unreferenced:
             return []
-        files = [file for slot in self.slots.values() for file in slot]
+        if any(isinstance(file, Removal) for file in self.entries):
+            return []  # it may be the removal of any content's version, so wait until it is pruned
+        files = self._slot_files()
 
-        def is_needed(content: Content) -> bool:
-            later = (file for file in files if file.time_us > content.modified_us)
-            following = min(
-                later, key=lambda file: (file.time_us, -self.entries[file].modified_us), default=None
-            )
-            return following is not None and self._is_recent(following, horizon)
+        def may_be_replaced_recently(content: Content) -> bool:
+            """Whether the first record after the content is newer than the horizon. Several may tie for first."""
+            later = [file for file in files if file.time_us > content.modified_us]
+            first_us = min((file.time_us for file in later), default=None)
+            return any(self._is_recent(file, horizon) for file in later if file.time_us == first_us)
 
-        old = (
-            content
-            for content in unused
-            if self.entries[content].modified_us <= horizon.listed_us - MIN_ORPHAN_AGE_US
-        )
-        return [self.entries[content].name for content in old if not is_needed(content)]
+        stored_by_us = horizon.listed_us - MIN_ORPHAN_AGE_US
+        return [
+            self.entries[content].name
+            for content in unreferenced
+            if self.entries[content].modified_us <= stored_by_us and not may_be_replaced_recently(content)
+        ]
+
+    def _slot_files(self) -> list[Record | Removal]:
+        return list(chain.from_iterable(self.slots.values()))
 
     def _is_recent(self, file: Record | Removal, horizon: Horizon) -> bool:
         return file.time_us > horizon.named_us or self.entries[file].modified_us > horizon.listed_us
@@ -178,14 +205,14 @@ class Folder:
             if self._is_recent(file, horizon):
                 break
             if isinstance(file, Removal):
-                count = index + 1
+                count = index + 1  # an empty slot means the same as a removal, so the removal is deleted, too
             elif self.is_intact(file):
                 count = index
         return files[:count]
 
 
 def summand_of(folder: str, digest: str) -> int:
-    """Return a version's 128-bit hash. The cluster is compared with the backup by sums of these hashes."""
+    """Return a 128-bit hash of a version. A sum of such hashes is a checksum that does not depend on their order."""
     return int.from_bytes(blake3(f"{folder}{digest}".encode()).digest(16))
 
 

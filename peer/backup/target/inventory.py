@@ -1,8 +1,11 @@
 """Writes and reads a backup's inventory: a stored list of its files, by which the loss of a file can be detected later.
 
-The inventory has a line for each record (a version's metadata) and each removal that one listing showed, and for each
-that is known to be lost. Content files are left out, since their records name them. It holds only parts of file names,
-so it is not encrypted, and the cluster can read it without the private key. It is gzipped text, and is always streamed.
+Each key has its own folder in the backup. The inventory has a line for each record (a file with a version's metadata) and
+each removal (a file that says a version was deleted) that one listing showed. Files that are known to be lost keep their
+lines. The files with the objects' bytes are left out, since their records name them.
+
+The inventory holds only parts of file names, so it is not encrypted, and the cluster can read it without the private key.
+It is gzipped text, and is always streamed.
 """
 
 from __future__ import annotations
@@ -34,20 +37,25 @@ class Line(NamedTuple):
     """One record or removal, and the time span for which a restore needs it."""
 
     folder: str
+    """The folder of the file's key."""
     slot: str
-    """The version id, or "null" for all versions that were written without versioning."""
+    """The version id, or "null" for all versions written without versioning. Each file of a slot supersedes the last."""
     time_us: int
     state: str
-    """The first digits of a record's digest, or REMOVED."""
+    """The first digits of the hash of a record's metadata, or REMOVED for a removal."""
     until_us: int
     """The time of the slot's next file, or 0 if there is none."""
     lost: bool = False
+    """Whether the file was already missing when the inventory was written."""
 
     def spans(self, at_us: int | None) -> bool:
-        """Whether this file is part of the key's state at `at_us`, or for None, of the newest state."""
+        """Whether a restore to `at_us` needs this file. None stands for a restore of the newest state."""
         if at_us is None:
             return not self.until_us
-        return self.time_us <= at_us and not 0 < self.until_us <= at_us
+        return self.time_us <= at_us and not self.has_ended_by(at_us)
+
+    def has_ended_by(self, time_us: int) -> bool:
+        return 0 < self.until_us <= time_us
 
 
 class Inventory(NamedTuple):
@@ -99,26 +107,32 @@ async def write(
                 yield block
         yield compressor.flush()
 
+    name = f"{INVENTORIES}{number:08d}_{time_to_name(time_us)}_{nonce:016x}.gz"
     stream = blocks()
     try:
-        await store.put_stream(
-            f"{INVENTORIES}{number:08d}_{time_to_name(time_us)}_{nonce:016x}.gz", stream, 0
-        )
+        await store.put_stream(name, stream, size_hint=0)
     finally:
         await close_stream(stream)
         await close_stream(lines)
 
 
 async def delete_old(store: Store, previous: Inventory | None) -> None:
-    """Delete all inventories but the newest and `previous`, which may have a reader and is the fallback if the newest is
-    damaged. The oldest are deleted first, because object lock may still protect the newer ones."""
-    await delete_all(store, [old.name for old in (await list_inventories(store))[:0:-1] if old != previous])
+    """Delete all inventories except the newest and `previous`.
+
+    `previous` stays because a check may still be reading it, and as a fallback in case the newest is damaged.
+    """
+    older = (await list_inventories(store))[1:]
+    # Delete the oldest first: `delete_all` stops at a refusal, and object lock may still protect the newer ones.
+    await delete_all(store, [old.name for old in reversed(older) if old != previous])
 
 
 async def read(
     store: Store, inventory: Inventory, prefixes: tuple[str, ...]
 ) -> AsyncIterator[tuple[Header, list[Line]]]:
-    """Yield the lines whose folder starts with one of `prefixes`, in at least one page. Damage may show only at the end."""
+    """Yield the header with each page of the lines whose folder starts with one of `prefixes`.
+
+    There is always a page, even if it is empty. A damaged file may raise only after its last page.
+    """
     header, pages = None, _read_text_lines(store, inventory.name)
     try:
         async for page in pages:

@@ -1,16 +1,20 @@
 """Finds the files that a backup has lost, by comparing a fresh listing with its inventory, the stored list of its files.
 
-The check only reads, and needs neither the cluster nor the private key. Each inventory line describes a file that gives
-a slot (one version of a key) its state for a span of time. The lines are held in memory as hashes, and each listed file
-removes its hash, so inventory and listing need not be in the same order. The hashes that remain belong to missing
-files, which were either lost or pruned (deleted on purpose, because they were old):
+Each key has a folder in the backup, and each version of the key has a **slot** in it: a series of files with times in
+their names. A **record** holds the version's metadata, and another is added whenever that changes. A **removal** says
+that the version was deleted. Each file gives the slot its **state** (a hash of the metadata, or REMOVED) for a **span**
+of time, until the next file. The inventory has one `Line` for each such file, with its state and span.
 
-INVENTORY-1  A missing file is a **loss** for the time span in which the remaining files give its slot a different state.
-    A span that ends by the time in `.atoll/pruned/` is not a loss: every version of Atoll writes that time before it
-    prunes.
-INVENTORY-2  Pruning can delete a key's last record together with a removal that is newer than the inventory, but only
-    once the pruned time has reached the inventory's time. The inventory is then **stale**, and proves nothing about
-    files from before the pruned time.
+The check only reads, and needs neither the cluster nor the private key. The lines are held in memory as hashes, and each
+listed file removes its hash, so inventory and listing need not be in the same order. The hashes that remain belong to
+missing files. Those were either lost, or pruned: deleted on purpose, because their spans ended long ago. Before pruning
+deletes anything, it stores the time up to which it will delete, the **pruned time**.
+
+INVENTORY-1  A missing file is a **loss** for the span in which the remaining files give its slot a different state. A
+    span that ends by the pruned time is not a loss.
+INVENTORY-2  An inventory is **stale** once the pruned time has reached the time at which it was made. A version that it
+    shows as current may since have been deleted, and then pruned without a trace. So a stale inventory proves nothing
+    about files from before the pruned time.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from blake3 import blake3
 from peer.backup.target import inventory
 from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED, Inventory, Line, lines_of, state_of
-from peer.backup.target.listings import Lister, Span
+from peer.backup.target.listings import Lister, Listing, Span
 from peer.backup.target.marks import read_pruned_us
 from peer.backup.target.names import is_area, is_folder
 from peer.backup.target.store import Entry, Store, TargetError
@@ -48,7 +52,7 @@ class Loss(NamedTuple):
     vacant: bool
     """Whether the remaining files leave the slot without any version in that span."""
     repeated: bool
-    """Whether the span ends with a new copy of the same state."""
+    """Whether the span ends because the same state was copied again, so that the version itself is not lost."""
 
 
 class ListedFolder(NamedTuple):
@@ -94,11 +98,11 @@ class _ExpectedLines:
 
 
 class InventoryCheck:
-    """One check of a target. Call `open`, then iterate over `run`.
+    """One check of a target, the place where a backup is stored. Call `open`, then iterate over `run`.
 
     `prefixes` limits the check to some folders, none of which may contain another. `pause` is awaited between small
     steps. Set `renews` if the yielded lines will form a new inventory. With a `lister` that can spill to disk, a folder
-    with very many files is yielded in pieces; with `renews`, each piece has complete slots.
+    with very many files is yielded in pieces.
     """
 
     def __init__(
@@ -119,8 +123,12 @@ class InventoryCheck:
         """The newest readable inventory."""
         self.unreadable: list[TargetError] = []
         """The errors of newer inventories."""
-        self.number = self.since_us = self.pruned_us = self._line_count = 0
-        """`number` is the highest inventory number at the target, and `since_us` is from the inventory's header."""
+        self.number = 0
+        """The highest number of any inventory at the target."""
+        self.since_us = 0
+        """Since this time, each inventory was checked against the one before. Earlier losses cannot be detected."""
+        self.pruned_us = 0
+        self._line_count = 0
         self._cached_lines: list[Line] = []
 
     @property
@@ -136,8 +144,10 @@ class InventoryCheck:
             self._line_count, self._cached_lines = 0, []
             try:
                 async for header, lines in inventory.read(self._store, candidate, self._prefixes or ("",)):
-                    self.since_us, self._line_count = header.since_us, self._line_count + len(lines)
-                    self._cached_lines += lines if self._line_count <= MAX_CACHED_LINES else ()
+                    self.since_us = header.since_us
+                    self._line_count += len(lines)
+                    if self._line_count <= MAX_CACHED_LINES:
+                        self._cached_lines += lines
                     await self._pause()
             except TargetError as error:
                 if error.cause not in UNREADABLE_CAUSES:
@@ -149,7 +159,8 @@ class InventoryCheck:
         self.since_us, self._line_count, self._cached_lines = 0, 0, []
 
     async def run(self) -> AsyncIterator[ListedFolder | Loss]:
-        """Yield each listed folder and each loss. Raises `missing` if the inventory is deleted during the check."""
+        """Yield each listed folder and each loss. Raises TargetError if the inventory is deleted during the check."""
+        # By default, list each top-level folder that holds keys.
         prefixes = self._prefixes or [name for name in await self._store.folders("") if is_area(name[:-1])]
         passes = 1 + self._line_count // MAX_HASHES
         for pass_index in range(passes):
@@ -166,7 +177,8 @@ class InventoryCheck:
             # Only hashes were kept, so read the inventory again to find the lines that they stand for.
             if expected.count:
                 async for lines in self._expected_lines(pass_index, passes):
-                    for loss in await self._find_losses(list(filter(expected.remove, lines)), expected):
+                    missing = [line for line in lines if expected.remove(line)]
+                    for loss in await self._find_losses(missing, expected):
                         yield loss
 
     async def _expected_lines(self, pass_index: int, passes: int) -> AsyncIterator[list[Line]]:
@@ -187,45 +199,54 @@ class InventoryCheck:
             await self._pause()
 
     def _is_needed(self, line: Line) -> bool:
-        """Whether a restore may need the file: its span is neither empty nor entirely in the pruned past."""
-        return not 0 < line.until_us <= max(self.pruned_us, line.time_us)
+        """Whether a restore may need the file."""
+        is_span_empty = line.has_ended_by(line.time_us)  # the next file has the same time
+        return not is_span_empty and not line.has_ended_by(self.pruned_us)
 
     async def _list_folders(self, prefix: str, pass_index: int, passes: int) -> AsyncIterator[ListedFolder]:
-        """List the folders below a prefix that belong to this pass.
-
-        A folder that spans two pages may be pruned between them, and then show a record without the removal that
-        followed it. That record must not enter a new inventory, so such a folder is listed again. Pruning deletes the
-        record first, so the second listing lacks it.
-        """
-        at_page_ends: set[str] = set()
+        """List the folders below a prefix that belong to this pass."""
+        at_page_ends: set[str] = set()  # the folders that may continue on the next page
 
         async def pages() -> AsyncIterator[list[Entry]]:
             async for page in self._store.list(prefix):
                 if page and self._renews:
-                    at_page_ends.add(page[-1].name[: page[-1].name.rfind("/") + 1])
+                    last_name = page[-1].name
+                    at_page_ends.add(last_name[: last_name.rfind("/") + 1])
                 yield page
 
         async for listing in self._lister.listings_in(pages()):
-            is_in_pass = _is_in_pass(listing.name, pass_index, passes)
-            if is_in_pass and listing.in_memory is None and not self._renews:
-                async for spans in listing.spans():
-                    yield ListedFolder(spans[0].folder, list(filter(self._is_needed, map(_line_of, spans))))
-            elif is_in_pass:
-                second_listing = (
-                    await self._lister.read(listing.name) if listing.name in at_page_ends else None
-                )
-                async for folder in listing.windows():
-                    confirmed = await second_listing.window(folder.slots) if second_listing else folder
-                    lines = [line for file, line in lines_of(folder) if file in confirmed.entries]
-                    yield ListedFolder(folder, list(filter(self._is_needed, lines)))
+            if _is_in_pass(listing.name, pass_index, passes):
+                async for folder, lines in self._pieces_of(listing, may_be_torn=listing.name in at_page_ends):
+                    yield ListedFolder(folder, [line for line in lines if self._is_needed(line)])
             at_page_ends.discard(listing.name)
             await self._pause()
+
+    async def _pieces_of(
+        self, listing: Listing, *, may_be_torn: bool
+    ) -> AsyncIterator[tuple[Folder, list[Line]]]:
+        """Yield the files of one folder and their lines, in pieces that fit in memory.
+
+        A listing is torn if pruning ran between two of its pages. It may then show an old record but not the removal
+        after it, so that a deleted version would enter the new inventory as current. A second listing exposes such a
+        record, because pruning deletes the record before the removal.
+        """
+        is_spilled = listing.in_memory is None
+        if is_spilled and not self._renews:
+            # These pieces may end within a slot, so memory is bounded even if a single slot is huge.
+            async for spans in listing.spans():
+                yield spans[0].folder, [_line_of(span) for span in spans]
+            return
+        # A window is a piece with complete slots, so it can be compared with the same slots of a second listing.
+        second_listing = await self._lister.read(listing.name) if may_be_torn else None
+        async for window in listing.windows():
+            confirmed = await second_listing.window(window.slots) if second_listing else window
+            yield window, [line for file, line in lines_of(window) if file in confirmed.entries]
 
     async def _find_losses(self, missing: list[Line], expected: _ExpectedLines) -> list[Loss]:
         """Decide which missing files are lost. Their folders are listed again, and the pruned time is read only after
         that, so that it accounts for any pruning that ran during the check."""
         folders = {line.folder: Folder(line.folder) for line in missing if is_folder(line.folder)}
-        seen = list(filter(expected.may_have_seen, folders))
+        seen = [name for name in folders if expected.may_have_seen(name)]  # the others are gone entirely
         slots = defaultdict(set)
         for line in missing:
             slots[line.folder].add(line.slot)
@@ -246,29 +267,41 @@ class InventoryCheck:
         return Folder(name, (window.entries[file] for slot in slots for file in window.slots.get(slot, ())))
 
     def _loss_of(self, line: Line, folder: Folder) -> Loss | None:
+        """Return the loss that the missing file of `line` causes, if any. `folder` has the files that remain."""
         files = folder.slots.get(line.slot, [])
         previous = next((file for file in reversed(files) if file.time_us <= line.time_us), None)
         following = next((file for file in files if file.time_us > line.time_us), None)
-        until_us = min(filter(None, (line.until_us, following and following.time_us)), default=0)
-        if state_of(previous) == line.state or 0 < until_us <= self.pruned_us:  # INVENTORY-1
+        remaining_state = state_of(previous)  # REMOVED if there is no such file
+        if remaining_state == line.state:
+            return None  # a restore gets the same state without the file (INVENTORY-1)
+
+        # A file that was added after the inventory may end the span earlier than the line says. 0 means no end.
+        until_us = line.until_us
+        if following is not None and not line.has_ended_by(following.time_us):
+            until_us = following.time_us
+        if 0 < until_us <= self.pruned_us:
+            return None  # the span has ended by the pruned time (INVENTORY-1)
+
+        # Pruning may also delete a file whose span seems to last: a removal, which is deleted as soon as it is old, and
+        # any file of a stale inventory, whose span may have ended unseen (INVENTORY-2).
+        previous_entry = folder.entries[previous] if previous else None
+        if (line.state == REMOVED or self.is_stale) and self._may_be_pruned(line, previous_entry):
             return None
-        previous_entry = previous and folder.entries[previous]
-        if (self.is_stale or line.state == REMOVED) and self._may_be_pruned(line, previous_entry):
-            return None  # INVENTORY-2
         repeated = (
             following is not None and following.time_us == until_us and state_of(following) == line.state
         )
-        return Loss(line, until_us, state_of(previous) == REMOVED, repeated)
+        return Loss(line, until_us, vacant=remaining_state == REMOVED, repeated=repeated)
 
     def _may_be_pruned(self, line: Line, previous: Entry | None) -> bool:
-        """Whether pruning can explain a missing file. `previous` is the remaining file before it in its slot.
-
-        Pruning deletes a slot's oldest files first, so `previous` rules it out, unless that file was written after the
-        inventory and only has an earlier time in its name.
-        """
+        """Whether pruning can have reached a missing file. `previous` is the remaining file before it in its slot."""
         assert self.inventory is not None
-        is_first = previous is None or previous.modified_us >= self.inventory.time_us
-        return is_first and line.time_us <= self.pruned_us and not line.lost
+        if line.lost:  # an earlier check has already found it lost
+            return False
+        # Pruning deletes a slot's oldest files first, so it would have deleted `previous`, too. That does not hold if
+        # `previous` was stored after the inventory was made, and so perhaps after the pruning.
+        if previous is not None and previous.modified_us < self.inventory.time_us:
+            return False
+        return line.time_us <= self.pruned_us
 
 
 def _line_of(span: Span) -> Line:

@@ -1,10 +1,13 @@
 """Holds the listing of one key's backup folder in bounded memory, however many files the key has.
 
-The folder has contents (a version's bytes), records (its metadata) and removals. Records and removals belong to a slot,
-which is one version of the key over time. `Folder` answers questions about them in memory, and `Listing` wraps it. A
-listing of over MAX_FILES files is spilled to a temporary SQLite database, and `_SpilledListing` answers the same
-questions in SQL. Callers read either kind in **windows**: a window is a `Folder` with some of the slots, and the
-contents that their records refer to.
+The folder has three kinds of files: contents (a version's bytes), records (its metadata, which names the content) and
+removals (which say that a version was deleted). The name of a record or removal has a time and a **slot**. The slot is
+the version id, except that all versions written without versioning share the slot NULL, as they replace one another. The
+files of a slot form its history: each is in force until the next.
+
+`Folder` holds such files in memory, and defines the rules about them. `Listing` wraps a `Folder`. A listing of over
+MAX_FILES files is spilled to a temporary SQLite database, where `_SpilledListing` applies the same rules in SQL. Callers
+read either kind in **windows**: a window is a `Folder` with some of the slots, and the contents that their records name.
 
 WINDOW-1  A listing gives the same answers in memory and on disk. Only records of the same slot share a content, so
     everything that `Folder` says about a slot is also true in a window. Only the full listing knows of contents without
@@ -35,28 +38,40 @@ WINDOW_FILES: Final = 1000
 DEADLINE_S: Final = 600.0
 """For one query, which may read the whole database."""
 _NEVER_US: Final = 1 << 62
+_AFTER_ALL_SLOTS: Final = "~"
 _DATABASE_NAME: Final = "backup-listing-{}.tmp"
 _SCHEMA: Final = """
     pragma journal_mode = off; pragma synchronous = off;
-    create table contents (name, size, listed_us, time_us, slot, struck);
+    create table contents (
+        name, size,
+        listed_us,    -- when the target stored the file: `Entry.modified_us`
+        time_us,      -- the time in its name, which is when its version was modified: `Content.modified_us`
+        abandon_slot, -- a removal in this pseudo-slot says that the content was abandoned, and never got a record
+        seen          -- set by `mark_seen`
+    );
     create index contents_by_time on contents (time_us);
-    create index contents_by_slot on contents (slot);
-    create table changes (name, size, listed_us, time_us, slot, version, content, content_us, struck);
+    create index contents_by_slot on contents (abandon_slot);
+    create table changes (   -- records and removals
+        name, size,          -- the size is -1 for a file from `add_expected`, which was not listed
+        listed_us, time_us, slot,
+        version,             -- SQL null for a removal
+        content, content_us, -- the `name` and `time_us` of a record's content
+        seen
+    );
     create index changes_by_slot on changes (slot, time_us);
     create index changes_by_time on changes (time_us);
     create index changes_by_content on changes (content_us);
 """
-"""`changes` holds records and removals; a removal has a null `version`. `time_us` is the time in the file's name, and
-`listed_us` its modification time. `struck` is set by `mark_seen`. A file from `add_expected` has the size -1."""
-_SAME_TIME_RECORDS: Final = "select 1 from changes where content_us = contents.time_us and size >= 0"
-_OWN_RECORDS: Final = f"{_SAME_TIME_RECORDS} and content = contents.name"
-"""Subqueries for a row of `contents`: the records of any content with its time, and the records of this very file."""
+# Two subqueries for a row of `contents`. A repeated copy of a version writes a second content with the same time, so the
+# first finds the records of any copy of the version, and the second only those that name this very file.
+_RECORDS_OF_ANY_COPY: Final = "select 1 from changes where content_us = contents.time_us and size >= 0"
+_OWN_RECORDS: Final = f"{_RECORDS_OF_ANY_COPY} and content = contents.name"
 
 T = TypeVar("T")
 
 
 class Span(NamedTuple):
-    """A record or removal, which is the state of its slot until the time of the `following` file."""
+    """A record or removal, which is in force from its own time until that of the `following` file of its slot."""
 
     file: Record | Removal
     following: Record | Removal | None
@@ -65,17 +80,18 @@ class Span(NamedTuple):
 
     @property
     def until_us(self) -> int:
+        """The end of the span, or 0 if it has not ended."""
         return self.following.time_us if self.following else 0
 
     def covers(self, time_us: int | None) -> bool:
-        """Whether this file is part of the key's state at `time_us`, or for None, of the newest state (FOLDER-1)."""
+        """Whether this file is in force at `time_us`. None asks whether it is the last of its slot."""
         if time_us is None:
             return self.following is None
         return self.file.time_us <= time_us and (self.following is None or time_us < self.until_us)
 
 
 def spans_of(folder: Folder) -> Iterator[Span]:
-    """Yield the spans of the null slot first, then of the other slots from the oldest version on, each in time order."""
+    """Yield the spans of the NULL slot first, then of the other slots from the oldest version on, each in time order."""
     for slot in sorted(folder.slots, key=lambda slot: "" if slot == NULL else slot):
         files = folder.slots[slot]
         for file, following in zip(files, [*files[1:], None], strict=True):
@@ -91,9 +107,11 @@ class Listing:
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
         self.in_memory: Folder | None = folder
+        """None if the listing is spilled."""
         self.name = folder.name
         self.files = len(folder.entries)
-        self._seen: set[str | int] = set()
+        self._seen_slots: set[str] = set()
+        self._seen_content_times_us: set[int] = set()
 
     def close(self) -> None:
         """Free the disk space now. Otherwise it is freed with the last reference, which a traceback may hold for long."""
@@ -102,7 +120,7 @@ class Listing:
         return sum(entry.size for entry in self._folder.entries.values())
 
     async def newest(self) -> Entry | None:
-        """Return the file that was written last. In a tie a content counts as older, as it is written first (COPIER-2)."""
+        """Return the file that was written last. In a tie a content counts as older, as it precedes its record."""
         ranked = (
             (entry.modified_us, not isinstance(file, Content), entry)
             for file, entry in self._folder.entries.items()
@@ -118,8 +136,7 @@ class Listing:
         yield list(spans_of(self._folder))
 
     async def total(self, measure: Callable[[Folder], int]) -> int:
-        """Sum `measure` over all windows."""
-        return measure(self._folder)
+        return sum([measure(window) async for window in self.windows()])
 
     async def window(self, slots: Iterable[str], *, latest: bool = False) -> Folder:
         """Return a window with at least these slots. With `latest`, it may have only the last file of each."""
@@ -130,38 +147,49 @@ class Listing:
         self._folder.slots.setdefault(file.slot, []).append(file)
 
     async def mark_seen(self, slots: Collection[str], times_us: Collection[int]) -> None:
-        """Note which versions the cluster still has: `unseen_slots` then omits these slots, and `unrecorded` the
-        contents with these modification times."""
-        self._seen.update(self._folder.slots.keys() & slots)
-        self._seen.update(
+        """Note which versions the cluster still has, by their slots and their modification times. `unseen_slots` then
+        omits these slots, and `unrecorded` omits the contents of these times."""
+        self._seen_slots.update(self._folder.slots.keys() & slots)
+        self._seen_content_times_us.update(
             content.modified_us for content in self._folder.contents if content.modified_us in times_us
         )
 
     async def unseen_slots(self, after: str = "") -> list[str]:
-        return sorted(slot for slot in self._folder.slots if slot > after and slot not in self._seen)
+        return sorted(slot for slot in self._folder.slots if slot > after and slot not in self._seen_slots)
 
     async def unrecorded(self, after: Content | None = None, time_us: int | None = None) -> list[Content]:
-        """Return a page of the contents that lack a record (`Folder.unrecorded`)."""
-        contents = [] if after else self._folder.unrecorded(time_us)
-        return [content for content in contents if content.modified_us not in self._seen]
+        """Return a page of the contents whose record a restore to `time_us` (None: to the latest state) may be missing.
 
-    async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
-        """Return a sorted page of the contents that lack a record and are old enough to delete (`Folder.orphans`)."""
-        return sorted(name for name in self._folder.orphans(horizon) if name > after)
+        No copy of their version has a record, and nothing suggests that the version had been deleted by that time.
+        """
+        contents = [] if after else self._folder.unrecorded(time_us)
+        return [content for content in contents if content.modified_us not in self._seen_content_times_us]
 
     async def has_unused(self) -> bool:
-        """Whether there is a content to which no record refers."""
-        return bool(self._folder.unused())
+        """Whether there is a content that no record names, even if it is only the leftover of a repeated copy."""
+        return bool(self._folder.unreferenced())
+
+    async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
+        """Return a sorted page of the contents that no record names, and that are old enough to delete.
+
+        `horizon` is the start of the retention period, once for the times in names and once for those in listings.
+        """
+        return sorted(name for name in self._folder.orphans(horizon) if name > after)
 
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        """Return the newest time among the contents that are not this version's or an interrupted copy of it; else -1."""
+        """Return the newest time in the name of another version's content, or -1. The caller dates the content of this
+        version later, so that it sorts last in the folder."""
         versions = {file.content: file.version for file in self._folder.entries if isinstance(file, Record)}
-        others = (
-            content.modified_us
-            for content in self._folder.contents
-            if versions.get(content, version if content.modified_us == modified_us else "") != version
-        )
-        return max(others, default=-1)
+
+        def is_of_this_version(content: Content) -> bool:
+            if content in versions:
+                return versions[content] == version
+            # Without a record, only its time shows that it is an interrupted copy of this version. An empty `version`
+            # means a key that has no versions, such as an account.
+            return content.modified_us == modified_us or not version
+
+        others = (content for content in self._folder.contents if not is_of_this_version(content))
+        return max((content.modified_us for content in others), default=-1)
 
 
 class _SpilledListing(Listing):
@@ -172,7 +200,7 @@ class _SpilledListing(Listing):
         self.in_memory = None
         self._path = directory / _DATABASE_NAME.format(secrets.token_hex(8))
         self._db: sqlite3.Connection | None = None
-        self._discard: Callable[[], object] = tuple
+        self._discard: Callable[[], object] = lambda: None  # until the database exists
         self._is_busy = False
 
     def close(self) -> None:
@@ -182,16 +210,19 @@ class _SpilledListing(Listing):
     async def add(self, entries: Iterable[Entry]) -> None:
         contents, changes = [], []
         for entry in entries:
-            row = self._file_name(entry.name), entry.size, entry.modified_us
-            file = parse_file_name(self.name, row[0])
+            file_name = self._file_name(entry.name)
+            file = parse_file_name(self.name, file_name)
+            listed = file_name, entry.size, entry.modified_us
             if isinstance(file, Content):
-                contents.append((*row, file.modified_us, unrecorded_slot_of(file)))
+                contents.append((*listed, file.modified_us, unrecorded_slot_of(file)))
             elif file is not None:
-                version, content = (file.version, file.content) if isinstance(file, Record) else (None, None)
-                content_columns = (
-                    (self._file_name(content.name), content.modified_us) if content else (None, None)
-                )
-                changes.append((*row, file.time_us, file.slot, version, *content_columns))
+                version = content_name = content_us = None
+                if isinstance(file, Record):
+                    version = file.version
+                    if file.content:
+                        content_name = self._file_name(file.content.name)
+                        content_us = file.content.modified_us
+                changes.append((*listed, file.time_us, file.slot, version, content_name, content_us))
         self.files += len(contents) + len(changes)
         await self._query(object, "insert into contents values (?, ?, ?, ?, ?, 0)", contents)
         await self._query(object, "insert into changes values (?, ?, ?, ?, ?, ?, ?, ?, 0)", changes)
@@ -203,10 +234,10 @@ class _SpilledListing(Listing):
 
     async def newest(self) -> Entry | None:
         files = (
-            "select name, size, listed_us, 0 as later from contents"
+            "select name, size, listed_us, 0 as is_change from contents"
             " union all select name, size, listed_us, 1 from changes"
         )
-        query = f"select name, size, listed_us from ({files}) order by listed_us desc, later desc, name desc limit 1"
+        query = f"select name, size, listed_us from ({files}) order by listed_us desc, is_change desc, name desc limit 1"
         return (await self._query_entries(query, [()]))[0] if self.files else None
 
     async def windows(self) -> AsyncIterator[Folder]:
@@ -220,11 +251,12 @@ class _SpilledListing(Listing):
         query = (
             f"select slot, time_us from changes where {within} order by slot, time_us limit {WINDOW_FILES}"
         )
-        before_null, after_null = (NULL, -1), (NULL, _NEVER_US)
-        page: list[Span] = []
-        # Three ranges of (slot, time) give the order of `spans_of`: the null slot, then the slots that sort before and
+        # Three ranges of (slot, time) give the order of `spans_of`: the NULL slot, then the slots that sort before and
         # after it.
-        for after, end in ((before_null, after_null), (("", 0), before_null), (after_null, ("~", 0))):
+        null_start, null_end = (NULL, -1), (NULL, _NEVER_US)
+        ranges = (null_start, null_end), (("", 0), null_start), (null_end, (_AFTER_ALL_SLOTS, 0))
+        page: list[Span] = []
+        for after, end in ranges:
             while positions := await self._query(list[tuple[str, int]], query, [(*after, *end)]):
                 entries = await self._query_with_contents(within, [(*after, *positions[-1])])
                 next_page = list(spans_of(Folder(self.name, entries)))
@@ -237,57 +269,63 @@ class _SpilledListing(Listing):
         if page:
             yield page
 
-    async def total(self, measure: Callable[[Folder], int]) -> int:
-        return sum([measure(window) async for window in self.windows()])
-
     async def window(self, slots: Iterable[str], *, latest: bool = False) -> Folder:
-        # The time from which a slot's files are wanted: that of its last listed file if `latest` is true, else 0.
-        since = "select ifnull(max(time_us), 0) from changes where slot = ? and size >= 0 and ?"
-        where = f"changes.slot = ? and changes.time_us >= ({since})"
-        entries = await self._query_with_contents(
-            where, [(slot, slot, latest) for slot in sorted(set(slots))]
-        )
+        wanted = sorted(set(slots))
+        if latest:
+            last_listed_us = "select ifnull(max(time_us), 0) from changes where slot = ? and size >= 0"
+            where = f"changes.slot = ? and changes.time_us >= ({last_listed_us})"
+            entries = await self._query_with_contents(where, [(slot, slot) for slot in wanted])
+        else:
+            entries = await self._query_with_contents("changes.slot = ?", [(slot,) for slot in wanted])
         folder = Folder(self.name, (entry for entry in entries if entry.size >= 0))
-        for slot, files in Folder(self.name, (entry for entry in entries if entry.size < 0)).slots.items():
+        expected = Folder(self.name, (entry for entry in entries if entry.size < 0))
+        for slot, files in expected.slots.items():
             folder.slots.setdefault(slot, []).extend(files)
         return folder
 
     async def add_expected(self, file: Record | Removal) -> None:
-        await self.add([Entry(file.name, -1, 0)])
+        await self.add([Entry(file.name, size=-1, modified_us=0)])
 
     async def mark_seen(self, slots: Collection[str], times_us: Collection[int]) -> None:
-        await self._query(object, "update changes set struck = 1 where slot = ?", list(zip(slots)))
-        await self._query(object, "update contents set struck = 1 where time_us = ?", list(zip(times_us)))
+        await self._query(object, "update changes set seen = 1 where slot = ?", list(zip(slots)))
+        await self._query(object, "update contents set seen = 1 where time_us = ?", list(zip(times_us)))
 
     async def unseen_slots(self, after: str = "") -> list[str]:
-        query = "select distinct slot from changes where slot > ? and not struck order by slot limit ?"
+        query = "select distinct slot from changes where slot > ? and not seen order by slot limit ?"
         return await self._query_strings(query, after, WINDOW_FILES)
 
     async def unrecorded(self, after: Content | None = None, time_us: int | None = None) -> list[Content]:
-        # This mirrors `Folder.unrecorded`. The subquery finds the last file that may have replaced or removed a version.
-        replaced = f"""select ifnull(max(time_us), 0) from changes where time_us <= ? and (slot = '{NULL}'
-            or version is null and not exists (select 1 from contents own where own.slot = changes.slot))"""
-        where = f"""not struck and not exists ({_SAME_TIME_RECORDS}) and time_us > ({replaced})
-            and not exists (select 1 from changes where slot = contents.slot and time_us <= ?)"""
+        # A content's name does not say which version it is. So its version may have been ended by any later removal of a
+        # version, and by any later write to the NULL slot. A removal in an `abandon_slot` concerns only its own content.
+        is_abandon_note = "exists (select 1 from contents other where other.abandon_slot = changes.slot)"
+        ends_a_version = f"slot = '{NULL}' or (version is null and not {is_abandon_note})"
+        last_end_us = f"select ifnull(max(time_us), 0) from changes where time_us <= ? and ({ends_a_version})"
+        is_abandoned = "exists (select 1 from changes where slot = contents.abandon_slot and time_us <= ?)"
+        where = f"""not seen and not exists ({_RECORDS_OF_ANY_COPY})
+            and time_us > ({last_end_us}) and not {is_abandoned}"""
         until_us = _NEVER_US if time_us is None else time_us
         return await self._query_contents(after.name if after else "", where, until_us, until_us)
-
-    async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
-        # This mirrors `Folder.orphans`: the folder has no removal, the content is old and unused, and the file that
-        # follows it is not newer than the horizon.
-        following = "select min(time_us) from changes where time_us > contents.time_us"
-        where = f"""not exists (select 1 from changes where version is null)
-            and listed_us <= ? and not exists ({_OWN_RECORDS})
-            and not exists (select 1 from changes where time_us = ({following}) and (time_us > ? or listed_us > ?))"""
-        contents = await self._query_contents(after, where, horizon.listed_us - MIN_ORPHAN_AGE_US, *horizon)
-        return [content.name for content in contents]
 
     async def has_unused(self) -> bool:
         return bool(await self._query_contents("", f"not exists ({_OWN_RECORDS})"))
 
+    async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
+        # The target may have lost the content's record. So the content is kept for as long as any file that may have ended
+        # its version is retained. That may be any removal, or the first record after the content.
+        has_removal = "exists (select 1 from changes where version is null)"
+        next_record_us = "select min(time_us) from changes where time_us > contents.time_us"
+        next_record_is_recent = f"""exists (select 1 from changes
+            where time_us = ({next_record_us}) and (time_us > ? or listed_us > ?))"""
+        where = f"not {has_removal} and listed_us <= ? and not exists ({_OWN_RECORDS}) and not {next_record_is_recent}"
+        stored_by_us = horizon.listed_us - MIN_ORPHAN_AGE_US
+        contents = await self._query_contents(after, where, stored_by_us, horizon.named_us, horizon.listed_us)
+        return [content.name for content in contents]
+
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        query = f"""select ifnull(max(time_us), -1) from contents
-            where not exists ({_OWN_RECORDS} and version = ?) and (time_us != ? or exists ({_OWN_RECORDS}))"""
+        has_record_of_version = f"exists ({_OWN_RECORDS} and version = ?)"
+        is_interrupted_copy = f"(time_us = ? and not exists ({_OWN_RECORDS}))"
+        where = f"not {has_record_of_version} and not {is_interrupted_copy}"
+        query = f"select ifnull(max(time_us), -1) from contents where {where}"
         return await self._query_number(query, version, modified_us)
 
     def _file_name(self, name: str) -> str:
@@ -306,7 +344,8 @@ class _SpilledListing(Listing):
         query = f"""select name, size, listed_us from changes where {where} union all
             select c.name, c.size, c.listed_us from changes cross join contents c
             where {where} and c.time_us = content_us and c.name = content"""
-        return await self._query_entries(query, [2 * parameters for parameters in values])
+        # The query contains `where` twice.
+        return await self._query_entries(query, [(*parameters, *parameters) for parameters in values])
 
     async def _query_entries(self, query: str, values: Sequence[Sequence[object]]) -> list[Entry]:
         rows = await self._query(list[tuple[str, int, int]], query, values)
@@ -352,7 +391,6 @@ class Lister:
         self._spool = spool
 
     async def read(self, name: str) -> Listing:
-        """List the folder of one key."""
         spilled, entries = None, []
         try:
             async for page in self._store.list(name):

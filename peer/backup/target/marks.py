@@ -2,13 +2,15 @@
 
 backup.json  the marker, which identifies the backup and its encryption key
 writers/     which cluster may write the backup
-salts/       the salt for the digests in file names
-keep/        the keep: for how long replaced and deleted data is retained
-complete/    claims, each of which states that the backup is complete up to a time
-pruned/      the time before which old states may have been deleted
+salts/       the secret salt for the hashes of metadata that appear in file names
+keep/        the keep period: for how long replaced and deleted data is retained, before **pruning** deletes it
+complete/    **claims**. A claim states that the backup is complete up to a time T: it has each object as it was at T or
+             later. A restore can rely on that, although the backup is copied while the objects change.
+pruned/      the time before which pruning may have deleted old data
 
-Marks are stored at the target because an operator's key can remove a backup from the cluster and add it again, but
-cannot reach the target (BACKUP-2, BACKUP-3). Like all files there, marks are never modified; a change adds a new file.
+Marks are stored at the target, and not in the cluster, so that an intruder in the cluster cannot reset them by removing
+the backup and adding it again, for example to shorten the keep period (BACKUP-2, BACKUP-3). Like all files at the target,
+marks are never modified; a change adds a new file.
 """
 
 from __future__ import annotations
@@ -48,8 +50,11 @@ MAX_CLAIM_GAP_US: Final = 3 * DAY_US
 MAX_REFUSALS: Final = 100
 """A pruning run gives up after this many refused deletes in a row."""
 MAX_BUSY_BUCKETS: Final = 8
+"""The limit for `Cover.busy`."""
 COVER_BYTES: Final = 768
-"""A `Cover` is padded to this size, so that `thin_claims` can tell from a claim's size that its buckets have changed."""
+"""Each claim's `Cover` is padded to this size. Then a claim's size changes only with its lists of what is backed up, and
+`thin_claims` can see such a change in a listing, without reading the claims."""
+_MAX_THINNED_CLAIMS: Final = 10_000
 
 _WRITERS, _KEEP, _SALTS = f"{ROOT}writers/", f"{ROOT}keep/", f"{ROOT}salts/"
 CLAIMS, _PRUNED = f"{ROOT}complete/", f"{ROOT}pruned/"
@@ -73,36 +78,33 @@ class WriterMark(NamedTuple):
     number: int
     cluster: str
     generation: int
-    """The cluster's generation, which `atoll recover epoch` raises."""
+    """Raised when some peers restart the cluster without the others, with `atoll recover epoch`."""
 
 
 class KeepMark(NamedTuple):
-    """Sets the keep from `since_us` on. That time is in the file's name; `listed_us` is the file's modification time."""
+    """Sets the keep period from `since_us` on, the time in the file's name. `listed_us` is when the target stored it."""
 
     since_us: int
     listed_us: int
     keep_s: int
 
 
-def encrypted_bucket_phrase(name: str) -> str:
-    """Return the entry of `left_out` for an encrypted bucket. Restores match this text, so it must never change."""
-    return f"the encrypted bucket {name}"
-
-
 class Cover(NamedTuple):
-    """The part of a claim that says up to when removals can be trusted (BACKUP-7). A time of 0 is unknown.
+    """The part of a claim that says how consistent the objects are with one another (BACKUP-7). A time of 0 is unknown.
 
-    A rename is a removal and an addition, and the removal may reach the target first.
+    "Complete up to T" is not a snapshot, since each object may have been copied at a different time after T. So the
+    backup may have the deletion of a renamed file's old name, and not yet its new name.
     """
 
     covered_us: int = 0
-    """A removal after this time may be half of a rename whose new name is not copied yet."""
+    """Deletions up to this time are safe to act on. Restores and pruning ignore later ones, which may be half a rename."""
     exact_us: int = 0
-    """The last time for which the target has every key exactly as it was then."""
+    """The last time for which the backup is a true snapshot, with every object as it was just then. Users restore to this
+    time if their files must match one another."""
     others_us: int = 0
-    """Like `exact_us`, but only for the buckets that are not in `busy`."""
+    """Like `exact_us`, but only for the buckets that are not in `busy`, so it may be later."""
     busy: tuple[tuple[str, int], ...] = ()
-    """Buckets that kept changing, each with its own exact time."""
+    """The buckets that kept changing while they were copied, each with its own exact time."""
 
     def exact_for(self, bucket: str) -> int:
         return dict(self.busy).get(bucket, self.others_us)
@@ -116,6 +118,11 @@ class BackupClaim(NamedTuple):
     """The buckets that the backup was set to copy; empty for all."""
     left_out: tuple[str, ...]
     """Phrases that describe what the backup does not copy."""
+
+
+def encrypted_bucket_phrase(name: str) -> str:
+    """Return the entry of `left_out` for an encrypted bucket. Restores match this text, so it must never change."""
+    return f"the encrypted bucket {name}"
 
 
 class ClaimHistory(NamedTuple):
@@ -174,8 +181,8 @@ class Marks(NamedTuple):
     def require_writer(self, backup_id: str, cluster: str, generation: int) -> None:
         """Raise unless the target holds this backup, and this cluster may write it (BACKUP-3).
 
-        A later generation of the writing cluster passes, but may only add files: the caller must not record deletions or
-        prune before `take_over`.
+        A later generation of the writing cluster passes, but may only add files. It may have lost data, so the caller must
+        not record deletions or prune before `take_over`.
         """
         if self.marker.id != backup_id:
             raise Conflict(
@@ -225,22 +232,26 @@ class Marks(NamedTuple):
         return salt if self.has_salt(salt) else None
 
     def keep_in_force(self, now_us: int) -> tuple[int, int]:
-        """Return the keep in seconds at `now_us` of the target's clock, and the time from which the newest keep applies
-        alone, or 0 if it already does.
+        """Return the keep period in seconds that applies at `now_us`, and when the newest mark will replace it.
 
-        A keep that was replaced stays in force for its own length, so shortening it deletes nothing early (BACKUP-2).
+        The two differ after the period was shortened: the old period stays in force for its own length, so that nothing
+        is deleted earlier than was promised (BACKUP-2). The time is 0 if the newest mark already applies.
         """
-        keep_s, newest_from_us = (self.keeps[-1].keep_s if self.keeps else 0), 0
-        for keep, following in zip(self.keeps, self.keeps[1:], strict=False):
-            until_us = max(following.since_us, following.listed_us) + keep.keep_s * SECOND_US
-            if until_us > now_us and keep.keep_s > self.keeps[-1].keep_s:
+        newest_s = self.keeps[-1].keep_s if self.keeps else 0
+        keep_s, newest_from_us = newest_s, 0
+        for keep, following in pairwise(self.keeps):
+            replaced_us = max(following.since_us, following.listed_us)
+            until_us = replaced_us + keep.keep_s * SECOND_US
+            if until_us > now_us and keep.keep_s > newest_s:
                 keep_s, newest_from_us = max(keep_s, keep.keep_s), max(newest_from_us, until_us)
         return keep_s, newest_from_us
 
     async def set_keep(self, store: Store, keep_s: int) -> int:
-        """Store a new keep. Return the time from which it applies, or 0 if it applies at once."""
+        """Store a new keep period. Return the time from which it applies, or 0 if it applies at once."""
         await _write_keep_if_changed(store, self.keeps, keep_s)
-        return self._replace(keeps=await _read_keeps(store)).keep_in_force(await store.now_us())[1]
+        updated = self._replace(keeps=await _read_keeps(store))
+        _, applies_from_us = updated.keep_in_force(await store.now_us())
+        return applies_from_us
 
     async def begin_pruning(
         self,
@@ -251,30 +262,38 @@ class Marks(NamedTuple):
         shares_clock: bool = False,
         ran_us: Sequence[int] = (),
     ) -> Pruning:
-        """Work out what is old enough to prune. A target that has lost its keep marks is not pruned at all.
+        """Start a pruning run, and work out its horizon: data that was replaced or deleted before then may be pruned.
 
-        To be safe, this uses the longer of `keep_s` and the target's keep, and the earlier of the peer's and the
-        target's clock. `shares_clock` says that these may be the same clock, as for a local folder, so that a jump of it
-        would go unnoticed. Then only time in which the backup demonstrably ran counts in full. Claims show that, and so
-        does `ran_us`, which is needed because a full target cannot store claims.
+        `wall_us` is this peer's clock. A clock that is ahead would prune too early, so it is checked against the
+        target's. Set `shares_clock` if the two may be the same clock, as for a local folder. `ran_us` then has the times
+        of earlier pruning runs, which help to detect a jump of that clock.
         """
-        now_us = await store.now_us()
-        now_us = min(now_us, wall_us) if shares_clock else now_us
-        keep_us = max(keep_s, self.keep_in_force(now_us)[0]) * SECOND_US
+        target_now_us = await store.now_us()
         if shares_clock:
-            keep_us += await _suspect_time_us(store, now_us, keep_us, ran_us)
-        horizon = Horizon(min(wall_us, now_us) - keep_us, now_us - keep_us) if self.keeps else Horizon(-1, -1)
+            target_now_us = min(target_now_us, wall_us)
+        marked_keep_s, _ = self.keep_in_force(target_now_us)
+        keep_us = max(keep_s, marked_keep_s) * SECOND_US
+        if shares_clock:
+            keep_us += await _suspect_time_us(store, target_now_us, keep_us, ran_us)
+        if not self.keeps:  # the keep marks are lost, so no file counts as old
+            return Pruning(store, Horizon(named_us=-1, listed_us=-1), self.pruned_us)
+        # A file has two times, and must be old by both.
+        horizon = Horizon(
+            named_us=min(wall_us, target_now_us)
+            - keep_us,  # for the time in its name, which the cluster chose
+            listed_us=target_now_us - keep_us,  # for the time in listings, at which the target stored it
+        )
         return Pruning(store, horizon, self.pruned_us)
 
 
 class Pruning:
-    """One pruning run. It writes the `pruned/` mark before it deletes, so that pruned files are not taken for lost."""
+    """One pruning run. It writes the `pruned/` mark before it deletes, so that pruned files are not mistaken for lost."""
 
     def __init__(self, store: Store, horizon: Horizon, pruned_us: int = 0) -> None:
         self.horizon = horizon
         self.refused = 0
         """The number of deletes that the target refused, for example because of object lock."""
-        self.spared: Callable[[], Sequence[str]] = tuple
+        self.spared: Callable[[], Sequence[str]] = lambda: ()
         """Returns the names of files that must not be deleted yet."""
         self.room_makers: Sequence[Callable[[], Awaitable[None]]] = ()
         """Each frees space by deleting files that no restore needs. They are called in turn until the mark fits."""
@@ -452,13 +471,15 @@ def _claim_name(time_us: int) -> str:
 
 async def try_writing(store: Store) -> None:
     """Raise unless the target accepts a test file."""
-    await store.put(name := f"{TRIAL}again", bytes(1 << 16))
+    name = f"{TRIAL}again"  # always the same name, so that a target that refuses deletes collects no files
+    await store.put(name, bytes(1 << 16))
     await _try_delete(store, name)
 
 
 async def read_claims(store: Store, at_us: int | None = None) -> ClaimHistory | None:
-    """Return None if the backup has never been complete."""
-    return (await _read_claims(store, at_us))[0]
+    """Return the history of claims, with the claim for `at_us` selected, or None if the backup was never complete."""
+    history, _ = await _read_claims(store, at_us)
+    return history
 
 
 async def read_cover(store: Store, now_us: int) -> Cover:
@@ -467,11 +488,12 @@ async def read_cover(store: Store, now_us: int) -> Cover:
     A claim written before version 0.21.0 covers everything up to its own time. A damaged claim covers nothing.
     """
     try:
-        return (await _read_claims(store, now_us))[1]
+        _, cover = await _read_claims(store, now_us)
     except TargetError as error:
         if error.cause not in ("damaged", "archived"):
             raise
         return Cover()
+    return cover
 
 
 async def _read_claims(store: Store, at_us: int | None) -> tuple[ClaimHistory | None, Cover]:
@@ -489,57 +511,65 @@ async def _read_claims(store: Store, at_us: int | None) -> tuple[ClaimHistory | 
         try:
             stored = _decode(await store.read(name, MAX_MARK_BYTES), _ClaimJson, name)
         except TargetError as error:
-            if error.cause != "missing" or not attempts_left:  # else `thin_claims` has just deleted it
+            may_be_thinned = error.cause == "missing"  # by `thin_claims`, since the listing
+            if not (may_be_thinned and attempts_left):
                 raise
         else:
-            cover = stored.cover if isinstance(stored.cover, Cover) else Cover(selected_us)
+            cover = stored.cover if isinstance(stored.cover, Cover) else Cover(covered_us=selected_us)
             claim = BackupClaim(selected_us, stored.buckets, stored.left_out)
             return ClaimHistory(first_us, last_us, claim), cover
     return None, Cover()
 
 
-async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Sequence[str]] = tuple) -> None:
-    """Delete old claims, at most 10,000 in one call.
+async def thin_claims(
+    store: Store, pruned_us: int = 0, spared: Callable[[], Sequence[str]] = lambda: ()
+) -> None:
+    """Delete old claims, so that they do not pile up. `spared` returns the names of files that must stay.
 
-    These stay: the first claim, the last of each of the latest 24 hours that have one, and those that `spared` names.
-    From shortly before `pruned_us` on, these stay too: the last claim of each day, and each claim whose size differs
-    from its predecessor's, since its list of buckets has changed.
+    The first claim stays, and so does one claim an hour for the last 24 hours in which claims were written. For the time
+    that can still be restored, one claim a day stays, and so does each claim that changed what is backed up.
     """
-    first_us, last_of_hour, candidates = -1, dict[int, int](), list[tuple[int, int]]()
+    first_us = -1
+    last_of_hour: dict[int, int] = {}
+    candidates: list[tuple[int, int]] = []  # time and size
     async for time_us, _, entry in _list_timed(store, CLAIMS, r"\.json"):
         first_us = time_us if first_us < 0 else min(first_us, time_us)
-        last_of_hour[time_us // _HOUR_US] = max(time_us, last_of_hour.get(time_us // _HOUR_US, 0))
-        if len(candidates) < 10_000:
+        hour = time_us // _HOUR_US
+        last_of_hour[hour] = max(time_us, last_of_hour.get(hour, 0))
+        if len(candidates) < _MAX_THINNED_CLAIMS:
             candidates.append((time_us, entry.size))
+    needed_from_us = pruned_us - MAX_CLAIM_GAP_US  # a restore to `pruned_us` needs the claim before that time
     hourly = sorted(last_of_hour.values())
-    daily = {time_us // DAY_US: time_us for time_us in hourly if time_us >= pruned_us - MAX_CLAIM_GAP_US}
+    last_of_day = {time_us // DAY_US: time_us for time_us in hourly if time_us >= needed_from_us}
     candidates.sort()
-    changed_buckets = (
+    changed_buckets = (  # see COVER_BYTES
         time_us
         for (_, previous_size), (time_us, size) in pairwise(candidates)
-        if size != previous_size and time_us >= pruned_us - MAX_CLAIM_GAP_US
+        if size != previous_size and time_us >= needed_from_us
     )
-    kept = {first_us, *hourly[-24:], *daily.values(), *changed_buckets}
+    kept = {first_us, *hourly[-24:], *last_of_day.values(), *changed_buckets}
     names = {_claim_name(time_us) for time_us, _ in candidates if time_us not in kept}
     await delete_all(store, sorted(names.difference(spared())))
 
 
 async def _suspect_time_us(store: Store, now_us: int, keep_us: int, ran_us: Sequence[int]) -> int:
-    """Return by how much to extend the keep, in case the clock has jumped ahead.
+    """Return how much of the keep period may never have passed, because the clock may have jumped ahead.
 
-    A running backup writes a claim every day, so a longer gap between claims may be a jump. Going back from now, each
-    gap counts towards the keep with at most two days, or a quarter of the keep if that is more.
+    A running backup writes a claim every day, so a longer gap between claims may be a jump. The times in `ran_us` count
+    like claims, because a full target cannot store claims. Each gap is trusted only up to a limit. This walks back from
+    now until the trusted parts add up to the keep period, and returns the sum of the other parts.
     """
-    max_gap_us, uncounted_us, later_us = max(2 * DAY_US, keep_us // 4), 0, now_us
+    max_trusted_gap_us = max(2 * DAY_US, keep_us // 4)
     claimed_us = [time_us async for time_us, _, _ in _list_timed(store, CLAIMS, r"\.json")]
-    for time_us in sorted([*claimed_us, *ran_us], reverse=True):
-        if time_us < later_us:
-            counted_us = now_us - later_us - uncounted_us
-            if counted_us + min(max_gap_us, later_us - time_us) >= keep_us:
-                break
-            uncounted_us += max(0, later_us - time_us - max_gap_us)
-            later_us = time_us
-    return uncounted_us
+    past_us = sorted((time_us for time_us in [*claimed_us, *ran_us] if time_us < now_us), reverse=True)
+    trusted_us = suspect_us = 0
+    for later_us, earlier_us in pairwise([now_us, *past_us]):
+        gap_us = later_us - earlier_us
+        trusted_us += min(gap_us, max_trusted_gap_us)
+        if trusted_us >= keep_us:
+            break
+        suspect_us += max(0, gap_us - max_trusted_gap_us)
+    return suspect_us
 
 
 async def _read_marker(store: Store) -> Marker | None:
@@ -559,8 +589,9 @@ async def _become_writer(store: Store, cipher: Cipher, salt: bytes, cluster: str
         data = cipher.seal(msgspec.json.encode(_SaltJson(FORMAT, salt.hex())) + b"\n")
         await store.put(f"{_SALTS}{number:08d}_{_salt_checksum(salt)}.json{cipher.suffix}", data)
     writer = await read_writer(store)
-    if writer is None or writer[1:] != (cluster, generation):
-        await store.put(f"{_WRITERS}{writer.number + 1 if writer else 1:08d}_{cluster}_{generation}", b"")
+    if writer is None or (writer.cluster, writer.generation) != (cluster, generation):
+        number = writer.number + 1 if writer else 1
+        await store.put(f"{_WRITERS}{number:08d}_{cluster}_{generation}", b"")
 
 
 async def _write_keep_if_changed(store: Store, keeps: list[KeepMark], keep_s: int) -> None:

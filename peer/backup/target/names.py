@@ -32,6 +32,7 @@ LAST_US: Final = LAST_SECOND * SECOND_US
 TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
 """Matches the output of `time_to_name`."""
 
+_VERSION_ID_LENGTH: Final = 32
 _SHORTENED_ENDING_BYTES: Final = len("%~@/") + 32
 _UNSAFE: Final = re.compile(
     r'[\x00-\x1f\x7f-\x9f%\\:*?"<>|'
@@ -47,9 +48,11 @@ _AREA: Final = re.compile(r"\.accounts|\.buckets|[a-z0-9][a-z0-9.-]*")
 _CONTENT: Final = re.compile(rf"({TIME_PATTERN})_content_([0-9a-f]{{16}})(\.age|)", re.ASCII)
 _REMOVAL: Final = re.compile(rf"({TIME_PATTERN})_(deleted|removed)_(null|[0-9a-v]{{32}})", re.ASCII)
 _RECORD: Final = re.compile(
-    rf"({TIME_PATTERN})_(record|deleted)_(null|(?:null-)?[0-9a-v]{{32}})_([0-9a-f]{{16}})"
-    r"(?:_(0|[1-9a-f][0-9a-f]{0,14})-([0-9a-f]{16})-(0|[1-9]\d{0,14})-([0-9a-f]{32}))?"
-    r"_([1-9]\d{0,7})-([0-9a-f]{16})\.json(\.age|)",
+    rf"({TIME_PATTERN})_(?P<kind>record|deleted)"
+    r"_(?P<version>null|(?:null-)?[0-9a-v]{32})_(?P<digest>[0-9a-f]{16})"
+    r"(?:_(?P<content_us>0|[1-9a-f][0-9a-f]{0,14})-(?P<nonce>[0-9a-f]{16})"
+    r"-(?P<content_size>0|[1-9]\d{0,14})-(?P<content_hash>[0-9a-f]{32}))?"
+    r"_(?P<size>[1-9]\d{0,7})-(?P<hash>[0-9a-f]{16})\.json(?P<suffix>\.age|)",
     re.ASCII,
 )
 _1970: Final = datetime.fromisoformat("1970-01-01T00:00:00Z")
@@ -61,7 +64,9 @@ class Content(NamedTuple):
 
     folder: str
     modified_us: int
+    """When the version was modified in the cluster."""
     nonce: str
+    """Random, so that two copies never get the same name."""
     suffix: str
     """".age" in an encrypted backup, else empty."""
 
@@ -71,7 +76,7 @@ class Content(NamedTuple):
 
 
 class SizeAndHash(NamedTuple):
-    """The size of a file as it was sent to the target, and the first hex digits of its BLAKE3 hash."""
+    """The size of a file, and the first hex digits of its BLAKE3 hash."""
 
     size: int
     hash: str
@@ -85,12 +90,14 @@ class Record(NamedTuple):
     version: str
     """The version id. Empty for accounts and bucket settings, which have no versions."""
     null: bool
+    """Whether it is a null version. Such a version has an id, too, but S3 clients see only "null"."""
     digest: str
     """A hash of the metadata, keyed with the backup's salt."""
     content: Content | None
     content_sent: SizeAndHash | None
+    """Size and hash of the content file, as it was sent to the target."""
     sent: SizeAndHash
-    """Size and hash of the record file itself."""
+    """The same for the record file itself."""
     suffix: str
 
     @property
@@ -104,6 +111,7 @@ class Record(NamedTuple):
 
     @property
     def name(self) -> str:
+        # The version field is "ID", or "null-ID" for a null version, or "null" if there is no id.
         version = f"{NULL}-{self.version}" if self.null and self.version else self.slot
         fields = [time_to_name(self.time_us), "deleted" if self.is_marker else "record", version, self.digest]
         if self.content and self.content_sent:
@@ -131,9 +139,12 @@ def slot_of(version: str, null: bool) -> str:
 
 
 def unrecorded_slot_of(content: Content) -> str:
-    """Return a slot that no version uses. A `Removal` in it means that the content's version was removed before its
-    record was written."""
-    return content.nonce.zfill(32)
+    """Return a pseudo-slot that stands for this content, and that no version uses.
+
+    If a version is deleted after its content was copied but before its record was, a `Removal` is written to this slot.
+    It shows that the record was never written, and so has not been lost.
+    """
+    return content.nonce.zfill(_VERSION_ID_LENGTH)
 
 
 def time_to_name(us: int) -> str:
@@ -191,7 +202,9 @@ def is_folder(folder: str) -> bool:
         return False
     if is_complete:
         return folder_of(area, key) == folder
-    return folder[: folder.rfind("/", 0, -1) + 1] == prefix_of(area, key)
+    # A shortened name cannot be rebuilt without the rest of its key, so only its parent folders are checked.
+    parent = folder[: folder.rfind("/", 0, -1) + 1]
+    return parent == prefix_of(area, key)
 
 
 def parse_name(name: str) -> Content | Record | Removal | None:
@@ -209,34 +222,24 @@ def parse_file_name(folder: str, file_name: str) -> Content | Record | Removal |
         return Content(folder, time_us, match[2], match[3])
     if match.re is _REMOVAL:
         return Removal(folder, time_us, match[3], match[2] == "deleted")
-    (
-        _,
-        kind,
-        version,
-        digest,
-        modified_hex,
-        nonce,
-        content_size,
-        content_hash,
-        record_size,
-        record_hash,
-        suffix,
-    ) = match.groups()
-    if modified_hex and int(modified_hex, 16) >= LAST_US + SECOND_US:
-        return None
-    # The version field is a bare id of 32 characters, or else a null version: "null" or "null-ID".
-    record = Record(
-        folder,
-        time_us,
-        version.removeprefix(NULL).removeprefix("-") if len(version) != 32 else version,
-        len(version) != 32,
-        digest,
-        Content(folder, int(modified_hex, 16), nonce, suffix) if nonce else None,
-        SizeAndHash(int(content_size), content_hash) if nonce else None,
-        SizeAndHash(int(record_size), record_hash),
-        suffix,
-    )
-    return record if record.is_marker == (kind == "deleted") else None
+    return _parse_record(folder, time_us, match)
+
+
+def _parse_record(folder: str, time_us: int, match: re.Match[str]) -> Record | None:
+    version, digest, suffix = match.group("version", "digest", "suffix")
+    is_null = len(version) != _VERSION_ID_LENGTH  # "null" or "null-ID"
+    if is_null:
+        version = version.removeprefix(NULL).removeprefix("-")
+    content = content_sent = None
+    if nonce := match["nonce"]:
+        content_us = int(match["content_us"], 16)
+        if content_us >= LAST_US + SECOND_US:  # no content's name can have such a time
+            return None
+        content = Content(folder, content_us, nonce, suffix)
+        content_sent = SizeAndHash(int(match["content_size"]), match["content_hash"])
+    sent = SizeAndHash(int(match["size"]), match["hash"])
+    record = Record(folder, time_us, version, is_null, digest, content, content_sent, sent, suffix)
+    return record if record.is_marker == (match["kind"] == "deleted") else None
 
 
 def _join_fitting_parts(area: str, parts: list[str]) -> tuple[str, int]:
@@ -262,7 +265,7 @@ def _percent_encode(match: re.Match[str]) -> str:
 
 
 def _is_composed(text: str) -> bool:
-    """Whether a text is in NFC. Only characters of Unicode 3.2 count, so that all Python versions agree."""
+    """Whether a text is in NFC. Characters newer than Unicode 3.2 are ignored, so that all Python versions agree."""
     if unicodedata.is_normalized("NFC", text):
         return True
     known = "".join("_" if unicodedata.ucd_3_2_0.category(char) == "Cn" else char for char in text)

@@ -2,7 +2,8 @@
 
 This lets a restore recover a backup that was overwritten or deleted, for example with a stolen key (`--target-at`).
 
-ASITWAS-1  Only the times that the store itself gives to versions count. The times in file names are chosen by the writer.
+ASITWAS-1  What the backup was at a time depends only on the times that S3 gives to versions. The times in file names are
+    ignored, because an attacker can choose them.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from peer.backup.target.store import Entry, TargetError
 
 MAX_CACHED_IDS: Final = 50_000
 """The version ids of this many listed files are cached. Reading any other file costs an extra listing."""
+_UNVERSIONED: Final = "null"
+"""The version id that S3 gives to a file that was written without versioning."""
 
 
 class _Version(NamedTuple):
@@ -28,14 +31,14 @@ class _Version(NamedTuple):
     modified_us: int
     id: str
     size: int | None
-    """None for a delete marker."""
+    """None if there is no file to yield: the version is a delete marker, or has been yielded already."""
 
 
 class PastStore(S3Store):
     """A read-only `Store`. It has each file whose latest version up to `at_us` is not a delete marker."""
 
     def __init__(self, bucket: BucketClient, prefix: str, at_us: int) -> None:
-        super().__init__(bucket, prefix, None)
+        super().__init__(bucket, prefix, spool=None)
         self._at_us = at_us
         self._version_ids: dict[str, str] = {}
 
@@ -66,15 +69,16 @@ class PastStore(S3Store):
         _refuse_write()
 
     async def has_versions(self, name: str) -> bool:
-        """Whether the store keeps versions of this file, from any time, so that a put or a delete does not destroy it."""
+        """Whether the bucket has versioning for this file, without which its past cannot be seen. Ignores `at_us`."""
         with self._operation("list", name):
             pages = self._version_pages(name)
             ids = [version.id async for page, _ in pages for version in page if version.name == name]
-        return len(ids) > 1 or any(version_id != "null" for version_id in ids)
+        return len(ids) > 1 or any(version_id != _UNVERSIONED for version_id in ids)
 
     async def _get_request(self, name: str) -> Request:
         if name not in self._version_ids:
-            await self._first_page(name)  # a name sorts first among those that it is a prefix of
+            # Listing caches version ids. With the name as the prefix, the file sorts first, so one page is enough.
+            await self._first_page(name)
         if name not in self._version_ids:
             raise Fault("it was not there at that time", "missing")
         return Request("GET", name, {"versionId": self._version_ids[name]})
@@ -88,7 +92,7 @@ class PastStore(S3Store):
 
         S3 lists the versions of a name newest first, and they may continue on the next page.
         """
-        latest: dict[str, _Version] = {}
+        latest: dict[str, _Version] = {}  # by name, the newest version up to `at_us`
         async for page, _ in self._version_pages(prefix):
             for version in page:
                 known = latest.get(version.name)
@@ -97,9 +101,9 @@ class PastStore(S3Store):
                     latest[version.name] = version
             if entries := self._cache_entries(latest):
                 yield entries
-            # A name in `latest` is settled, but its older versions may follow. Carry it over as a delete marker, so
-            # that it is not yielded again.
-            may_continue = {version.name for version in page} or latest.keys()
+            # The names of this page may have older versions on the next. Remember them, so that those versions lose
+            # against `latest`, but without a size, so that no name is yielded twice. An empty page forgets nothing.
+            may_continue = {version.name for version in page} if page else set(latest)
             latest = {
                 name: version._replace(size=None) for name, version in latest.items() if name in may_continue
             }
@@ -109,7 +113,7 @@ class PastStore(S3Store):
         entries = []
         for name, modified_us, version_id, size in latest.values():
             if size is not None and not name.endswith("/"):
-                self._version_ids.pop(name, None)
+                self._version_ids.pop(name, None)  # moves it to the end, which is evicted last
                 self._version_ids[name] = version_id
                 entries.append(Entry(name, size, modified_us))
         while len(self._version_ids) > MAX_CACHED_IDS:
@@ -134,7 +138,9 @@ def _parse_version(name: str, element: Element) -> _Version:
         size = None if element.tag.endswith("DeleteMarker") else int(element.findtext("{*}Size", ""))
     except ValueError:
         raise Fault(NOT_S3) from None
-    return _Version(name, round(modified.timestamp() * 1e6), element.findtext("{*}VersionId") or "null", size)
+    return _Version(
+        name, round(modified.timestamp() * 1e6), element.findtext("{*}VersionId") or _UNVERSIONED, size
+    )
 
 
 def _refuse_write() -> NoReturn:

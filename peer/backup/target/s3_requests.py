@@ -163,7 +163,7 @@ class Response(NamedTuple):
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Reports the TLS certificate of each connection. A short response has released its connection too early for that."""
+    """Reports the TLS certificate of each connection. Asking the response would fail if it is short, and so already done."""
 
     on_certificate: Callable[[Mapping[str, Any]], None]
 
@@ -323,7 +323,8 @@ class BucketClient:
         """Create a socket that the kernel closes if the store stops reading. Otherwise it would outlive its request."""
         sock = self._sockets(info) if self._sockets else socket.socket(*info[:3])
         with suppress(OSError):
-            sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(2000 * STALL_S))
+            timeout_ms = int(2 * STALL_S * 1000)
+            sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, timeout_ms)
         return sock
 
     def _note_expiry(self, certificate: Mapping[str, Any]) -> None:

@@ -39,11 +39,11 @@ MAX_COPY_BYTES: Final = 5 * 10**9
 """S3's limit for a copy in one request."""
 COPY_PART_BYTES: Final = 1 << 30
 SLOW_COPY_BYTES: Final = 256 << 20
-"""What a slow store copies within one request timeout. It may be silent while it copies, so large copies get longer."""
+"""A copy request gets one more timeout period per this many bytes, as the service may be silent while it copies."""
 ABORT_S: Final = 5.0
 PAGE: Final = 1000
 MAX_EMPTY_PAGES: Final = 10_000
-"""The limit of consecutive empty pages in a listing. A store may return some while it skips deleted keys."""
+"""The limit of consecutive empty pages in a listing. A service may return some while it skips deleted keys."""
 MAX_UPLOADS: Final = 10_000
 """`abort_uploads` stops listing after this many."""
 _ITEM_TAGS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "Upload")
@@ -57,6 +57,8 @@ def part_bytes(size_hint: int, number: int) -> int:
 
 
 class S3Store:
+    """All names are relative to `prefix`, the backup's folder in the bucket. `spool` is a directory that buffers uploads."""
+
     def __init__(self, bucket: BucketClient, prefix: str, spool: Path | None) -> None:
         self._bucket = bucket
         self._prefix = prefix
@@ -64,6 +66,7 @@ class S3Store:
 
     @property
     def expires_s(self) -> int:
+        """The Unix time at which the service's TLS certificate expires, if that is soon; else 0."""
         return self._bucket.expires_s
 
     async def put(self, name: str, data: bytes) -> None:
@@ -93,7 +96,7 @@ class S3Store:
                 raise
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
-        split_name(source)
+        split_name(source)  # raises if the name is invalid
         headers = {COPY_SOURCE: self._bucket.path_of(source)}
         with self._operation("copy to", name):
             try:
@@ -104,7 +107,7 @@ class S3Store:
                 if not await self._is_listed(name, size):
                     raise Fault("the store's copy does not have the size of its source", "damaged")
             except Fault:
-                await self._discard(name)  # a store that ignores the copy header has created an empty file
+                await self._discard(name)  # a service that ignores the copy header has created an empty file
                 raise
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
@@ -203,7 +206,7 @@ class S3Store:
     def _operation(self, verb: str, name: str) -> Iterator[None]:
         """Validate the name, and turn a Fault into a TargetError that names the operation."""
         if verb != "list":
-            split_name(name)
+            split_name(name)  # raises if the name is invalid
         elif name:
             split_name(name.removesuffix("/"))
         try:
@@ -306,7 +309,7 @@ class S3Store:
             "list-type": "2",
             "encoding-type": "url",
             "max-keys": "1",
-            "prefix": f"{self._prefix}.atoll/",
+            "prefix": f"{self._prefix}.atoll/",  # the backup's few control files
         }
         response = await self._bucket.call(Request("GET", query=query))
         await _parse_xml(response, "ListBucketResult")
@@ -325,7 +328,7 @@ class S3Store:
     async def _list_pages(
         self, tag: str, prefix: str, query: dict[str, str], markers: dict[str, str]
     ) -> AsyncIterator[_ListingPage]:
-        """Yield the pages of any kind of S3 listing, and fail if the store's listing never ends.
+        """Yield the pages of any kind of S3 listing, and fail if the listing never ends.
 
         `markers` maps each query parameter that requests the next page to the XML element that supplies its value.
         """
@@ -348,17 +351,18 @@ class S3Store:
             next_markers = {name: page.text(root, element) for name, element in markers.items()}
             if not any(next_markers.values()):
                 raise Fault("the store does not say where its listing goes on; it must have ListObjectsV2")
-            query = {
-                name: text for name, text in (query | next_markers).items() if text or name not in markers
-            }
+            query |= next_markers
+            for name, value in next_markers.items():
+                if not value:
+                    del query[name]
 
 
 class _ListingPage(NamedTuple):
-    """One page of a listing of `prefix`, which is relative to `address_prefix`."""
+    """One page of a listing of the keys that start with `backup_prefix + prefix`."""
 
     root: Element
     namespace: str
-    address_prefix: str
+    backup_prefix: str
     prefix: str
 
     def elements(self, *tags: str) -> list[Element]:
@@ -371,18 +375,18 @@ class _ListingPage(NamedTuple):
         return text
 
     def name(self, element: Element, tag: str) -> str:
-        """Return the key in an element, relative to the target's address."""
-        if not (key := self.text(element, tag)).startswith(self.address_prefix + self.prefix):
+        """Return the key in an element, without `backup_prefix`."""
+        if not (key := self.text(element, tag)).startswith(self.backup_prefix + self.prefix):
             raise Fault("the store lists keys that were not asked for")
-        return key[len(self.address_prefix) :]
+        return key[len(self.backup_prefix) :]
 
     def files(self) -> list[Entry]:
         files = []
         try:
             for item in self.root.findall(f"{self.namespace}Contents"):
-                if (name := self.name(item, "Key")) and name[
-                    -1
-                ] != "/":  # skips the placeholder objects of folders
+                name = self.name(item, "Key")
+                is_folder_placeholder = not name or name.endswith("/")
+                if not is_folder_placeholder:
                     modified = datetime.fromisoformat(self.text(item, "LastModified"))
                     files.append(Entry(name, int(self.text(item, "Size")), round(modified.timestamp() * 1e6)))
         except ValueError:
@@ -398,7 +402,7 @@ def _is_continuation(headers: Mapping[str, str], etag: str | None, offset: int) 
 async def _parse_xml(response: Response, tag: str) -> tuple[Element, str]:
     """Parse a response whose root must have this tag. Return the root, and its namespace in braces."""
     parser = ElementTree.XMLParser()
-    body = response.body.lstrip()  # a store may send blanks while it works
+    body = response.body.lstrip()  # a service may send blanks while it works
     try:
         for offset in range(0, len(body), SLICE_BYTES):
             if offset:

@@ -1,8 +1,17 @@
-"""Summarises the file names in a backup as a few digests, to detect later whether and how the backup has changed.
+"""Summarises the file names in a backup as a few digests, so that a later summary shows what kind of change was made.
 
-A full restore takes a snapshot. Before the restored cluster takes the backup over, a second snapshot shows whether the
-old cluster has written to it since (`peer.backup.takeover`). The serial, the numbered file that a cluster writes
-whenever it declares the backup complete (a claim), is not enough for that: an idle cluster writes a new serial daily,
+A restore of a whole cluster takes such a snapshot of the target, the place where the backup is stored. The old cluster
+may still be running and writing there, so a second snapshot is compared with the first (`peer.backup.takeover`):
+
+- The restored cluster may continue the backup only if nothing has changed.
+- If objects were only added, running the restore again catches up. But a second run removes nothing and leaves accounts
+  and bucket settings alone, so such changes have digests of their own.
+
+The digests cover **records**, the files that hold the metadata of one version of an object, an account or a bucket's
+settings. A record is in force until a later record replaces it, or a **removal** file says that the version was deleted.
+
+A **claim** is the writing cluster's statement that the backup is complete up to some time. With each claim, the cluster
+adds a numbered file, a **serial**. That is cheap to read, but cannot replace a snapshot: an idle cluster adds one daily,
 and a busy one copies files for up to a minute before it does.
 """
 
@@ -14,7 +23,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from peer.backup.target.folders import summand_of
-from peer.backup.target.listings import Lister, Span
+from peer.backup.target.listings import Lister
 from peer.backup.target.marks import read_claimed_us, read_pruned_us, read_writer
 from peer.backup.target.names import ACCOUNTS, BUCKETS, LAST_US, Record, Removal
 from peer.backup.target.serials import read_serials
@@ -24,6 +33,13 @@ Text = Annotated[str, Meta(max_length=200)]
 Time = Annotated[int, Meta(ge=0, le=2**62)]
 
 
+# The docstrings of this class are part of the API's documentation. What the fields are for:
+#
+# since_us   is the time up to which the backup was complete at the first snapshot. Later snapshots keep it.
+# pruned_us  says that records which ended before this time may have been deleted, so that their changes no longer show.
+# latest     detects any change to the records in force now.
+# base       detects lost or backdated files. Ordinary writes are dated after `since_us`, and leave it alone.
+# removals, access  detect the changes that a second run of the restore would not apply.
 class Snapshot(Struct, frozen=True):
     """What a target held at some moment. The digests are sums, in hex."""
 
@@ -43,11 +59,11 @@ class Snapshot(Struct, frozen=True):
 
 
 async def read_serial(store: Store) -> tuple[str, int]:
-    """Return the name of the writing cluster's last serial, which includes the cluster's id, and the time of its claim."""
+    """Return the name of the last serial, or "" if there is none, and the time up to which the backup is complete."""
     writer = await read_writer(store)
     if writer and (serials := await read_serials(store, writer.cluster)):
         return serials[-1].name(writer.cluster), serials[-1].time_us
-    return "", await read_claimed_us(store, LAST_US)
+    return "", await read_claimed_us(store, until_us=LAST_US)
 
 
 async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | None = None) -> Snapshot:
@@ -55,32 +71,41 @@ async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | No
 
     `spool` is a directory for listings that are too long for memory.
     """
-    serial, claimed_us = await read_serial(store)
-    since_us = earlier.since_us if earlier else claimed_us
+    serial, complete_us = await read_serial(store)
+    since_us = earlier.since_us if earlier else complete_us
+    # Each digest is the sum of the hashes of its records, so the order of the listing does not matter.
     latest = base = removals = access = 0
-    async for listing in Lister(store, spool).listings_in(store.list("")):
-        area = listing.name.partition("/")[0]
+    async for listing in Lister(store, spool).listings_in(store.list("")):  # one listing for each key
+        bucket = listing.name.partition("/")[0]  # ACCOUNTS and BUCKETS (the settings) are pseudo-buckets
         async for page in listing.spans():
-            for span in page:
-                if not isinstance(record := span.file, Record):
+            for span in page:  # a file, and the span of time in which it is in force
+                record = span.file
+                if not isinstance(record, Record):
                     continue
-                # Each digest is the sum of the hashes of the records that it covers, so the listing's order does not
-                # matter.
-                summand = summand_of(listing.name, record.digest)
-                latest += summand * span.covers(None)
-                base += summand * span.covers(since_us)
-                is_withdrawn = span.until_us > since_us and _is_withdrawn(record, span)
-                if area in (ACCOUNTS, BUCKETS):
-                    access += summand * (is_withdrawn + (area == ACCOUNTS and record.time_us > since_us))
-                else:
-                    removals += summand * is_withdrawn
+                record_hash = summand_of(listing.name, record.digest)  # `record.digest` hashes its metadata
+                if span.following is None:
+                    latest += record_hash
+                if span.covers(since_us):
+                    base += record_hash
+                has_ended_since = span.until_us > since_us  # `until_us` is 0 while the record is in force
+                if has_ended_since and _is_withdrawn(record, span.following):
+                    if bucket in (ACCOUNTS, BUCKETS):
+                        access += record_hash
+                    else:
+                        removals += record_hash
+                # A second run restores a new bucket, but not a new account. Adding and withdrawing are two changes, so
+                # one record may count twice.
+                if bucket == ACCOUNTS and record.time_us > since_us:
+                    access += record_hash
     digests = (f"{total:x}" for total in (latest, base, removals, access))
     return Snapshot(serial, since_us, await read_pruned_us(store), *digests)
 
 
-def _is_withdrawn(record: Record, span: Span) -> bool:
-    """Whether the version was removed or its metadata changed. A repeated restore cannot apply such a change."""
-    following = span.following
+def _is_withdrawn(record: Record, following: Record | Removal | None) -> bool:
+    """Whether the file that follows a record deletes its version, or changes that version's metadata, such as its ACL.
+
+    Overwriting an object with a new version does not count, because a second run of the restore copies that.
+    """
     if isinstance(following, Record):
         return following.version == record.version and following.digest != record.digest
     return isinstance(following, Removal)
