@@ -11,9 +11,12 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 from peer.alerts.service import Alerts
-from peer.status import cluster, node_status
+from peer.base import remedies
+from peer.status import cluster, health_texts, node_status
 from peer.status.backups import BackupHealth
 from peer.status.members import Snapshot
+from peer.status.summary import causes, title
+from peer.status.verdict import answers
 from tests.support.alerts.site import DUE_S, SLOW, TIMES, Peer, Site, play
 from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code
 
@@ -40,6 +43,9 @@ class OlderView:
 def alerts_of(commit: str, home: Path, monkeypatch) -> Callable[..., Alerts]:
     """The unchanged alerts of an earlier version, on top of today's status, which also gets its former names."""
     monkeypatch.setitem(sys.modules, "peer.status.standing", node_status)
+    monkeypatch.setitem(sys.modules, "peer.status.verdict.causes", causes)
+    monkeypatch.setattr(answers, "leading", title.leading_causes, raising=False)
+    monkeypatch.setattr(remedies, "remedy", health_texts.remedy, raising=False)
     monkeypatch.setattr(Snapshot, "lives", Snapshot.is_living, raising=False)
     monkeypatch.setattr(BackupHealth, "troubles", BackupHealth.alert_warnings, raising=False)
     code = earlier_code(home, commit) / "peer" / "alerts"
