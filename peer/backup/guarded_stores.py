@@ -26,6 +26,7 @@ def guarded_store(
     store = open_store(
         address, credentials, sockets=sockets, resolver=Resolver, spool=spool, clock_us=clock_us
     )
+    # This wrapper escapes the file names that some S3 stores would hide from listings.
     return EscapingStore(store, writes=True)
 
 

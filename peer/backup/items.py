@@ -2,6 +2,9 @@
 
 An **area** is a set of keys with versions: either a bucket, or a part of the catalog (accounts, bucket settings). An
 **item** is one version of a key. The copier knows only these types, so it treats objects and accounts alike.
+
+Keys are stored in rows, and a write to a row is decided by consensus among the peers that store it. Each of those peers
+**notes** the row and the write's ballot when it accepts the write. That is how the backup learns which keys to read.
 """
 
 from __future__ import annotations
@@ -14,14 +17,13 @@ from typing import Any, Final, NamedTuple, Protocol
 from peer.errors import Unavailable
 
 NOTHING_NOTED: Final[Mapping[bytes, bytes]] = MappingProxyType({})
-"""The default for the argument `noted` of `Area.page`."""
 
 
 class Item(NamedTuple):
     version: str
-    """A version id that sorts by age. Null versions have one, too, except for keys of the catalog, which have ""."""
+    """A unique id that sorts by age, and is never "null". It is empty in the catalog."""
     null: bool
-    """Whether this is S3's null version, which a put replaces. Keys of the catalog have only a null version."""
+    """Whether this is S3's null version, which a put replaces. A key of the catalog has only a null version."""
     modified_us: int
     changed_us: int
     """When the version got this state, for example by new tags. It may be too late, but never too early."""
@@ -32,12 +34,14 @@ class Item(NamedTuple):
     content: Callable[[], AsyncIterator[bytes]] | None = None
     """Streams the plain bytes. May raise VersionChanged."""
     restored_us: int = 0
-    """When a restore wrote the version. The key lacked it until then, even if `modified_us` is earlier (BACKUP-2)."""
+    """For a version that a restore has brought back: when that happened, which is after `modified_us`. Otherwise 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Some versions of a key, oldest first. The first page has the null version and the newest of the others."""
+    """Some versions of a key. Within a page they are sorted from old to new, but each further page has older versions.
+
+    The null version is on the first page, whatever its age."""
 
     items: list[Item]
     next: bytes | None = None
@@ -46,6 +50,7 @@ class Page:
     """When the key last changed, removals included; 0 if only the times of the items are known."""
 
     def __iter__(self) -> Iterator[Any]:
+        """Allow `items, next = page`."""
         return iter((self.items, self.next))
 
 
@@ -65,14 +70,14 @@ class Area(Protocol):
     ) -> Page:
         """Read a key's versions linearizably. `start` is the `next` of the previous page.
 
-        `noted` maps row keys to the consensus ballots of writes that a journal has noted. Such a write may be accepted by
-        one owner and not decided yet. The read forces a decision, so the write cannot take effect later, unseen."""
+        `noted` maps row keys to the ballots of noted writes. Such a write may not be decided yet. The read forces a
+        decision, because the backup would miss a write that took effect after the read."""
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         """Return when a version that `page` did not find was removed, or a later time."""
 
     def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
-        """Yield (key, version), with the consistency of a bucket listing (P4). The versions of a key are adjacent."""
+        """Yield (key, version), with the versions of a key adjacent. Like a bucket listing, this is not a snapshot."""
 
 
 async def items_of(

@@ -1,7 +1,7 @@
 """The intervals and limits of backups. Simulations and tests shorten them.
 
-Each backup has a leader. It polls the peers' journals of recent writes, and has the changed keys copied to the target.
-A comparison lists both the cluster and the target, to find what the journals have missed.
+Each backup has a leader. In each round it polls the peers' journals of recent writes, and has the peers copy the changed
+keys to the target. A comparison lists both the cluster and the target, to find what the journals have missed.
 """
 
 from __future__ import annotations
@@ -20,16 +20,19 @@ class Options:
     marker_poll_s: float = 300.0
     """How often an idle leader checks that the target still holds the backup."""
     guard_s: float = 5.0
-    """A peer writes only if it has checked this recently that the target holds the backup, and has no other writer."""
+    """Before it writes, a peer checks that no other cluster or backup has the target. The result is valid for this long."""
     retry_s: float = 1.0
     max_retry_s: float = 60.0
     rest_files: int = 100
     max_rest_s: float = 45.0
-    """Between two copies, a key rests one second per `rest_files` files that it has at the target, but at most this long."""
+    """The pause between two copies of one key: a second per `rest_files` files that the key has at the target, but at most
+    `max_rest_s`. Each copy adds files and must list all earlier ones, so a key that changes constantly is slowed down."""
     compare_s: float = 86_400.0
+    """How often a comparison runs."""
     check_s: float = 7 * 86_400.0
     """How often files are read back from the target and verified."""
     journal_bytes: int = 8 << 20
+    """The size of each peer's journal, which is in memory."""
     backlog: int = 50_000
     """The most keys that the leader queues. Further changes are left to a comparison."""
     groups: int = 1 << 16
@@ -40,11 +43,13 @@ class Options:
     lanes: tuple[tuple[int, int], ...] = ((1 << 20, 16), (64 << 20, 2), (1 << 62, 1))
     """Keys are copied in lanes by size. For each lane: (largest size in bytes, keys that a peer copies at once)."""
     batched: tuple[int, ...] = (224, 62)
-    """For the first lanes: how many extra keys a peer is given if the target is a folder, so that files share an fsync."""
+    """If the target is a folder, the files of many keys share one fsync. This many keys may wait for it, in addition to
+    those that are being copied: one number for each of the first two `lanes`."""
     cover_waits: int = 30
     cover_wait_s: float = 60.0
-    """Before a removal may be pruned, the leader waits for a round in which no key changed again before it was copied. It
-    gives up after `cover_waits` waits of at least `cover_wait_s` each (COVER-3)."""
+    """A deletion may be half of a rename whose new name is not copied yet. So the backup keeps the deleted object until it
+    has once matched the cluster exactly. If a key changes constantly, that never happens. So the backup also stops waiting
+    once it has caught up with its queue `cover_waits` times, at least `cover_wait_s` apart (COVER-3)."""
 
 
 DEFAULT = Options()

@@ -26,7 +26,7 @@ async def check_round_trip(store: Store, address: Address, objects: Objects | No
     """Write, list, read and delete a test file. Return whether the target keeps versions of its files.
 
     With `objects`, also refuse the target if the file appears in this cluster. That detects the cluster behind any proxy
-    or alias. A target that refuses the deletion passes, and the file stays."""
+    or alias. The deletion may fail, because a write-once target is fine for a backup."""
     name, data = f"{TRIAL}{secrets.token_hex(16)}", secrets.token_hex(32).encode()
     await store.put(name, data)
     try:
@@ -50,7 +50,7 @@ async def _is_in_cluster(objects: Objects, bucket: str, key: str) -> bool:
     try:
         with as_system():
             await objects.find(bucket, key.encode(), inline=False)
-    except Invalid:
+    except Invalid:  # this includes a missing bucket or key
         return False
     return True
 
