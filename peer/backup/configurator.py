@@ -1,12 +1,24 @@
 """Adds, changes and removes backups, for `atoll backup add` and the like.
 
-A change that concerns the target is made only if the target passes a write test and this cluster may write there. The
-target's **marks** are its control files; they name the backup, its writer and its retention period. A folder can be tested
-only on its own machine, so such a request is forwarded to a peer there.
+The cluster keeps each backup's settings in a `Backup` row, whose dictionary `more` holds optional fields. A request is
+applied to a draft of that row. If the change concerns the **target**, the folder or S3 store that receives the backup, the
+draft is committed only if the target passes a write test and this cluster may write there. A folder can be tested only on
+its own machine, so such a request is forwarded to a peer there.
 
-The digests in a target's file names are keyed with a **salt**. Without it, all records would have to be written again. So
-the salt is stored before the marks are written, in an extra row that looks like a removed backup. Then neither `remove` nor
-a crash leaves a target whose salt the cluster lacks.
+The target's **marks** are its control files. Among them, the `marker` has the backup's id, and `writer` names the one
+cluster that may write. The operator must `confirm` in three cases:
+
+- A **takeover**: this cluster was restored from another cluster's target, and wants to become its writer.
+- The cluster's **generation** has risen. That counter is raised by `atoll recover epoch`, which forces a cluster to go on
+  without lost peers. Data may then be missing, so until the confirmation the backup records no deletions (BACKUP-3).
+- The target is newer than this cluster, which was started from old disks or has a clone. Until the confirmation the backup
+  writes nothing (BACKUP-6).
+
+In the last two cases the backup is said to be **held**.
+
+The digests in a target's file names are keyed with a **salt**. If it is lost, all metadata files at the target must be
+written again. So the salt is stored before the marks are written, in an extra row that looks like a removed backup. Then
+neither `remove` nor a crash leaves a target whose salt the cluster lacks.
 """
 
 from __future__ import annotations
@@ -49,6 +61,7 @@ from peer.replication.env import Reply, answer_later
 from peer.replication.messages import BackupSetOk
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
+from ring.epoch import Epoch
 
 NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 MAX_BACKUPS: Final = 8
@@ -66,11 +79,14 @@ DEADLINE_S: Final = 90.0
 LISTING_DEADLINE_S: Final = 45.0
 """The part of DEADLINE_S that a takeover may spend on listing the target."""
 MIN_BYTES_PER_S: Final = 1000
+SALT_BYTES: Final = 32
 _SALT_ROW_PREFIX: Final = "~"
 _MACHINE_AND_FOLDER: Final = re.compile(r"([^/]+):(/(?!/).*)")
 
 
-class TargetKeys(Struct):
+# The docstrings of the next two classes appear in the OpenAPI document. Both are parts of the API request, and a field that
+# the request omits keeps its stored value.
+class TargetKeys(Struct):  # the credentials of an S3 store, which the API never returns
     """They are never shown again. What is left out stays."""
 
     access_key: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)] | None = None
@@ -80,7 +96,6 @@ class TargetKeys(Struct):
     """Certificate authorities as PEM, trusted in place of the system's."""
 
 
-# The body of the API request. Fields that it omits keep their values. These docstrings appear in the OpenAPI document.
 class BackupToSet(Struct):
     """Of an existing backup, what is left out stays."""
 
@@ -106,7 +121,8 @@ class Members(Protocol):
 
     def is_living(self, member: str) -> bool: ...
 
-    async def members_without_backups(self) -> list[str]: ...
+    async def members_without_backups(self) -> list[str]:
+        """Return the members whose version of Atoll is too old to support backups."""
 
 
 class BackupConfigurator:
@@ -119,6 +135,7 @@ class BackupConfigurator:
         members: Members,
         spool: Path | None = None,
     ) -> None:
+        """`sealer` encrypts secrets with the cluster's key. `spool` is a directory for listings too long for memory."""
         self._spool = spool
         self._replica = replica
         self._backups = backups
@@ -140,11 +157,11 @@ class BackupConfigurator:
         await self._require_buckets_exist(set(draft.buckets) - set(old.buckets if old else ()))
         if old is None:
             await self._require_can_add(draft)
-        elif old.buckets:
+        elif old.buckets:  # the request may add buckets to those that the backup covers
             await self._require_fully_restored(draft, exempt=old.buckets)
         if old is not None and not _concerns_target(request):
             await self._commit(row, draft._replace(more=without(draft.more, WARNING) or None))
-        elif draft.machine in ("", self._own_machine()):
+        elif draft.machine in ("", self._own_machine()):  # an S3 store, or a folder on this machine
             backup = await self._prepare_target(draft, old, request)
             await self._commit(row, backup)
             await self._mark_restore_used(backup.id)
@@ -160,7 +177,7 @@ class BackupConfigurator:
     # --- validating the request
 
     def _make_draft(self, name: str, old: Backup | None, request: BackupToSet) -> Backup:
-        """Apply the request to the record. A new backup gets its id, secrets, generation and default `keep_s` later."""
+        """Apply the request to the row. A new backup gets its id, secrets, generation and default `keep_s` later."""
         if request.encrypt_to is not None and request.plain:
             raise invalid_argument("a backup is encrypted or plain; give --encrypt-to or --plain, not both")
         if request.bytes_per_s and request.bytes_per_s < MIN_BYTES_PER_S:
@@ -170,7 +187,8 @@ class BackupConfigurator:
         if old is None:
             draft = self._new_backup(name, request)
         else:
-            self._require_same_target_and_cipher(draft := old, request)
+            self._require_same_target_and_cipher(old, request)
+            draft = old
         if draft.machine and request.credentials is not None:
             raise invalid_argument(
                 "a folder needs no keys and no certificates; leave out --to-credentials-file and --to-ca-file"
@@ -236,7 +254,8 @@ class BackupConfigurator:
 
     async def _require_fully_restored(self, draft: Backup, exempt: tuple[str, ...] = ()) -> None:
         """Refuse to back up a half-restored bucket to a target that may hold the rest of it."""
-        for name in await closed_buckets(self._replica):
+        half_restored = await closed_buckets(self._replica)
+        for name in half_restored:
             if name not in exempt and (not draft.buckets or name in draft.buckets):
                 raise _conflict(
                     f"bucket {name!r} is not completely restored, and the backup would count the rest as deleted;"
@@ -261,7 +280,7 @@ class BackupConfigurator:
     # --- preparing the target
 
     async def _prepare_target(self, draft: Backup, old: Backup | None, request: BackupToSet) -> Backup:
-        """Test the target, make this cluster its writer if that is allowed, and return the completed record."""
+        """Test the target, make this cluster its writer if that is allowed, and return the completed row."""
         address = Address.parse(draft.address)
         credentials = (
             None if address.folder else self._merge_credentials(old, request.credentials or TargetKeys())
@@ -282,10 +301,12 @@ class BackupConfigurator:
                     marks, warning = await self._require_may_write(store, draft, request.confirm)
                     if marks is None:
                         await target.require_not_nested(address, open_store)
-                    # This must follow the checks: after `probe` a folder accepts writes, even if it is an empty mount point.
+                    # Only now enable writing. Earlier, a write could have landed in the mount point of an unmounted disk.
                     await store.probe()
                     has_versions = await target_checks.check_round_trip(store, address, self._objects)
-                    more = without(draft.more, WARNING) | ({WARNING: warning} if warning else {})
+                    more = without(draft.more, WARNING)
+                    if warning:
+                        more[WARNING] = warning
                     draft = draft._replace(more=more | {TARGET_VERSIONS: has_versions})
                     return await self._become_writer(store, marks, draft, credentials, request.confirm)
                 finally:
@@ -319,16 +340,22 @@ class BackupConfigurator:
         if marks is None:
             await target.require_empty(store)
             return None, ""
+        id_at_target = marks.marker.id
         for other in await self._table.all():
-            if other.id == marks.marker.id and other.name != draft.name:
+            if other.id == id_at_target and other.name != draft.name:
                 raise _target_in_use(other)
         writer = marks.writer.cluster if marks.writer else None
-        has_salt = await self._table.get(_SALT_ROW_PREFIX + marks.marker.id) is not None
+        has_written = await self._table.get(_SALT_ROW_PREFIX + id_at_target) is not None
+        is_takeover = is_foreign(writer, epoch.cluster_id, id_at_target, draft.id, has_written=has_written)
+        is_other_backup = draft.id not in ("", id_at_target)
         warning = ""
-        if is_foreign(writer, epoch.cluster_id, marks.marker.id, draft.id, has_written=has_salt):
-            warning = await self._require_takeover_allowed(store, marks.marker.id, draft.address, confirm)
-        elif writer is not None or draft.id not in ("", marks.marker.id):
-            marks.require_writer(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
+        if is_takeover:
+            warning = await self._require_takeover_allowed(store, id_at_target, draft.address, confirm)
+        elif writer is None and not is_other_backup:
+            pass  # this cluster's own target has lost its writer mark, which `_become_writer` will write again
+        else:
+            # This raises if the target holds another backup, or if its writer is a later generation of this cluster.
+            marks.require_writer(draft.id or id_at_target, epoch.cluster_id, epoch.generation)
         marks.require_cipher(cipher_of(draft))
         if confirm or not draft.id:
             await self._require_fully_restored(draft)
@@ -337,18 +364,22 @@ class BackupConfigurator:
     async def _require_takeover_allowed(
         self, store: Store, backup_id: str, address: str, confirm: bool
     ) -> str:
-        """A cluster may take over another cluster's target only if it was restored from it, the target has not changed
-        since, and the operator confirms (BACKUP-3, TAKEOVER-1). Return a warning, or ""."""
+        """Raise unless this cluster was restored from the target, the target has not changed since, and the operator
+        confirms (TAKEOVER-1). Return a warning, or "".
+
+        A change is detected by comparing the target with a snapshot of its file names that the restore has stored."""
         state = await self._table.restore_state(backup_id)
-        snapshot = state.snapshot if state and is_restored(state) else None
-        warning = require_takeover(
-            state, await self._change_since(store, snapshot) if snapshot else TargetChange.NOT_NOTED, address
-        )
+        if state and is_restored(state) and state.snapshot:
+            change = await self._change_since(store, state.snapshot)
+        else:
+            change = TargetChange.NOT_NOTED  # there is no snapshot to compare with
+        warning = require_takeover(state, change, address)
         if not confirm:
             raise other_writer_error(
                 address,
                 "this cluster was restored from it, and takes it over with --confirm. The other cluster then writes there"
-                " no more, and what this one lacks counts as deleted" + (warning and f". Warning: {warning}"),
+                " no more, and what this one lacks counts as deleted"
+                + (f". Warning: {warning}" if warning else ""),
             )
         return warning
 
@@ -357,72 +388,77 @@ class BackupConfigurator:
             async with asyncio.timeout(LISTING_DEADLINE_S):
                 return change_between(snapshot, await take_snapshot(store, self._spool, snapshot))
         except TimeoutError:
+            # The target is too large to list. Compare only its serial, a number that its writer raises as it makes progress.
             serial, _ = await read_serial(store)
             return TargetChange.SAME_SERIAL if serial == snapshot.serial else TargetChange.OTHER_SERIAL
 
     async def _become_writer(
         self, store: Store, marks: Marks | None, draft: Backup, credentials: Credentials | None, confirm: bool
     ) -> Backup:
-        """Store the salt, write the target's marks, and return the completed record."""
-        epoch, cipher = self._replica.epoch, cipher_of(draft)
-        draft = draft._replace(
-            id=marks.marker.id if marks else secrets.token_hex(16),
-            keep_s=draft.keep_s
-            or max(DEFAULT_KEEP_S, marks.keep_in_force(await store.now_us())[0] if marks else 0),
-        )
+        """Store the salt, and create the backup at an empty target or resume the existing one. Return the completed row."""
+        epoch = self._replica.epoch
+        keep_s = draft.keep_s or DEFAULT_KEEP_S
+        if marks and not draft.keep_s:  # the default must not shorten the retention of an existing target
+            keep_at_target_s, _ = marks.keep_in_force(await store.now_us())
+            keep_s = max(keep_s, keep_at_target_s)
+        draft = draft._replace(id=marks.marker.id if marks else secrets.token_hex(16), keep_s=keep_s)
         salt = await self._choose_salt(store, marks, draft)
         await self._store_salt(draft, salt)
         draft = draft._replace(sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)))
-        generation = epoch.generation
-        if marks is None:
-            marks = await target.create_backup(
-                store,
-                cipher,
-                backup_id=draft.id,
-                salt=salt,
-                cluster=epoch.cluster_id,
-                generation=generation,
-                keep_s=draft.keep_s,
-            )
-        else:
-            # After `recover epoch`, the ring's generation differs from the backup's, which suspends deletions (BACKUP-3).
-            # Only a confirmation may end that; changing the backup or adding it again must not.
-            if not confirm:
-                generation = marks.writer.generation if marks.writer else 0
-            lineage = Lineage(self._replica, draft, store)
-            try:
-                await lineage.check()
-            except BackupIsNewer:  # BACKUP-6
-                if not confirm:
-                    return draft._replace(generation=generation)
-                serial = await lineage.confirm()
-                # A new `created_us` discards the stored progress, which describes an earlier state of the target.
-                more = (draft.more or {}) | {CONFIRMED: list(serial), WARNING: OLDER_ACCESS_WARNING}
-                draft = draft._replace(created_us=serial.time_us, more=more)
-            marks = await target.take_over(
-                store, cipher, salt=salt, cluster=epoch.cluster_id, generation=generation
-            )
-        return draft._replace(
-            generation=generation,
-            more=(draft.more or {}) | {KEEP_FROM: await marks.set_keep(store, draft.keep_s)},
+        if marks is not None:
+            return await self._resume_backup(store, marks, draft, salt, epoch, confirm)
+        marks = await target.create_backup(
+            store,
+            cipher_of(draft),
+            backup_id=draft.id,
+            salt=salt,
+            cluster=epoch.cluster_id,
+            generation=epoch.generation,
+            keep_s=draft.keep_s,
         )
+        return await _write_retention(store, marks, draft._replace(generation=epoch.generation))
+
+    async def _resume_backup(
+        self, store: Store, marks: Marks, draft: Backup, salt: bytes, epoch: Epoch, confirm: bool
+    ) -> Backup:
+        """Mark this cluster as the writer of an existing backup, unless the target is newer and that is not confirmed."""
+        # The backup is held while its generation differs from the cluster's, so only a confirmation may update it.
+        generation_at_target = marks.writer.generation if marks.writer else 0
+        draft = draft._replace(generation=epoch.generation if confirm else generation_at_target)
+        lineage = Lineage(self._replica, draft, store)
+        try:
+            await lineage.check()
+        except BackupIsNewer:  # a later state or a clone of this cluster has written the target
+            if not confirm:
+                return draft  # the settings are saved, but the marks stay as they are, and the backup is held
+            # Write a serial above all others at the target. That stops every other copy of this cluster from writing.
+            serial = await lineage.confirm()
+            more = (draft.more or {}) | {CONFIRMED: list(serial), WARNING: OLDER_ACCESS_WARNING}
+            # A new `created_us` discards the stored progress, which describes an earlier state of the target.
+            draft = draft._replace(created_us=serial.time_us, more=more)
+        marks = await target.take_over(
+            store, cipher_of(draft), salt=salt, cluster=epoch.cluster_id, generation=draft.generation
+        )
+        return await _write_retention(store, marks, draft)
 
     async def _choose_salt(self, store: Store, marks: Marks | None, draft: Backup) -> bytes:
         """Return the salt that the target was written with, if this cluster has it or can read it. Else return another."""
         if marks is None:
-            return secrets.token_bytes(32)
+            return secrets.token_bytes(SALT_BYTES)
         salt_row, restored = await self._table.get(_SALT_ROW_PREFIX + draft.id), await self._table.restored()
+        # The salt may be in the backup's own row, in its extra row, or in the row that a restore from it has left.
         rows = [draft] if draft.sealed else []
         if salt_row:
             rows.append(salt_row)
         if restored is not None and restored.backup_id == draft.id and restored.sealed:
             rows.append(draft._replace(sealed=restored.sealed))
-        candidates = [salt for row in rows if len(salt := unseal(self._sealer, row).salt) == 32]
+        candidates = [salt for row in rows if len(salt := unseal(self._sealer, row).salt) == SALT_BYTES]
         for salt in candidates:
             if marks.has_salt(salt):
                 return salt
-        salt_at_target = None if draft.recipient else await marks.read_salt(store, PLAIN)
-        return salt_at_target or next(iter(candidates), None) or secrets.token_bytes(32)
+        is_encrypted = bool(draft.recipient)  # then the cluster cannot decrypt the target's copy of the salt
+        salt_at_target = None if is_encrypted else await marks.read_salt(store, PLAIN)
+        return salt_at_target or next(iter(candidates), None) or secrets.token_bytes(SALT_BYTES)
 
     # --- writing the cluster's rows
 
@@ -439,6 +475,7 @@ class BackupConfigurator:
             await self._table.change(old.name, lambda row: None if row is None or row.removed else row)
             rows.remove(old)
             if all(other.id != old.id for other in rows):
+                # No row names that target any more, so also delete the list of serials that were written to it.
                 await self._table.change_ledger(old.id, lambda _: None)
 
     async def _mark_restore_used(self, backup_id: str) -> None:
@@ -459,7 +496,7 @@ class BackupConfigurator:
     # --- forwarding to a folder's machine
 
     def _own_machine(self) -> str:
-        """Return this peer's zone, or the machine that it really runs on if it has been moved out of its zone."""
+        """Return the name of this peer's machine. That is its zone, unless it has strayed to another machine."""
         me = self._replica.epoch.member(self._replica.me)
         if me is None:
             raise Unavailable("this peer has left the ring; ask another one")
@@ -480,7 +517,7 @@ class BackupConfigurator:
             raise _conflict(
                 f"no peer of {draft.machine} runs, so its folder cannot be tried; start it", "MachineDown"
             )
-        message = messages.BackupSet(0, draft.name, msgspec.msgpack.encode(request))
+        message = messages.BackupSet(tag=0, name=draft.name, wish=msgspec.msgpack.encode(request))
         try:
             reply = await ask(replica.env, replica.send, member, message, DEADLINE_S + 15)
         except Unavailable as error:
@@ -493,13 +530,19 @@ class BackupConfigurator:
     def _on_forwarded(self, message: messages.BackupSet, reply: Reply[BackupSetOk]) -> None:
         async def apply_and_answer(answer: Reply[BackupSetOk]) -> None:
             try:
-                await self.apply(message.name, msgspec.msgpack.decode(message.wish, type=BackupToSet))
+                request = msgspec.msgpack.decode(message.wish, type=BackupToSet)
+                await self.apply(message.name, request)
             except AtollError as error:
                 answer(BackupSetOk(error.status, error.code, str(error)))
             else:
-                answer(BackupSetOk(0, "", ""))
+                answer(BackupSetOk(http_status=0, code="", text=""))
 
         answer_later(self._replica.env, apply_and_answer, reply, "setting up a backup")
+
+
+async def _write_retention(store: Store, marks: Marks, draft: Backup) -> Backup:
+    applies_from_us = await marks.set_keep(store, draft.keep_s)
+    return draft._replace(more=(draft.more or {}) | {KEEP_FROM: applies_from_us})
 
 
 def _concerns_target(request: BackupToSet) -> bool:

@@ -1,6 +1,10 @@
 """Syncs one key to a backup's target: it writes whatever the target lacks. It also prunes and verifies the key's files.
 
-Each key has one folder at the target. Files there never change, and their names begin with a time. There are three kinds:
+A key is read from an `Area`, which is a bucket or a pseudo-bucket of accounts or settings. Each of its versions is an
+`Item`. A key of a pseudo-bucket has just one null version, and only such a version has an empty id.
+
+Each key has one folder at the target. Files there never change, and are **dated**: their names begin with a time. A restore
+to a point in time ignores the files that are dated later. There are three kinds:
 
 - A `Content` holds the bytes of a version.
 - A `Record` holds a version's metadata (its state) from that time on. Its name has a digest of the state, and names the
@@ -21,11 +25,11 @@ COPIER-5  If a version is deleted after its content was written but before its r
     (`unrecorded_slot_of`). Otherwise a restore would have to assume that the record is lost.
 COPIER-6  The content of a key's newest version sorts after its other contents, even if clocks were wrong. People who fetch
     a file without Atoll rely on that.
-COPIER-7  A change that is found after a claim is dated after that claim. If its own time is not after the claim, or is
-    before the last file of its slot, it is also dated after this peer learned of the backup, because users may have seen
-    later claims than were stored. Only the replacement of a lost file keeps its time.
+COPIER-7  A restore to a time that was claimed must always give the same result. So a change that is found after a claim is
+    dated after that claim, even if it happened before. Only the replacement of a lost file keeps its time.
 
-Versions are read in pages and listings in windows, so memory does not grow with the number of versions.
+Memory does not grow with the number of versions: they are read in pages, and a folder's `Listing` is read in windows. A
+window is a `Folder` that holds only some of the slots.
 """
 
 from __future__ import annotations
@@ -77,10 +81,11 @@ MAX_BATCHED: Final = 16
 """A key with more versions and files than this does not share fsyncs with other keys. It would keep them all in memory
 while it waits, and would wait twice per version."""
 MAX_WITNESS_AGE_US: Final = 600 * SECOND_US
-"""An older file is not used as a witness, because the target may have moved it to archive storage."""
+"""Witnesses are files that the backup's leader reads again later, to detect a rollback of the target. They must be recent,
+because the target may have moved older files to archive storage."""
 MAY_BE_LOST: Final = "lost"
-"""A flag among the `distrusted` names: the target may have lost this key's files, so their replacements keep the original
-times (COPIER-7)."""
+"""A flag that callers pass along with the file names in `distrusted`. It says that the target may have lost files of this
+key, so that what is missing there is not a new change."""
 
 Pace = Callable[[int], Awaitable[None]]
 """Waits until the given number of bytes may be transferred."""
@@ -96,10 +101,10 @@ class SyncResult(NamedTuple):
     listed: int = 0
     """How many files the key's folder had; 0 from `sync_folders`."""
     witnesses: tuple[str, ...] = ()
-    """Files that the leader can probe for later, to detect a rollback of the target: the first and the last one written.
-    If none was written, the folder's newest file if it is recent, because its writer may have died or got no reply."""
+    """The first and the last file written. If the sync wrote nothing, this is the folder's newest file, if that is recent:
+    an earlier sync may have written it and then died without reporting it."""
     changed_us: int | None = None
-    """When the key got the first state that this call copied or found copied; None if that is unknown."""
+    """When the key had last changed, as of the first pass that succeeded; None if that is unknown."""
 
 
 class Damage(NamedTuple):
@@ -143,6 +148,7 @@ class _SyncJob:
         self.deletions = deletions
         self.after_us = after_us
         self.distrusted = distrusted
+        self.replaces_lost_files = MAY_BE_LOST in distrusted
         self.files = self.size = self.listed = self.aborted_uploads = 0
         self.witnesses: tuple[str, ...] = ()
         self.changed_us: int | None = None
@@ -162,6 +168,7 @@ class _KeySummary:
         self.other_contents_us = -1
         """The latest modification time among the other versions that have content."""
         self.null_modified_us = -1
+        """The modification time of the null version. Both times are -1 if there is no such version."""
 
     def add(self, items: Iterable[Item]) -> None:
         for item in items:
@@ -177,7 +184,7 @@ class _KeySummary:
 
 
 class _EncryptedBucket(Exception):
-    """A plain backup has read a version of an encrypted bucket, which it must not copy."""
+    """An unencrypted backup has read a version of an encrypted bucket, which it must not copy."""
 
 
 class Copier:
@@ -191,16 +198,16 @@ class Copier:
         salt: bytes,
         pace: Pace | None = None,
         since_us: int = 0,
-        max_clock_lag_us: Callable[[], int] = int,
+        max_clock_lag_us: Callable[[], int] = lambda: 0,
         spool: Path | None = None,
         is_damaged: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         """
         salt              32 bytes; the key of the digests in file names
-        since_us          when this peer learned of the backup
+        since_us          when this peer learned of the backup, usually when it started
         max_clock_lag_us  how far this peer's clock may be behind; a claim that is further ahead came from a wrong clock
         spool             a directory for long listings
-        is_damaged        whether a check has found damage at the target (RENAMED-1)
+        is_damaged        whether the target is known to be damaged; existing contents are then verified before reuse
         """
         self.lister = Lister(store, spool)
         self._renamed = RenamedContents(store, self._read_back, is_damaged)
@@ -209,13 +216,14 @@ class Copier:
         self._env = env
         self._store = store
         self._cipher = cipher
+        self._is_encrypted = bool(cipher.suffix)
         self._salt = salt
         self._pace = pace
 
     def summand(self, area: str, key: bytes, item: Item) -> int:
-        """Hash a version, for comparing the cluster with the target.
+        """Return a hash of a version. A comparison adds these up, and compares the total with that of the key's folder.
 
-        The sum over a key's versions equals `Folder.summand` exactly if a sync would write nothing, COPIER-5 aside."""
+        If the totals are equal, the folder has all current states."""
         return summand_of(folder_of(area, key), self._digest(area, key, item))
 
     async def sync(
@@ -230,10 +238,12 @@ class Copier:
     ) -> SyncResult:
         """Write what the target lacks of a key. Raise VersionChanged if the key changed during every attempt to copy it.
 
-        noted       undecided writes that the read must settle; see `Area.page`
+        noted       row key -> ballot of recent writes to the key whose consensus may still be open. The read of the key
+                    forces a decision on them, so that none takes effect afterwards without being copied
         deletions   whether removals may be written
-        after_us    the last claim. New files are dated after it, so they cannot alter a restore to an earlier time
-        distrusted  names of files that count as missing, or that may still arrive (COPIER-4)
+        after_us    the last claim (COPIER-7)
+        distrusted  names of files that the listing cannot be trusted about: listed files that are damaged, and unlisted
+                    files that may still arrive (COPIER-4). It may also contain the flag MAY_BE_LOST
         """
         job = _SyncJob(area, deletions, after_us, distrusted)
         settled = await self._sync_key(job, key, noted)
@@ -260,34 +270,36 @@ class Copier:
             else:
                 shortened[name] = await self.lister.read(name)  # COPIER-1
         keys += await self._pop_existing_keys(area, shortened)
-        # The keys of the remaining folders do not exist in the cluster any more.
-        marked_deleted = {}
-        for name, listing in shortened.items() if deletions else ():
-            files_before = job.files
-            async for folder in listing.windows():
-                for record in folder.at():
-                    await self._write_removal(job, folder, record, self._env.wall_us(), deleted=True)
-            await self._remove_unrecorded_contents(job, listing, -1)
-            if job.files > files_before:
-                marked_deleted[name] = listing
-        keys += await self._pop_existing_keys(
-            area, marked_deleted
-        )  # they may have been created again (COPIER-3)
+        if deletions:
+            # The scan has not found the keys of the remaining folders.
+            marked_deleted = {
+                name: listing
+                for name, listing in shortened.items()
+                if await self._remove_all_versions(job, listing)
+            }
+            # Such a key may have been created again in the meantime (COPIER-3).
+            keys += await self._pop_existing_keys(area, marked_deleted)
         settled = [await self._sync_key(job, key, NOTHING_NOTED) for key in keys]
-        return SyncResult(job.files, job.size, all(settled), 0, job.witnesses)
+        return SyncResult(job.files, job.size, all(settled), listed=0, witnesses=job.witnesses)
 
     async def prune(self, folder: Folder | Listing, pruning: Pruning) -> int:
-        """Delete the files that have been superseded for long enough, and return their number.
+        """Delete the files that were superseded before `pruning.horizon`, the start of the retention period.
 
-        `folder` may be an old listing. So an orphan, a content without a record, is deleted only if it still is one."""
-        listing, deleted = Listing(folder) if isinstance(folder, Folder) else folder, 0
+        Also delete old orphans, which are contents without a record. Return the number of deleted files."""
+        listing = Listing(folder) if isinstance(folder, Folder) else folder
+        # A pruning run cannot continue once the target has refused many deletions in a row.
         orphans = await listing.orphans(pruning.horizon) if pruning.can_continue else []
+        # The listing may be old, and an orphan may have got its record since. So a fresh listing must confirm each orphan.
         fresh = await self.lister.read(listing.name) if orphans else listing
+        deleted = 0
         async for window in listing.windows():
-            deleted += sum([await pruning.delete(run) for run in window.prunable(pruning.horizon)])
+            for names_in_slot in window.prunable(pruning.horizon):
+                deleted += await pruning.delete(names_in_slot)
+        # Both listings return their orphans in sorted pages. Continue after the page that ends first, to skip no name.
         after = ""
         while orphans and (fresh_orphans := await fresh.orphans(pruning.horizon, after)):
-            deleted += sum([await pruning.delete([name]) for name in sorted({*orphans} & {*fresh_orphans})])
+            for name in sorted(set(orphans) & set(fresh_orphans)):
+                deleted += await pruning.delete([name])
             after = min(orphans[-1], fresh_orphans[-1])
             orphans = await listing.orphans(pruning.horizon, after)
         return deleted
@@ -300,7 +312,7 @@ class Copier:
         damaged: list[tuple[Record, Damage]] = []
         files = size = 0
         async for window in listing.windows():
-            current = set(window.at())
+            current = set(window.at())  # the records of the versions that exist now
             for name, record in _files_to_verify(window, current).items():
                 files += 1
                 try:
@@ -311,21 +323,23 @@ class Copier:
                     damaged.append((record, Damage(name, str(error), record in current)))
         if damaged:
             fresh = await self.lister.read(listing.name)
-            listed = (
-                await fresh.window(record.slot for record, damage in damaged if not damage.current)
-            ).entries
-            damaged = [(record, damage) for record, damage in damaged if damage.current or record in listed]
+            old_slots = (record.slot for record, damage in damaged if not damage.current)
+            still_listed = (await fresh.window(old_slots)).entries
+            damaged = [
+                (record, damage) for record, damage in damaged if damage.current or record in still_listed
+            ]
         return VerifyResult(files, size, [damage for _, damage in damaged])
 
     # --- the steps of a sync
 
     async def _sync_key(self, job: _SyncJob, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
-        """Return False if the key was copied, but has changed again."""
+        """Copy a key until the target is up to date. Return False if the key was still changing after the last pass."""
         folder_name, has_copied = folder_of(job.area.name, key), False
         job.aborted_uploads = 0
         for _ in range(MAX_PASSES):
             listing = await self.lister.read(folder_name)  # COPIER-1
-            files_before, job.listed = job.files, listing.files
+            files_before = job.files
+            job.listed = listing.files
             try:
                 page = await job.area.page(key, noted)
                 copied_sum = await self._write_missing(job, key, listing, page, noted)
@@ -334,15 +348,16 @@ class Copier:
                         (item.changed_us for item in page.items), default=None
                     )
                 has_copied = True
-                if job.files == files_before:
+                if job.files == files_before:  # the target lacked nothing
                     job.witnesses = job.witnesses or await self._recent_witness(listing)
                     return True
-                if await self._read_digest_sum(job.area, key) == copied_sum:  # COPIER-3
+                is_unchanged = await self._read_digest_sum(job.area, key) == copied_sum  # COPIER-3
+                if is_unchanged:
                     return True
             except _EncryptedBucket:
                 return True
             except VersionChanged:
-                pass
+                pass  # the next pass reads the key again
             finally:
                 listing.close()
             if job.aborted_uploads == MAX_ABORTED_UPLOADS:
@@ -369,7 +384,9 @@ class Copier:
         """Write the files that the listing lacks, for `page` and all following pages. Return the sum of their digests."""
         if job.listed + len(page.items) > MAX_BATCHED:
             CURRENT_WRITER.set(None)  # turns batching off for this task
-        summary, late_slots = await _summarize(job.area, key, page), await _expect_late_files(job, listing)
+        summary = await _summarize(job.area, key, page)
+        # A slot is late if it has a file whose put failed, but which may still arrive (COPIER-4).
+        late_slots = await _expect_late_files(job, listing)
         min_content_us = await _min_content_times(summary, listing)
         read_errors: list[AtollError] = []
         digest_sum = 0
@@ -400,7 +417,7 @@ class Copier:
         """Copy a page's missing versions, newest first, and return the sum of all its digests.
 
         An unreadable version is added to `read_errors`, so that it does not stop the others from being copied."""
-        if not self._cipher.suffix and any(map(_is_from_encrypted_bucket, page.items)):
+        if not self._is_encrypted and any(map(_is_from_encrypted_bucket, page.items)):
             raise _EncryptedBucket
         items = {slot_of(item.version, item.null): item for item in reversed(page.items)}
         folder = await listing.window(items, latest=True)
@@ -425,27 +442,41 @@ class Copier:
         self, job: _SyncJob, key: bytes, listing: Listing, late_slots: Collection[str], newest: Item | None
     ) -> None:
         """Write a removal for each listed version that the read of the cluster did not find."""
-        # The key counts as deleted if it has no version left, or its newest one is a delete marker.
-        is_deleted, after = newest is None or (newest.size is None and bool(newest.version)), ""
+        has_delete_marker = newest is not None and newest.size is None and newest.version != ""
+        is_deleted = newest is None or has_delete_marker
+        after = ""
         while slots := await listing.unseen_slots(after):
             folder, after = await listing.window(slots, latest=True), slots[-1]
             records = [record for slot in slots if (record := _last_record(folder, slot, late_slots))]
             for record in sorted(records, key=lambda record: record.version):
                 gone_us = await job.area.gone_us(key, record.version, record.null)
                 if record.null and any(item.null for item in (await job.area.page(key)).items):
-                    raise VersionChanged  # there is a new null version, and `gone_us` may be later than its put
+                    # A new null version was put since the read. It shares this slot, so the removal could hide it.
+                    raise VersionChanged
                 await self._write_removal(job, folder, record, gone_us, deleted=is_deleted)
+
+    async def _remove_all_versions(self, job: _SyncJob, listing: Listing) -> bool:
+        """Write the removals for a key that no longer exists. Return whether any was needed."""
+        files_before = job.files
+        async for window in listing.windows():
+            for record in window.at():
+                await self._write_removal(job, window, record, self._env.wall_us(), deleted=True)
+        await self._remove_unrecorded_contents(job, listing, null_modified_us=-1)
+        return job.files > files_before
 
     async def _remove_unrecorded_contents(
         self, job: _SyncJob, listing: Listing, null_modified_us: int
     ) -> None:
-        """Apply COPIER-5. Call this after all versions that the cluster has are marked as seen in the listing."""
+        """Write a removal for each content that has no record, and whose version the cluster no longer has (COPIER-5).
+
+        Call this after all versions that the cluster has are marked as seen in the listing."""
         after = None
         while contents := await listing.unrecorded(after):
             after = contents[-1]
-            for slot in [
-                unrecorded_slot_of(content) for content in contents if content.modified_us >= null_modified_us
-            ]:
+            for content in contents:
+                if content.modified_us < null_modified_us:
+                    continue  # a restore assumes that the newer null version has replaced it, and expects no record
+                slot = unrecorded_slot_of(content)
                 time_us = await self._choose_time(job, Folder(listing.name), slot, self._env.wall_us())
                 await self._put_slot_file(job, Removal(listing.name, time_us, slot).name, b"")
 
@@ -462,32 +493,36 @@ class Copier:
         """Write a version's content, if necessary, and then its record. `last` is the latest record in its slot."""
         slot = slot_of(item.version, item.null)
         if last is not None and last.digest == digest:
-            time_us = _next_time_in(
-                folder, slot
-            )  # this repairs `last`, so it must apply from nearly the same time
-        elif slot in folder.slots or not item.version:
-            time_us = await self._choose_time(job, folder, slot, item.changed_us)
-        else:  # the first copy of a version is dated when the version was created
+            # The new record repairs `last`, so it must apply from nearly the same time.
+            time_us = _next_time_in(folder, slot)
+        elif item.version and slot not in folder.slots:
+            # The first copy of a version is dated when the version appeared in this cluster.
             time_us = await self._choose_time(job, folder, slot, max(item.modified_us, item.restored_us))
-        description = VersionDescription(
-            job.area.name, key, item.version, item.null, item.state, None, item.size
-        )
-        content = sent = None
+        else:
+            time_us = await self._choose_time(job, folder, slot, item.changed_us)
+        content = size_and_hash = plain_hash = None
         if item.size is not None:
             if last is not None and _can_share_content(job, folder, last, item):
-                content, sent, plain_hash = last.content, last.content_sent, None
+                content, size_and_hash = last.content, last.content_sent
             elif reused := await self._reuse_renamed(job, folder.name, item, last, min_content_us):
-                (content, sent), plain_hash = reused, None
+                content, size_and_hash = reused
             else:
-                content, sent, plain_hash = await self._send(job, folder.name, item, min_content_us)
-            description = description._replace(hash=plain_hash)
-        suffix = self._cipher.suffix
-        record = Record(
-            folder.name, time_us, item.version, item.null, digest, content, sent, SizeAndHash(0, ""), suffix
+                content, size_and_hash, plain_hash = await self._send(job, folder.name, item, min_content_us)
+        description = VersionDescription(
+            job.area.name, key, item.version, item.null, item.state, hash=plain_hash, size=item.size
         )
-        record, data = seal_record(
-            self._cipher, record, description
-        )  # fills in the record's own size and hash
+        draft = Record(
+            folder=folder.name,
+            time_us=time_us,
+            version=item.version,
+            null=item.null,
+            digest=digest,
+            content=content,
+            content_sent=size_and_hash,
+            sent=SizeAndHash(0, ""),  # of the record's own file; `seal_record` fills it in
+            suffix=self._cipher.suffix,
+        )
+        record, data = seal_record(self._cipher, draft, description)
         await self._wait_for_limit(len(data))
         await self._put_slot_file(job, record.name, data)  # COPIER-2
 
@@ -505,16 +540,20 @@ class Copier:
     async def _reuse_renamed(
         self, job: _SyncJob, folder: str, item: Item, last: Record | None, min_time_us: int
     ) -> tuple[Content, SizeAndHash] | None:
-        """Have the target duplicate the content from the item's former name. Return None if it must be uploaded."""
-        is_repair = MAY_BE_LOST in job.distrusted or (last is not None and last.version == item.version)
-        if is_repair or (source := await self._renamed.find_source(item)) is None:  # RENAMED-2
+        """For a renamed object, have the target duplicate the content that it has under the former name.
+
+        Return None if the content must be uploaded."""
+        is_repair = job.replaces_lost_files or (last is not None and last.version == item.version)
+        if is_repair:
+            return None  # the file under the former name may be the same damaged one (RENAMED-2)
+        if (source := await self._renamed.find_source(item)) is None:
             return None
         await self._wait_for_limit(0)  # waits only while the backup is paused
         content = self._new_content(folder, item, min_time_us)
-        if (sent := await self._renamed.duplicate(source, content)) is None:
+        if (size_and_hash := await self._renamed.duplicate(source, content)) is None:
             return None
-        job.count_written(content.name, 0)
-        return content, sent
+        job.count_written(content.name, size=0)
+        return content, size_and_hash
 
     async def _send(
         self, job: _SyncJob, folder: str, item: Item, min_time_us: int
@@ -524,13 +563,14 @@ class Copier:
         content = self._new_content(folder, item, min_time_us)
         plain_hasher = sent_hasher = StreamHasher()
         blocks = plain_blocks = plain_hasher.wrap(self._read_paced(item))
-        if self._cipher.suffix:  # the backup is encrypted
+        if self._is_encrypted:
             sent_hasher = StreamHasher()
             blocks = sent_hasher.wrap(self._cipher.seal_stream(plain_blocks))
         try:
             await self._store.put_stream(content.name, blocks, item.size)
         except VersionChanged:
-            job.aborted_uploads += plain_hasher.size > 0
+            if plain_hasher.size > 0:
+                job.aborted_uploads += 1
             raise
         finally:
             await close_stream(blocks)
@@ -558,23 +598,28 @@ class Copier:
         await self._put_slot_file(job, Removal(folder.name, time_us, record.slot, deleted).name, b"")
 
     async def _choose_time(self, job: _SyncJob, folder: Folder, slot: str, changed_us: int) -> int:
-        """Return the time for a new record or removal: `changed_us`, unless COPIER-3 or COPIER-7 needs a later one."""
-        time_us, is_before_claim = (
-            changed_us,
-            changed_us <= job.after_us and MAY_BE_LOST not in job.distrusted,
-        )
-        if is_before_claim or changed_us < _next_time_in(folder, slot):
-            time_us = max(job.after_us + 1, min(self._since_us, self._env.wall_us()))
-        # A time in the future would hide the change from every restore to a point in time. So cap it by the later of this
-        # peer's and the target's clock, but stay after the claim unless the claim itself came from a wrong clock.
-        if time_us > (now_us := self._env.wall_us()) + SECOND_US:
-            time_us = min(time_us, max(now_us, await self._store.now_us()) + SECOND_US)
-            if job.after_us < now_us + self._max_clock_lag_us():
-                time_us = max(time_us, job.after_us + 1)
-        return max(time_us, _next_time_in(folder, slot))
+        """Return the time for a new record or removal. Normally that is `changed_us`, when the change happened."""
+        after_claim_us, after_slot_us = job.after_us + 1, _next_time_in(folder, slot)
+        time_us = changed_us
+        would_alter_claim = changed_us < after_claim_us and not job.replaces_lost_files
+        if would_alter_claim or changed_us < after_slot_us:
+            # The change must be dated after the last claim (COPIER-7). A restart may have lost a still later claim, which
+            # users had seen but which was not stored yet. That one would be from before this peer learned of the backup.
+            learned_us = min(self._since_us, self._env.wall_us())
+            time_us = max(after_claim_us, learned_us)
+        now_us = self._env.wall_us()
+        if time_us > now_us + SECOND_US:
+            # A time in the future would hide the change from restores. This peer's clock may be slow, so ask the target too.
+            latest_clock_us = max(now_us, await self._store.now_us())
+            time_us = min(time_us, latest_clock_us + SECOND_US)
+            # Stay after the claim all the same, unless it is so far ahead that it must have come from a wrong clock.
+            is_claim_plausible = job.after_us < now_us + self._max_clock_lag_us()
+            if is_claim_plausible:
+                time_us = max(time_us, after_claim_us)
+        return max(time_us, after_slot_us)  # COPIER-3
 
     async def _pop_existing_keys(self, area: Area, shortened: dict[str, Listing]) -> list[bytes]:
-        """Scan the cluster for the keys of shortened folders. Return those that exist, and remove their folders."""
+        """Scan the cluster for the keys of shortened folders. Return those that exist, and pop them from `shortened`."""
         keys: list[bytes] = []
         scanned_prefix = None
         for prefix in sorted({key_of(name)[1] for name in shortened}):
@@ -606,7 +651,7 @@ class Copier:
 
     def _digest(self, area: str, key: bytes, item: Item) -> str:
         return state_digest(
-            self._salt, VersionDescription(area, key, item.version, item.null, item.state, None, item.size)
+            self._salt, VersionDescription(area, key, item.version, item.null, item.state, size=item.size)
         )
 
 
@@ -633,23 +678,15 @@ async def _min_content_times(summary: _KeySummary, listing: Listing) -> dict[str
     return {newest.version: max(summary.other_contents_us, listed_us) + 1}
 
 
-def _last_record(folder: Folder, slot: str, late_slots: Collection[str]) -> Record | None:
-    """Return the slot's last listed file if it is a record. Otherwise return the record that may still arrive, if any."""
-    for file in folder.slots.get(slot, [])[-2 if slot in late_slots else -1 :]:
-        if isinstance(file, Record):
-            return file
-    return None
-
-
 def _is_from_encrypted_bucket(item: Item) -> bool:
-    """A plain backup normally skips such a bucket earlier, but it may not know yet that encryption was turned on."""
+    """An unencrypted backup normally skips such a bucket earlier, but it may not know yet that encryption was turned on."""
     return bool(item.version and item.state.get("encrypted"))
 
 
 async def _expect_late_files(job: _SyncJob, listing: Listing) -> Collection[str]:
-    """Add to the listing the files that may still arrive and would then be last in their slots (COPIER-4).
+    """Add to the listing the files that may still arrive and would then be last in their slots. Return those slots.
 
-    New files are thereby dated after them. Return those slots."""
+    A new file in such a slot is then dated after the late one, so the late one cannot hide it (COPIER-4)."""
     if not job.distrusted:
         return ()
     files = [file for file in map(parse_name, job.distrusted) if isinstance(file, Record | Removal)]
@@ -666,6 +703,14 @@ async def _expect_late_files(job: _SyncJob, listing: Listing) -> Collection[str]
     return late_files
 
 
+def _last_record(folder: Folder, slot: str, late_slots: Collection[str]) -> Record | None:
+    """Return the record that is, or may become, the last file of a slot; None if there is no such record."""
+    files = folder.slots.get(slot, [])
+    # A late slot ends with the file that may still arrive. If it never does, the file before it stays the last.
+    candidates = files[-2:] if slot in late_slots else files[-1:]
+    return next((file for file in candidates if isinstance(file, Record)), None)
+
+
 def _is_trusted(job: _SyncJob, folder: Folder, record: Record) -> bool:
     if job.distrusted and (
         record.name in job.distrusted or (record.content and record.content.name in job.distrusted)
@@ -675,10 +720,13 @@ def _is_trusted(job: _SyncJob, folder: Folder, record: Record) -> bool:
 
 
 def _can_share_content(job: _SyncJob, folder: Folder, last: Record, item: Item) -> bool:
-    """Whether a new record can name the content of `last`. The contents of earlier records could be pruned at any time."""
+    """Whether a new record can name the content of `last`, the slot's latest record, because only metadata has changed.
+
+    Earlier records do not qualify, since their contents could be pruned at any time."""
     return (
         last.content is not None
-        and last.version == item.version != ""
+        and item.version != ""
+        and last.version == item.version
         and last.content.modified_us >= item.modified_us
         and last.content.name not in job.distrusted
         and folder.is_content_intact(last)

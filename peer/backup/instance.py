@@ -1,12 +1,17 @@
 """One backup as one peer sees it. The worker and the leader reach the backup's target through this object.
 
-It owns the connection to the target and the `Copier`, and adds three things:
+It owns the connection to the target and the `Copier`, which writes the files of one key. It adds four things:
 
-- It checks that this cluster may write there (BACKUP-3, BACKUP-6).
-- It hides the buckets that the backup does not cover.
+- It checks that this cluster may write there. At the target, the **marker** file must have the backup's id, and the
+  **writer** file must name this cluster (BACKUP-3). And the `Lineage`, a record of this cluster's own writes, must show that
+  no later state or clone of the cluster has written there (BACKUP-6).
+- It keeps track of the last **claim**, the statement that the backup is complete up to a time. File names carry a time, and
+  new files must be dated after the claim, or they would alter a restore to that time.
+- It hides the buckets that the backup is not set to copy, or **cover**.
 - It slows transfers down to this peer's share of the backup's rate limit.
 
-A claim is the statement that the backup is complete up to a time. New files must be dated after the last claim.
+Keys are read from an `Area`: a bucket, or one of two pseudo-buckets that form the catalog. These hold the accounts, and the
+settings of each bucket (BUCKETS). A backup is encrypted if it has a `recipient`, a public key; otherwise it is plain.
 """
 
 from __future__ import annotations
@@ -57,7 +62,9 @@ class BucketNotCovered(Exception):
 
 def cause_of(error: AtollError) -> str:
     """Classify an error for `BackupReport.cause`."""
-    return _CAUSE_BY_CODE.get(error.code) or (error.cause if isinstance(error, TargetError) else "key")
+    if error.code in _CAUSE_BY_CODE:
+        return _CAUSE_BY_CODE[error.code]
+    return error.cause if isinstance(error, TargetError) else "key"  # "key": one object could not be copied
 
 
 def cipher_of(backup: Backup) -> ciphers.Cipher:
@@ -70,7 +77,9 @@ def settings_digest_of(backup: Backup) -> bytes:
 
 
 def scope_of(backup: Backup) -> str:
-    """Identify what a claim is valid for. The first word stays the same until the backup is removed."""
+    """Return a string for the settings under which a claim is made. If it changes, earlier claims are void.
+
+    It begins with the creation time, by which `Progress.is_same_backup` tells apart two backups of the same name."""
     buckets_digest = blake3(" ".join(sorted(backup.buckets)).encode()).hexdigest(8)
     return f"{backup.created_us} {backup.generation} {buckets_digest}"
 
@@ -104,11 +113,11 @@ class BackupInstance:
             store,
             cipher_of(backup),
             unseal(sealer, backup).salt,
-            self._pace,
-            since_us,
-            self._max_clock_lag_us,
-            spool,
-            self._is_damaged,
+            pace=self._pace,
+            since_us=since_us,
+            max_clock_lag_us=self._max_clock_lag_us,
+            spool=spool,
+            is_damaged=self._is_damaged,
         )
         self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
@@ -122,22 +131,26 @@ class BackupInstance:
         self._check_error: AtollError | None = None
         self._marker_and_writer: tuple[bytes, WriterMark | None] | None = None
         self._claimed_us = 0
-        """The newest claim that was read from the target, or the time of an operator's confirmation if that is later."""
+        """The newest claim that was read from the target, or the time at which an operator allowed this cluster to resume
+        a newer target, if that is later."""
         self._clock_offset_s = math.inf
         """Wall clock minus monotonic clock when `_claimed_us` was read. Infinity forces a new read."""
 
     @property
     def held(self) -> bool:
-        """Whether deletions and pruning wait for an operator's confirmation (BACKUP-3)."""
+        """Whether deletions and pruning must wait for an operator's confirmation (BACKUP-3).
+
+        A forced recovery raises the cluster's generation, and may have lost objects, which must not count as deleted. The
+        confirmation copies the new generation into the backup's settings."""
         return self._replica.epoch.generation != self.backup.generation
 
     def batched(self, lane: int) -> int:
-        """Return how many extra keys of a lane (a size class) a peer may be given, so that their files can share an fsync.
+        """Return how many keys may wait for a shared fsync, in addition to those that a peer is copying.
 
-        Only a folder without a rate limit is written in such batches. Otherwise the result is 0."""
-        extra_keys = self._options.batched
+        `lane` is a class of keys by size. Only a folder without a rate limit shares fsyncs; otherwise the result is 0."""
+        waiting_by_lane = self._options.batched
         is_fast_folder = self.backup.address.startswith("/") and not self.backup.bytes_per_s
-        return extra_keys[lane] if is_fast_folder and lane < len(extra_keys) else 0
+        return waiting_by_lane[lane] if is_fast_folder and lane < len(waiting_by_lane) else 0
 
     def area(self, name: str) -> Area:
         """Return a bucket or a part of the catalog. Reading a key of an uncovered bucket raises BucketNotCovered."""
@@ -149,9 +162,12 @@ class BackupInstance:
         bucket_name = key.decode(errors="replace") if area == BUCKETS else area
         if not self.catalog.wants(bucket_name):
             raise BucketNotCovered
-        if self.backup.recipient or (area == BUCKETS and has_items):
+        # What remains is that a plain backup does not cover encrypted buckets.
+        if self.backup.recipient:
             return
-        # A plain backup leaves out encrypted buckets. The read of the key has just refreshed the cached record.
+        if area == BUCKETS and has_items:
+            return  # that area returns items only for covered buckets
+        # Reading an object has just refreshed the cached record of its bucket. Reading settings does not.
         bucket = None if area == BUCKETS else self._objects.buckets.known(bucket_name)
         if bucket is None:
             bucket = await RowReader(self._replica).bucket(bucket_name)
@@ -167,14 +183,23 @@ class BackupInstance:
         distrusted: Sequence[str],
         after_us: int,
     ) -> SyncResult:
-        """Run `Copier.sync`, which explains the arguments. With `by_folder`, `key` holds folder names, one per line."""
+        """Write what the target lacks of a key.
+
+        by_folder   if set, `key` holds the names of several keys' folders at the target, one per line
+        noted       the recent writes to the key that the peers have reported (row key -> ballot)
+        distrusted  names of damaged or doubtful files. The list may also hold the flag MAY_BE_LOST: the target may have
+                    lost files, so the copier may replace them under their original times, even before the claim
+        after_us    the last claim that the backup's leader knows of
+        """
         await self.require_writable(self._options.guard_s)
         async with self._claim_lock:
             await self._refresh_claim()
         after_us = max(after_us, self._claimed_us)
-        cluster_may_be_older = self._claimed_us > self.lineage.recorded_us
+        own_last_claim_us = self.lineage.recorded_us
+        cluster_may_be_older = self._claimed_us > own_last_claim_us
         if noted or cluster_may_be_older:
-            # What the target lacks may then be a real change, which must not be backdated like a lost file (COPIER-7).
+            # The key was just written, or this cluster has gone back to an earlier state. So a difference from the target
+            # may be a real change and not a lost file, and must be dated after the claim (COPIER-7).
             distrusted = [name for name in distrusted if name != MAY_BE_LOST]
         if by_folder:
             result = await self.copier.sync_folders(
@@ -210,7 +235,7 @@ class BackupInstance:
             self._writable_at_s, self._check_error = began_s, None
 
     async def _check_writable(self) -> None:
-        """This costs three requests. All marks are read again only if the marker or the writer has changed."""
+        """Check the marker, the writer and the lineage. The other control files are read only after a change."""
         marker_and_writer = None
         try:
             marker_and_writer = await self.store.read(MARKER, MAX_MARK_BYTES), await read_writer(self.store)
@@ -237,18 +262,20 @@ class BackupInstance:
         seems to be in the future. At other times the leader's orders carry the claim."""
         now_us, max_lag_us = self._env.wall_us(), self._max_clock_lag_us()
         offset_s = now_us / SECOND_US - self._env.now()
-        if abs(offset_s - self._clock_offset_s) > 1 or self._claimed_us > now_us + max_lag_us:
-            claimed_us = await read_claimed_us(self.store, now_us + max_lag_us)
+        has_clock_stepped = abs(offset_s - self._clock_offset_s) > 1
+        if has_clock_stepped or self._claimed_us > now_us + max_lag_us:
+            claimed_us = await read_claimed_us(self.store, until_us=now_us + max_lag_us)
             self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
             self._clock_offset_s = offset_s
 
     async def _is_damaged(self) -> bool:
         progress = await BackupTable(self._replica).progress(self.backup.name)
         last_check = progress.checked or {}
-        return progress.is_repairing or bool(last_check.get("found") or last_check.get("known"))
+        new_damage, older_damage = last_check.get("found"), last_check.get("known")
+        return progress.is_repairing or bool(new_damage or older_damage)
 
     def _max_clock_lag_us(self) -> int:
-        """Return how far the wall clock may be behind: its known setback, plus a step too small to detect (CLOCK-6)."""
+        """Return how far the wall clock may be behind: by a known backward step, plus one that is too small to detect."""
         setback = self._env.clocks.setback()
         return round((setbacks.STEP_S + (setback.by_s if setback else 0)) * SECOND_US)
 
@@ -268,9 +295,11 @@ class BackupInstance:
                 rate, now_s = self.bytes_per_s or remaining, self._env.now()
                 step_bytes = min(remaining, rate * PACING_STEP_S)
                 remaining -= step_bytes
-                self._paced_until_s = max(self._paced_until_s, now_s - PACING_STEP_S / 10) + step_bytes / rate
+                # A step may count as begun slightly in the past, so that oversleeping does not lower the rate.
+                start_s = max(self._paced_until_s, now_s - PACING_STEP_S / 10)
+                self._paced_until_s = start_s + step_bytes / rate
                 await self._env.sleep(max(0.0, self._paced_until_s - now_s))
-        await self._replica.throttle.spend(size)
+        await self._replica.throttle.spend(size)  # the limit that all background work of this peer shares
         self._on_transferred(size)
 
 

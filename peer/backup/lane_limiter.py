@@ -15,18 +15,20 @@ from typing import Final
 from peer.backup.target.batches import CURRENT_WRITER
 
 STRAGGLER_S: Final = 0.25
-"""If no keys are queued, a batch waits for the lane's running keys until this long after the lane's last file."""
+"""If only a few keys are still being copied, a batch stays open for them until no file has joined it for this long."""
 
 
 class LaneLimiter:
     def __init__(self, width: int, has_queue: Callable[[], bool], on_turn_freed: Callable[[], None]) -> None:
+        """`width` is the number of turns. `has_queue()` says whether the worker has keys that it has not started yet."""
         self.width = width
         self.free_turns = asyncio.Semaphore(width)
         self.has_queue = has_queue
         self.on_turn_freed = on_turn_freed
         self.started = self.waiting = 0
-        """The number of keys in progress, and how many of them wait for a batch."""
+        """The keys that have asked for a turn and are not finished, and how many of them wait for a batch."""
         self.last_file_s = 0.0
+        """When a file last joined a batch."""
 
     @asynccontextmanager
     async def take(self) -> AsyncIterator[None]:
@@ -61,9 +63,11 @@ class _Turn:
     def expects_more(self) -> bool:
         """Whether other keys will soon add files, so that the batch should stay open."""
         lane = self._lane
-        if (working := lane.started - lane.waiting) > lane.width or lane.has_queue():
+        copying_or_blocked = lane.started - lane.waiting
+        is_key_waiting_for_turn = copying_or_blocked > lane.width
+        if is_key_waiting_for_turn or lane.has_queue():
             return True
-        return working > 0 and asyncio.get_running_loop().time() < lane.last_file_s + STRAGGLER_S
+        return copying_or_blocked > 0 and asyncio.get_running_loop().time() < lane.last_file_s + STRAGGLER_S
 
     @asynccontextmanager
     async def waiting(self) -> AsyncIterator[None]:

@@ -2,14 +2,15 @@
 
 That happens if the cluster was started from a disk snapshot, or if a clone of it has written to the same target. Such
 copies share the cluster's id, so they are told apart by **serials**: numbered, empty files at the target. The cluster
-records its own serials in a row, the ledger.
+records its own serials in a row, the ledger. After writing a serial, it deletes the older ones from the target.
 
 LINEAGE-1  Each claim (the statement that the backup is complete up to a time) gets a serial: the next number, with a
     nonce. The serial is recorded in the ledger, then written to the target, and only then is the claim written. So neither
     a crash nor a lost reply leaves a serial at the target that the cluster does not know.
-LINEAGE-2  If the target's highest serial is not recorded, another copy of the cluster wrote it. No clock is involved.
-LINEAGE-3  An operator's confirmation writes a still higher serial, which stops all other copies from writing. It counts as
-    recorded once it is in the backup's row.
+LINEAGE-2  If the target's highest serial is not recorded, another copy of the cluster wrote it. No clock is involved. The
+    exception is a serial below all recorded ones: then the target is merely behind, and may be written.
+LINEAGE-3  An operator's confirmation writes a still higher serial, which stops all other copies from writing. That serial
+    is recorded in the backup's settings, not in the ledger, and so counts only once those are committed.
 """
 
 from __future__ import annotations
@@ -25,8 +26,7 @@ from peer.errors import Conflict
 from peer.replication.replica import Replica
 
 MAX_RECORDED: Final = 16
-"""How many serials the ledger keeps. If the target's highest is below all of them, the target was rolled back or has
-refused the later ones."""
+"""How many serials the ledger keeps."""
 CONFIRMED: Final = "confirmed"
 """Key in `Backup.more`: the serial of the last confirmation."""
 
@@ -60,17 +60,16 @@ class Lineage:
         """Raise BackupIsNewer if another copy of the cluster has written the target (LINEAGE-2); else return listed serials.
 
         After the first check, only the serials near our last one are listed, unless `everywhere` is set or none is there.
-        That is enough, because another writer either continues with the next number or has deleted our last one."""
+        That is enough, because another writer has either just written the next number, or has deleted our last serial."""
         recorded, listed = await self._read_recorded(), []
         if recorded and self._has_checked and not everywhere:
             last_number = recorded[-1].number
             listed = await read_serials(self._store, self._cluster_id, (last_number, last_number + 1))
         listed = listed or await read_serials(self._store, self._cluster_id)
         if listed and listed[-1] not in recorded:
-            recorded = (
-                await self._read_recorded()
-            )  # our own leader may have added a serial since the first read
-            target_is_behind = recorded and listed[-1].number < recorded[0].number
+            # Another peer of this cluster may have added a serial since the first read.
+            recorded = await self._read_recorded()
+            target_is_behind = bool(recorded) and listed[-1].number < recorded[0].number
             if listed[-1] not in recorded and not target_is_behind:
                 self._has_checked = False
                 raise BackupIsNewer(listed[-1])
@@ -78,7 +77,9 @@ class Lineage:
         return listed
 
     async def advance(self, claim_us: int = 0) -> None:
-        """Write the next serial (LINEAGE-1). Without a claim, it only shows that files were written since the last one."""
+        """Write the next serial, for the claim `claim_us` (LINEAGE-1).
+
+        Without `claim_us`, the serial repeats the time of the previous claim, and only shows that files were written."""
         old_serials = await self.check(everywhere=not self._has_advanced)
         time_us, nonce = claim_us or self.recorded_us, self._env.rng.getrandbits(64)
 

@@ -1,7 +1,8 @@
 """Reads the versions of a bucket's objects for the backup. `BucketArea` implements `items.Area`.
 
 A key's current version is in its head row, and its older versions are in history rows. Each row is a consensus register.
-The counter of a register's ballot is a time in microseconds, so a ballot also shows when the row last changed.
+The counter of a register's ballot is a time in microseconds, so a ballot also shows when the row last changed. Small
+objects are stored inline, in an attachment of their row that is called its side; larger ones are stored in chunks.
 
 All reads run with the system's rights. With a caller's rights, a key that the caller may not read would look deleted.
 """
@@ -22,7 +23,7 @@ from peer.objects.encryption.customer import STORED
 from peer.objects.heads import INLINE, NEVER, NULL, Bucket, Found, Head, version_at
 from peer.objects.multipart.parts import Part, decode_parts, list_in
 from peer.objects.store import Objects
-from peer.objects.versions.history import Row, Version, row_named
+from peer.objects.versions.history import History, Row, Version, row_named
 from peer.objects.versions.listing import VersionLister, VersionsPage, newest_first
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.chunks.rows import split_names
@@ -36,13 +37,21 @@ MAX_VERSIONS: Final = 5000
 MAX_READ_ATTEMPTS: Final = 3
 """How often a key's history is read if its head keeps changing."""
 BLOCK_BYTES: Final = 1024 * 1024
+_BUCKET_ID: Final = slice(3, 11)
+"""Where a row's key has the id of the bucket."""
 
 T = TypeVar("T")
 
 
 def key_of_row(row: bytes) -> tuple[bytes, bytes] | None:
     """Return (bucket id, key) for a head row or a history row; None for other rows."""
-    return (row[3:11], key_in(row)) if row[0] in (OBJECT, HISTORY) else None
+    return (row[_BUCKET_ID], key_in(row)) if row[0] in (OBJECT, HISTORY) else None
+
+
+async def _read_head(history: History) -> tuple[Version | None, bytes]:
+    """Return a key's current version with its inline bytes, and the ballot of the head row."""
+    current = await history.current(want_side=True)
+    return current, history.head_ballot
 
 
 class BucketArea:
@@ -74,22 +83,25 @@ class BucketArea:
             for row, ballot in noted.items()
             if row != history.row and key_of_row(row) == (bucket.id, key)
         }
-        current, head_ballot = await history.current(want_side=True), history.head_ballot
+        current, head_ballot = await _read_head(history)
         if head_ballot < noted.get(history.row, NONE):
             await self._read_decided(bucket, history.row, noted[history.row])
-            current, head_ballot = await history.current(want_side=True), history.head_ballot
+            current, head_ballot = await _read_head(history)
 
-        # Read the history after the head (VERSION-8), and repeat that if the head has changed in between.
+        start = start or escaped(key)
         older: list[Head] = []
-        start, end = start or escaped(key), None
-        for attempts_left in reversed(range(0 if bucket.versioning == NEVER else MAX_READ_ATTEMPTS)):
-            older, end = await self._scan_history(bucket, key, start)
-            if not attempts_left:
-                break  # not a snapshot of the key, but each version is as it was at some moment, as in a listing
-            reread = await history.current(want_side=True)
-            if history.head_ballot == head_ballot:
-                break
-            current, head_ballot = reread, history.head_ballot
+        end = None
+        if bucket.versioning != NEVER:
+            # A put copies the current version into the history before it replaces the head. So reading the history
+            # after the head misses no version (VERSION-8). If the head has changed in between, read the history again.
+            for attempt in range(1, MAX_READ_ATTEMPTS + 1):
+                older, end = await self._scan_history(bucket, key, start)
+                if attempt == MAX_READ_ATTEMPTS:
+                    break  # not a snapshot of the key, but each version is as it was at some moment, as in a listing
+                reread, reread_ballot = await _read_head(history)
+                if reread_ballot == head_ballot:
+                    break
+                current, head_ballot = reread, reread_ballot
 
         now_us = self._replica.env.wall_us()
         items = []
@@ -101,10 +113,11 @@ class BucketArea:
                 version, ballot = current, head_ballot
             else:  # a scan returns no ballots, so only those of noted rows are known
                 ballot, payload = decided_rows.get(history.row_of(Row.of(head)), (NONE, None))
-                version, ballot = Version(head, None), ballot if payload == head.encode() else NONE
-            items.append(
-                await self._make_item(bucket, key, version, min(now_us, counter_of(ballot) or now_us))
-            )
+                if payload != head.encode():  # the row has changed since its ballot was read
+                    ballot = NONE
+                version = Version(head, None)
+            changed_us = min(now_us, counter_of(ballot) or now_us)
+            items.append(await self._make_item(bucket, key, version, changed_us))
         latest_ballot = max([head_ballot, *(ballot for ballot, _ in decided_rows.values())])
         return Page(items, end, min(now_us, counter_of(latest_ballot)))
 
@@ -133,7 +146,9 @@ class BucketArea:
         return heads, start
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        """Return when a version was removed: the time of its tombstone, or now if the tombstone was purged."""
+        """Return when a version was removed: the time of its tombstone, or now if the tombstone was purged.
+
+        `null` says that it is S3's null version, whose tombstone may also be in the head row."""
 
         async def read_ballots(bucket: Bucket) -> list[bytes]:
             history, history_row = self._objects.history(bucket, key), row_named(NULL if null else version)
@@ -180,12 +195,12 @@ class BucketArea:
     ) -> Item:
         head = version.head
         try:
+            # The list of parts of a multipart object is in the head's optional fields, or in chunks that those name.
             parts = await self._load_parts(head) if head.more else []
         except Corrupt:
             if not is_scan:
-                await self._find_again(
-                    bucket, key, head
-                )  # raises VersionChanged if the list was merely deleted
+                # The chunks may be missing only because the version was just deleted. Then this raises VersionChanged.
+                await self._find_again(bucket, key, head)
                 raise
             parts = []  # the scan continues; the key now differs from its copy, so it is read on its own later
         return Item(
@@ -206,6 +221,7 @@ class BucketArea:
         return decode_parts(encoded, head) if encoded else []
 
     async def _find_again(self, bucket: Bucket, key: bytes, head: Head) -> Found:
+        """Read a version again. Raise VersionChanged if it is gone, or comes from another write (`attempt`) by now."""
         try:
             with as_system():
                 lookup = await self._objects.find(self.name, key, version=head.version, customer=STORED)

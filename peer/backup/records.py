@@ -1,12 +1,15 @@
 """The rows in which the cluster stores its backups, and `BackupTable`, which reads and changes them.
 
-The rows are in space 20 of the table SYSTEM. The first byte of a key gives the kind of record, and decides the shard.
-Records are stored by position; fields that were added later are entries of their dictionary `more`.
+A backup writes files to a **target**, a folder or an S3 store. Its **claim** is the statement that it is complete up to a
+time. In a **takeover**, a cluster that was restored from a target becomes the one that writes to it.
+
+The rows are in the table SYSTEM, which has a numbered key space for each subsystem. A record is serialized as a tuple, so
+its fields cannot change. Newer fields are entries of its dictionary `more`.
 
 | key | record | holds |
 | `b`, name | Backup | a backup's settings |
-| `p`, name | Progress | its claim, the statement that it is complete up to a time, and its last check |
-| `p~`, id of a target | Ledger | the serial numbers that this cluster has written to the target |
+| `p`, name | Progress | its claim, and the result of its last check |
+| `p~`, id of a target | Ledger | proof of how far this cluster has written the target |
 | `r` | Restored | the state of a full restore into this cluster |
 | `c` | RestoreHeartbeat | the last sign of life from a restore command |
 """
@@ -34,22 +37,28 @@ LEVEL: Final = FIRST_LEVEL
 """These rows need no newer format level: a peer of an earlier version stores them, and never decodes them."""
 MAX_ROWS: Final = 1000
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
+_SPACE_OFFSET: Final = 3
+"""A full row key has the id of the space at this offset, and the key from the table above at PREFIX_BYTES."""
+_SHARD_BYTES: Final = 1
+"""Only the first byte of a key decides its shard, so all records of one kind are stored together."""
 
 # Prefixes of keys.
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
 _HEARTBEAT: Final = b"c"
 _LEDGER: Final = b"p~"
 
-# Keys in `Progress.more`.
-WAS_COMPLETE, WITNESSES, FAILING = "was_complete_us", "witnesses", "failing"
+# Keys in `Progress.more`, which its properties explain.
+WAS_COMPLETE, WITNESSES, FAILING, REPAIRING = "was_complete_us", "witnesses", "failing", "mending"
 
 # Keys in `Restored.more`.
 UNRESTORED_ACCOUNTS: Final = "left"
 SETTLED: Final = "settled"
-"""A run has restored everything except what is permanently lost."""
+"""A run of the restore command has restored everything except what is permanently lost."""
 ACCOUNTS_DONE: Final = "accounts done"
-SNAPSHOT, BEHIND = "snapshot", "behind"
-"""These hold `RestoreState.snapshot` and `RestoreState.is_behind`."""
+SNAPSHOT: Final = "snapshot"
+"""Digests of the target's file names, which show later whether the target has changed since the restore."""
+BEHIND: Final = "behind"
+"""True while the cluster lags behind that snapshot: a run has found the target changed, and has not finished yet."""
 
 
 class Backup(NamedTuple):
@@ -58,7 +67,7 @@ class Backup(NamedTuple):
     """The id that is also in the target's marker file."""
     address: str
     machine: str
-    """For a folder, the zone whose peers write it; "" for an S3 store."""
+    """For a folder, the machine whose peers write it; "" for an S3 store."""
     sealed: bytes
     """The backup's `Secrets`, encrypted."""
     local: bool
@@ -72,11 +81,13 @@ class Backup(NamedTuple):
     bytes_per_s: int
     """The rate limit of the whole cluster; 0 for none."""
     created_us: int
-    """Changes each time that the name is added, and when an operator confirms that an older cluster may write (BACKUP-6)."""
+    """When the backup was added. A `Progress` row is valid only for this value. So it is also reset, to discard the
+    progress, when an operator lets a cluster that was started from old disks resume the backup (BACKUP-6)."""
     generation: int
-    """The last generation of the ring that an operator has confirmed (BACKUP-3)."""
+    """The cluster's generation when the backup was created or last confirmed. A forced recovery, which may lose objects,
+    raises the cluster's generation. The backup then records no deletions until an operator confirms (BACKUP-3)."""
     removed: bool = False
-    """The row of a removed backup stays, because the cluster could not read the salt back from an encrypted target."""
+    """The row of a removed backup stays, to keep `Secrets.salt`. The cluster cannot read it from an encrypted target."""
     more: dict[str, Any] | None = None
 
 
@@ -87,40 +98,41 @@ class Secrets(NamedTuple):
 
 
 def sealed_about(backup_id: str) -> bytes:
-    """Return the associated data that binds encrypted secrets to one backup."""
+    """Return the associated data (AEAD) for encrypting a backup's secrets, so that they are valid for no other backup."""
     return b"backup " + backup_id.encode()
 
 
 def seal(sealer: Sealer, backup_id: str, secrets: Secrets) -> bytes:
+    """Encrypt secrets with the cluster's key, for the field `sealed`."""
     keys = secrets.credentials
     fields = None if keys is None else (keys.access_key, keys.secret_key, keys.region, keys.ca)
     return sealer.seal(msgpack.packb((fields, secrets.salt)), sealed_about(backup_id))
 
 
 def unseal(sealer: Sealer, backup: Backup) -> Secrets:
-    return open_secrets(sealer, backup.id, backup.sealed)
+    return unseal_bytes(sealer, backup.id, backup.sealed)
 
 
-def open_secrets(sealer: Sealer, backup_id: str, sealed: bytes) -> Secrets:
+def unseal_bytes(sealer: Sealer, backup_id: str, sealed: bytes) -> Secrets:
     fields, salt = msgpack.unpackb(sealer.open(sealed, sealed_about(backup_id)))
     return Secrets(None if fields is None else Credentials(*fields), salt)
 
 
 class Progress(NamedTuple):
-    """Written by the backup's leader. Other peers change it only to request a check."""
+    """Written by the backup's leader, the peer that directs the copying. Other peers only add requests for a check."""
 
     term: int = 0
     """Each new leader draws a new term, which stops the previous leader from writing."""
     scope: str = ""
-    """What the claim is valid for: the backup's creation time, its generation, and a digest of its buckets."""
+    """The settings that the claim is valid for, separated by spaces: `created_us`, `generation`, a digest of `buckets`."""
     complete_us: int = 0
     """The claim (BACKUP-1); 0 if there is none."""
     tag: int = 0
     replicas: int = 0
     members: tuple[str, ...] = ()
-    """`tag`, `replicas` and `members` describe the ring at the time of the claim."""
+    """The cluster's layout at the time of the claim: its version number (`tag`), replication factor and members."""
     cursors: tuple[Any, ...] = ()
-    """(member, id of its journal, number of entries): how far each journal had been read for the claim."""
+    """(member, id of its journal, number of entries): how far each peer's journal of writes had been read for the claim."""
     compared_us: int = 0
     """When the cluster was last compared with the target."""
     asked_us: int = 0
@@ -132,12 +144,12 @@ class Progress(NamedTuple):
     left_out: tuple[str, ...] = ()
     """Phrases for the operator that name what the backup does not copy."""
     damaged: tuple[Any, ...] = ()
-    """(folder, its damaged files) that checks have found since the last claim. A comparison would not find them again."""
+    """(folder at the target, its damaged files), as found by checks since the last claim. A listing would not show these."""
     more: dict[str, Any] | None = None
 
     @property
     def was_complete_us(self) -> int:
-        """The claim that was withdrawn because the target disappeared; 0 after a newer claim or a known loss."""
+        """If the claim was withdrawn only because the target has disappeared, as by unmounting: that claim. Else 0."""
         return int((self.more or {}).get(WAS_COMPLETE, 0))
 
     @property
@@ -153,23 +165,28 @@ class Progress(NamedTuple):
     @property
     def is_repairing(self) -> bool:
         """Whether the target was found to have lost files since the last claim."""
-        return bool((self.more or {}).get("mending"))
+        return bool((self.more or {}).get(REPAIRING))
 
     def more_with(self, was_complete_us: int, **others: list[Any] | bool) -> dict[str, Any] | None:
-        """Return `more` with these entries replaced. An empty value removes its entry."""
+        """Return `more` with these entries replaced. An empty value removes its entry, and an empty result is None."""
         updates = {WAS_COMPLETE: was_complete_us, **others}
-        unchanged = {name: value for name, value in (self.more or {}).items() if name not in updates}
-        return unchanged | {name: value for name, value in updates.items() if value} or None
+        more = {name: value for name, value in (self.more or {}).items() if name not in updates}
+        more |= {name: value for name, value in updates.items() if value}
+        return more or None
 
     def is_same_backup(self, scope: str) -> bool:
-        """False if this row is left over from an earlier backup with the same name."""
+        """False if this row is left over from an earlier backup with the same name, but another `created_us`."""
         return self.scope.partition(" ")[0] == scope.partition(" ")[0]
 
 
 class Ledger(NamedTuple):
-    """The latest serials that this cluster has written to a target (LINEAGE-1). It stays when the backup is removed."""
+    """The last serials that this cluster has written to a target. The row stays when the backup is removed.
+
+    A serial is a numbered, empty file that is written before each claim. If the target has a newer serial than these, the
+    cluster was rolled back or cloned, and must not write there (LINEAGE-2)."""
 
     serials: tuple[list[int], ...] = ()
+    """Each is [number, time of the claim, nonce]."""
     more: dict[str, Any] | None = None
 
 
@@ -183,7 +200,7 @@ class Restored(NamedTuple):
     """The target's salt, encrypted. This cluster needs it to take the target over."""
     complete: bool = False
     used: bool = False
-    """Whether the target was taken over since the restore last finished."""
+    """Whether the one takeover that a finished restore permits has been used."""
     more: dict[str, Any] | None = None
 
     @property
@@ -197,12 +214,12 @@ class Restored(NamedTuple):
 
     @property
     def skips_completed(self) -> bool:
-        """Whether a further run skips the buckets that an earlier run has completed."""
+        """Whether a further run skips completed buckets: it does if it merely resumes, with an unchanged target."""
         return not self.complete and not self.state.is_behind
 
     @property
     def unrestored_accounts(self) -> list[str]:
-        """The keys of the area `.accounts` that could not be restored."""
+        """The users, access keys and the like that could not be restored, by their keys in the backup."""
         return list((self.more or {}).get(UNRESTORED_ACCOUNTS, ()))
 
     @property
@@ -219,32 +236,33 @@ class Restored(NamedTuple):
 
 
 class RestoreHeartbeat(NamedTuple):
-    """Written every few seconds by a restore that keeps buckets closed, so that status can show its progress."""
+    """Written every few seconds while a restore keeps clients out of unfinished buckets, so that status can report on it."""
 
     percent: int = 0
     runs: bool = False
+    """False once the command has stopped."""
     number: int = 0
     """A counter, so that every heartbeat changes the row."""
     more: dict[str, Any] | None = None
 
 
 def is_heartbeat_row(system_row: bytes) -> bool:
-    return system_row.startswith(_SPACE_ID, 3) and system_row.startswith(_HEARTBEAT, PREFIX_BYTES)
+    return system_row.startswith(_SPACE_ID, _SPACE_OFFSET) and system_row.startswith(_HEARTBEAT, PREFIX_BYTES)
 
 
 def is_backup_row(system_row: bytes) -> bool:
-    return system_row.startswith(_SPACE_ID, 3) and system_row.startswith(BACKUP, PREFIX_BYTES)
+    return system_row.startswith(_SPACE_ID, _SPACE_OFFSET) and system_row.startswith(BACKUP, PREFIX_BYTES)
 
 
 class BackupTable:
     """Nothing is cached. A `change` function gets the current record and returns the new one; it may run several times."""
 
     def __init__(self, replica: Replica) -> None:
-        self._backups = Table(replica, SPACE, Backup, 1, LEVEL)
-        self._progress = Table(replica, SPACE, Progress, 1, LEVEL)
-        self._ledgers = Table(replica, SPACE, Ledger, 1, LEVEL)
-        self._restored = Table(replica, SPACE, Restored, 1, LEVEL)
-        self._heartbeats = Table(replica, SPACE, RestoreHeartbeat, 1, LEVEL)
+        self._backups = Table(replica, SPACE, Backup, _SHARD_BYTES, LEVEL)
+        self._progress = Table(replica, SPACE, Progress, _SHARD_BYTES, LEVEL)
+        self._ledgers = Table(replica, SPACE, Ledger, _SHARD_BYTES, LEVEL)
+        self._restored = Table(replica, SPACE, Restored, _SHARD_BYTES, LEVEL)
+        self._heartbeats = Table(replica, SPACE, RestoreHeartbeat, _SHARD_BYTES, LEVEL)
 
     @property
     def prefix(self) -> bytes:

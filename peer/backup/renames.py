@@ -3,12 +3,14 @@
 At the target, each version has a content file with its bytes, and a record file whose name includes the content's size
 and hash. Encrypted content is not bound to its path, so duplicating it needs no private key.
 
-RENAMED-1  Content is reused only from a version that the object lists among its former names (`Origin.former`), and keeps
-    the hash from that version's last record. So a check finds damage under the new name, too. While the target is known to
-    be damaged, the source is read back first.
+A renamed version remembers its former names, each as a bucket, a key and a version id.
+
+RENAMED-1  Only the content of such a former version is reused. The new record repeats the hash from the old record, so if
+    the old file was damaged, a check finds that in the duplicate, too. While the target is known to be damaged, the old
+    file is read back first.
 RENAMED-2  A repair always uploads, because its source may be the same damaged file.
-RENAMED-3  After a failed duplication, the upload uses another file name. The duplicate may still arrive, and its ciphertext
-    would differ.
+RENAMED-3  After a failed duplication, the upload uses another file name. Otherwise the duplicate could arrive late and
+    overwrite the upload, whose ciphertext and hash are different.
 """
 
 from __future__ import annotations
@@ -27,10 +29,10 @@ from peer.backup.version_states import former_names_of
 
 log = logging.getLogger(__name__)
 
-MIN_FILES: Final = 1000
+# The files of a former name are listed only as long as that is cheaper than the upload.
+ALWAYS_LISTED_FILES: Final = 1000
 ENTRY_BYTES: Final = 500
-"""The size of one file's entry in a listing. Beyond MIN_FILES files, the former name's folder is listed only as long as
-that is cheaper than the upload."""
+"""The cost of listing one further file."""
 
 
 class RenamedContents:
@@ -46,7 +48,9 @@ class RenamedContents:
         self._has_warned = False
 
     async def find_source(self, item: Item) -> Record | None:
-        """Return the item's record under the latest former name that was copied, even if it is deleted there (RENAMED-1)."""
+        """Return the record of the item's latest former version that the target has; None if there is no usable one.
+
+        It does not matter that the target may have marked that version as deleted."""
         if not item.size:
             return None
         for former in former_names_of(item.state):
@@ -68,7 +72,7 @@ class RenamedContents:
                 await self._read_back(source, source.content.name)
             await self._store.duplicate(source.content.name, content.name, source.content_sent.size)
         except TargetError as error:
-            if not self._has_warned:
+            if not self._has_warned:  # log only the first fallback to an upload
                 log.warning("a renamed object is sent to its backup again, as others may be: %r", str(error))
             self._has_warned = True
             return None
@@ -76,17 +80,18 @@ class RenamedContents:
 
     async def _list_folder(self, name: str, content_bytes: int) -> Folder | None:
         """Return None if the folder has too many files, or the target refuses to list it."""
+        max_entries = min(MAX_FILES, ALWAYS_LISTED_FILES + content_bytes // ENTRY_BYTES)
         entries: list[Entry] = []
         pages = self._store.list(name)
         try:
             async for page in pages:
                 entries += page
-                if len(entries) > min(MAX_FILES, MIN_FILES + content_bytes // ENTRY_BYTES):
+                if len(entries) > max_entries:
                     return None
         except TargetError as error:
-            # Users rename a key if the target fails on its name, so such a failure must not block the new name.
             if error.cause in ("unreachable", "throttled"):
-                raise
+                raise  # temporary, so the key is tried again
+            # Users rename a key when the target cannot handle its name. That failure must not block the new name, too.
             return None
         finally:
             await close_stream(pages)

@@ -2,7 +2,8 @@
 
 Every peer keeps a journal of its recent writes, and copies keys when a leader orders it. Each backup has one leader, which
 polls the journals and maintains the **claim**, the statement that the backup is complete up to a time. This module follows
-the backups' stored settings, elects the leaders, handles their messages, and reports each backup's status.
+the backups' stored settings, elects the leaders, handles their messages, and reports each backup's status. A backup writes
+to a **target**: an S3 store, or a folder on one machine.
 
 A peer that knows of no backup sends and reads nothing. The peers that store the backups' rows notice a new backup when they
 commit it, and notify its leader. All other peers learn of it from the leader's first poll.
@@ -55,8 +56,9 @@ log = logging.getLogger(__name__)
 WAKE_TIMEOUT_S: Final = 2.0
 DISK_TIMEOUT_S: Final = 10.0
 NEARLY_FULL: Final = FILLING - 0.05
-"""A folder's disk that is this full is measured at every refresh. The alert about it must end at a higher fraction than
-this (`alerts.early_warnings.SLACK`)."""
+"""A disk is normally measured only after it was used. From this fraction on, a little below the alert threshold FILLING, it
+is measured at every refresh, so that the alert ends when someone frees space. This must stay below the fraction at which
+the alert ends (`alerts.early_warnings.SLACK`)."""
 _NO_FAILURE: Final = Failure(cause="", message="", since_us=0)
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
@@ -77,7 +79,7 @@ class _LocalState:
 
     progress: Progress
     scope: str
-    """Identifies the settings that a claim is valid for."""
+    """Identifies the settings that a claim is valid for. A stored claim with another scope is ignored."""
     since_us: int
     """When this peer learned of the backup."""
     complete_us: int = 0
@@ -91,6 +93,8 @@ class _LocalState:
     notified_leader: str = ""
     same_disk: bool = False
     """Whether the target is a folder on one of this peer's data disks."""
+    is_folder_local: bool = False
+    """Whether the target is a folder on this peer's machine."""
     disk_checked_us: int | None = None
     """The value of `progress.compared_us` when `same_disk` was checked."""
     used_part: float = 0.0
@@ -146,6 +150,7 @@ class Backups:
         self._has_begun = False
         replica.acceptor.on_row = self._on_row
         replica.serve(messages.BackupPull, self._on_pull)
+        # Without `votes`, a message is accepted even if its sender has another version of the ring.
         replica.serve(messages.BackupSync, self._on_sync, votes=False)
         replica.serve(messages.BackupWake, self._on_wake, votes=False)
 
@@ -155,7 +160,7 @@ class Backups:
         self._env.spawn_loop(self.restores.run, "restores")
 
     async def close(self) -> None:
-        """Close the stores. Call this after the peer's tasks have ended."""
+        """Call this after the peer's tasks have ended."""
         for local in self._local.values():
             if local.instance is not None:
                 await local.instance.store.close()
@@ -184,9 +189,8 @@ class Backups:
             if member.id != replica.me and replica.may_be_alive(member.id)
         ]
         if others:
-            await Poll(
-                self._env, replica.send, messages.BackupWake(0, changed, claim), others, WAKE_TIMEOUT_S
-            ).run()
+            message = messages.BackupWake(tag=0, changed=changed, claim=claim)
+            await Poll(self._env, replica.send, message, others, WAKE_TIMEOUT_S).run()
 
     async def check(self, name: str, everything: bool) -> int:
         """Store a request to verify the backup. Return the request's time, which its report will have as `asked_us`."""
@@ -218,6 +222,7 @@ class Backups:
 
     async def omission(self, backups: Sequence[Backup]) -> Omission | None:
         """Return the buckets that none of these backups copies; None if there are no such buckets, or no backups."""
+        # A backup copies everything if it has no list of buckets, and is encrypted. A plain one omits encrypted buckets.
         if not backups or any(backup.recipient and not backup.buckets for backup in backups):
             return None
         rows = rows_in(self._replica, bucket_names(self._replica.epoch.partition_power))
@@ -229,6 +234,10 @@ class Backups:
         if not progress.is_same_backup(local.scope):
             progress = Progress(asked_us=progress.asked_us, asked_all=progress.asked_all)
         failure = _current_failure(local, progress) or _NO_FAILURE
+        # A backup is held, waiting for an operator, after a forced recovery or if the target is newer than the cluster.
+        was_recovered = self._replica.epoch.generation != backup.generation
+        is_held = was_recovered or failure.cause == "newer"
+        withdrawn_claim_us = progress.was_complete_us if progress.scope == local.scope else 0
         settings = SettingsReport(
             folder=backup.address if backup.machine else "",
             buckets=list(backup.buckets),
@@ -242,13 +251,13 @@ class Backups:
             settings=settings,
             leads=leader is not None or local.lead_failure is not None,
             complete_us=local.complete_us,
-            was_complete_us=progress.was_complete_us if progress.scope == local.scope else 0,
-            claimed_us=0,
+            was_complete_us=withdrawn_claim_us,
+            claimed_us=0,  # the last claim that is also stored at the target, which only the leader knows
             left_out=list(progress.left_out),
             problem=failure.message,
             cause=failure.cause,
             failing_since_us=failure.since_us,
-            held=self._replica.epoch.generation != backup.generation or failure.cause == "newer",
+            held=is_held,
             waiting=0,
             oldest="",
             sent_bytes=local.instance.sent_bytes if local.instance else 0,
@@ -314,6 +323,7 @@ class Backups:
         reply(BackupPullOk(entries, *cursor, end))
 
     def _on_sync(self, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
+        """Pass a leader's orders to the worker, if both peers have the same settings of the backup."""
         backup = self.known.get(message.name)
         if backup is None or settings_digest_of(backup) != message.setting or not self._has_begun:
             self._refresh_needed.set()
@@ -332,6 +342,7 @@ class Backups:
         return reply(ACK)
 
     def _track_old_member(self, member: str, reply: Answer[Record]) -> None:
+        """Learn from a member's reply whether its version of Atoll has backups."""
         if not isinstance(reply, Failed | AtollError):
             self._old_members.discard(member)
         elif reply.code == "NotImplemented":
@@ -342,9 +353,8 @@ class Backups:
     async def _run(self) -> None:
         prefix = self.table.prefix
         with suppress(AtollError):
-            if self._rows.scan(
-                "rows", prefix, prefix_end(prefix), 1
-            ):  # this peer's own disk has a backup's row
+            stores_backup_row = bool(self._rows.scan("rows", prefix, prefix_end(prefix), 1))
+            if stores_backup_row:
                 self._refresh_needed.set()
         next_refresh_s = 0.0
         while True:
@@ -369,6 +379,7 @@ class Backups:
     async def _refresh(self) -> None:
         try:
             async with self._refresh_lock:
+                # Only those who led before the read may see its result. A later leader would take it for a rival's.
                 leaders = {name: local.leader for name, local in self._local.items() if local.leader}
                 backups = {backup.name: backup for backup in await self.table.all()}
                 progress = {name: await self.table.progress(name) for name in backups}
@@ -387,12 +398,9 @@ class Backups:
 
         This is repeated only after a comparison of the cluster with the target, when the disk is spun up anyway."""
         me = self._replica.epoch.member(self._replica.me)
-        if (
-            backup.machine
-            and me
-            and me.zone == backup.machine
-            and local.disk_checked_us != local.progress.compared_us
-        ):
+        is_on_this_machine = backup.machine != "" and me is not None and me.zone == backup.machine
+        if is_on_this_machine and local.disk_checked_us != local.progress.compared_us:
+            local.is_folder_local = True
             local.disk_checked_us = local.progress.compared_us
             with suppress(AtollError, TimeoutError):
                 async with asyncio.timeout(DISK_TIMEOUT_S):
@@ -405,7 +413,7 @@ class Backups:
         next use, because each attempt on a hung disk leaks a thread.
         """
         activity = local.progress.compared_us, local.instance.sent_bytes if local.instance else 0
-        is_separate_local_disk = local.disk_checked_us is not None and not local.same_disk
+        is_separate_local_disk = local.is_folder_local and not local.same_disk
         if not is_separate_local_disk or activity == local.measured_at:
             return
         local.measured_at = activity
@@ -427,9 +435,10 @@ class Backups:
                 name, _LocalState(progress[name], scope_of(backup), self._env.wall_us())
             )
             stored_us = progress[name].complete_us if progress[name].scope == local.scope else 0
-            local.complete_us = stored_us and max(
-                stored_us, local.complete_us
-            )  # a stored 0 withdraws the claim
+            if stored_us:
+                local.complete_us = max(stored_us, local.complete_us)
+            else:  # there is no claim, or it was withdrawn
+                local.complete_us = 0
             local.progress = progress[name]
             if local.instance is not None:
                 local.instance.backup = backup
@@ -461,10 +470,10 @@ class Backups:
                 self._options,
                 backup,
                 store,
-                self._is_paused,
-                partial(self.worker.did, 0),
-                local.since_us,
-                self._spool,
+                is_paused=self._is_paused,
+                on_transferred=lambda size: self.worker.did(items=0, size=size),
+                since_us=local.since_us,
+                spool=self._spool,
             )
         return local.instance
 
@@ -499,7 +508,7 @@ class Backups:
             local.notified_leader = leader or ""
 
     def _notify(self, member: str) -> None:
-        message = messages.BackupWake(0, False, False)
+        message = messages.BackupWake(tag=0, changed=False, claim=False)
         call(self._replica.send, member, message, WAKE_TIMEOUT_S, partial(self._track_old_member, member))
 
     def _resign(self, local: _LocalState) -> None:
@@ -528,7 +537,7 @@ class Backups:
                 self._refresh_needed.set()  # a check may have been requested in the meantime
                 await local.leader.run()
                 local.progress = await self.table.progress(name)
-            except Exception as error:  # noqa: BLE001 - WORK-2
+            except Exception as error:  # noqa: BLE001 - any failure is reported in the status, and then retried
                 local.lead_failure = failure_from_error(self._env, "leader", error, local.lead_failure)
             local.leader = None
             await self._env.sleep(self._options.round_s * (1 + self._env.rng.random()))

@@ -1,14 +1,18 @@
 """Decides whether a restored cluster may take over its backup, and what a repeated restore may do. Does no I/O.
 
-Only one cluster writes to a target (BACKUP-3). In a **takeover**, a cluster that was restored from the target becomes its
-writer. From then on, whatever that cluster lacks counts as deleted, and whatever it has in addition counts as new. That is
-dangerous if the old cluster has kept writing, as it does during a restore drill. So the restore stores a **snapshot**,
-which is a set of digests of the target's file names, and later steps compare the target with it.
+Only one cluster writes to a backup's target (BACKUP-3). In a **takeover**, a cluster that was restored from the target
+becomes its writer. From then on, whatever that cluster lacks counts as deleted, and whatever it has in addition counts as
+new. That is dangerous if the old cluster has kept writing, as it does during a restore drill. So the restore stores a
+**snapshot**, a few digests of the target's file names, and later steps compare the target with it.
+
+A **full restore** restores the whole backup into an empty cluster: its newest state, or with `--at` that of an earlier time.
+The operator may start the command several times, to resume the restore or to fetch newer files. Each start is a **run**.
 
 TAKEOVER-1  A full restore stores a snapshot of the target before it sends anything, even with `--at`. The cluster may take
     the target over only if the target has not changed since, and a run with that snapshot has finished.
-TAKEOVER-2  A repeated restore adds and overwrites, but removes nothing and leaves accounts and settings alone. It renews
-    the snapshot only if the cluster then equals a fresh restore. It restores no newer files if access may have been revoked.
+TAKEOVER-2  A further run adds and overwrites objects, but removes nothing and leaves accounts and settings alone. So it can
+    catch up with additions at the target, and then stores a new snapshot ("renews" it), but it cannot catch up with
+    removals. If access may have been revoked at the target, it restores no newer files, as it would expose them.
 TAKEOVER-3  Before a takeover, the commands list the files that the cluster lacks, for example after a restore with `--at`
     or after deletions during a drill.
 """
@@ -22,6 +26,9 @@ from msgspec import Struct
 from peer.backup.target.snapshots import Snapshot
 
 
+# How far a full restore has come. `is_ended` stays set once any run has finished. `is_behind` means that the cluster lags
+# behind the snapshot, because a later run has found the target changed and has not finished yet.
+# The docstrings of this class appear in the OpenAPI document.
 class RestoreState(Struct, frozen=True):
     """The restore of everything that a cluster has begun from one backup."""
 
@@ -52,7 +59,8 @@ class TargetChange(Enum):
     """The restore stored no snapshot."""
     SAME_SERIAL = auto()
     OTHER_SERIAL = auto()
-    """In these two cases the target was too large to list in time. Only its serial, a counter of writes, was compared."""
+    """In these two cases the target was too large to list in time. Only its serial, a counter that the writer raises as
+    it makes progress, was compared."""
 
 
 class TakeoverDecision(Enum):
@@ -90,42 +98,53 @@ def is_foreign(
 ) -> bool:
     """Whether writing to the target would be a takeover.
 
-    `writer` is the cluster that the target names. If it has lost that name, `has_written` decides: whether this cluster
-    has written there before. `target_id` is the backup at the target, and `expected_id` is the backup that is being
-    changed, or "" if one is being added."""
-    if expected_id not in ("", target_id):  # the wrong disk is mounted
-        return False
+    writer       the cluster that the target names as its writer; None if the target has lost that file
+    target_id    the id of the backup at the target
+    expected_id  the id of the backup that the operator is changing; "" if a backup is being added
+    has_written  whether this cluster has written to the target before
+    """
+    if expected_id not in ("", target_id):
+        return False  # the wrong disk is mounted, which the caller refuses with another error
     return not has_written if writer is None else writer != cluster
 
 
 def change_between(old: Snapshot, new: Snapshot) -> TargetChange:
-    """Compare two snapshots with the same `since_us`.
+    """Classify how the target has changed between two snapshots.
 
-    `base` is the digest of the target's state at that time, and `latest` is the digest of its newest state. `access` and
-    `removals` are digests of the changes since that time."""
+    Files at the target are dated, so it holds past states, too. Both snapshots refer to the same `since_us`, the time up to
+    which the backup was complete when the first was taken. `base` is the digest of the state at that time, and `latest`
+    that of the newest state. `access` and `removals` are digests of the changes that are dated after that time."""
     if new.access != old.access:
         return TargetChange.ACCESS
     if new.pruned_us > max(old.since_us, old.pruned_us):
-        return TargetChange.UNTRACEABLE
-    if new.latest != old.latest and new.base != old.base and not changed_without_writer(old, new):
+        return TargetChange.UNTRACEABLE  # pruning may have deleted the evidence of a removal
+    # If a writer has altered the state at `since_us`, then `access` and `removals` do not show all that it did.
+    was_past_rewritten = new.base != old.base and not is_damage_or_repair(old, new)
+    if was_past_rewritten and new.latest != old.latest:
         return TargetChange.UNTRACEABLE
     if new.removals != old.removals:
         return TargetChange.REMOVED
     return TargetChange.NONE if new.latest == old.latest else TargetChange.ADDED
 
 
-def changed_without_writer(old: Snapshot, new: Snapshot) -> bool:
-    """Whether the target has lost files or got them back, while no cluster wrote to it."""
+def is_damage_or_repair(old: Snapshot, new: Snapshot) -> bool:
+    """Whether the target has lost files or got them back, while its serial shows that no cluster wrote to it.
+
+    Then no user has deleted or revoked anything."""
     return new.base != old.base and new.serial == old.serial
 
 
 def invalidates_progress(state: RestoreState, renewed: Snapshot) -> bool:
-    """Whether, with the renewed snapshot, the restore and its completed buckets count as unfinished again."""
+    """Whether a run that stores the snapshot `renewed` must go through all buckets again, even the completed ones."""
     if state.is_behind or state.snapshot is None:
         return True
-    return renewed != state.snapshot and (
-        state.is_ended or not changed_without_writer(state.snapshot, renewed)
-    )
+    if renewed == state.snapshot:
+        return False
+    if state.is_ended:
+        return True  # the restore must not count as finished with a snapshot that it has not seen
+    # Users may already work in the completed buckets, and restoring those again would undo their deletions. So an
+    # unfinished restore does that only if the old cluster has written.
+    return not is_damage_or_repair(state.snapshot, renewed)
 
 
 def is_restored(state: RestoreState | None) -> bool:
@@ -143,6 +162,7 @@ def decide_takeover(state: RestoreState | None, change: TargetChange) -> Takeove
 
 
 def decide_begin(state: RestoreState | None, at_us: int, *, is_empty: bool) -> BeginAction:
+    """`at_us` is the time that this run wants to restore, and `is_empty` says whether the cluster is empty."""
     if state is None or state.at_us != at_us:
         return BeginAction.START if is_empty else BeginAction.REFUSE
     if not state.is_ended:
@@ -160,4 +180,6 @@ def decide_repeat(state: RestoreState, change: TargetChange) -> RepeatAction:
         return RepeatAction.RENEW
     if change is TargetChange.ADDED or (change is TargetChange.REMOVED and is_before_snapshot):
         return RepeatAction.RENEW_AND_WARN if state.at_us else RepeatAction.RENEW
-    return RepeatAction.WARN if change is TargetChange.REMOVED or is_before_snapshot else RepeatAction.STOP
+    if change is TargetChange.REMOVED or is_before_snapshot:
+        return RepeatAction.WARN
+    return RepeatAction.STOP  # access may have been revoked, and this run would bring newer files

@@ -1,7 +1,11 @@
 """The refusals and warnings for the decisions of `takeover`. Peers and the command line both use them.
 
 In a takeover, a cluster that was restored from a backup's target becomes the cluster that writes to it. It is refused if
-the target has changed since the restore began.
+the target has changed since the restore began, which a snapshot of its file names shows. A target that is too large to
+list in time is compared only by its serial, a counter that its writer raises: the result is SAME_SERIAL or OTHER_SERIAL.
+NOT_NOTED means that the restore stored no snapshot.
+
+The messages name two options. `--at TIME` restores an earlier state, and `--confirm` carries out the takeover.
 """
 
 from __future__ import annotations
@@ -62,9 +66,10 @@ def other_writer_error(address: str, advice: str) -> Conflict:
 def outdated_text(state: RestoreState, change: TargetChange, address: str) -> str:
     """Explain why the cluster may not take the target over, and how to get the newer state."""
     repeat_here = f"repeat the restore here (`atoll backup restore --from {address}`, with the same options)"
-    if change not in (TargetChange.ADDED, TargetChange.OTHER_SERIAL):
+    has_newer_files = change in (TargetChange.ADDED, TargetChange.OTHER_SERIAL)
+    if not has_newer_files:  # repeating the restore would not help, as it removes and revokes nothing
         remedy = f"{_START_OVER}. To keep this cluster as it is, back it up to a new place"
-    elif state.at_us:
+    elif state.at_us:  # a restore with --at never brings the newer files, so it can only give them up
         remedy = f"{_START_OVER}, without --at. To give them up, {repeat_here}"
     else:
         remedy = f"{repeat_here}, and then take the backup over"
@@ -75,7 +80,7 @@ def outdated_text(state: RestoreState, change: TargetChange, address: str) -> st
 
 
 def repeat_warning(state: RestoreState, change: TargetChange, action: RepeatAction, address: str) -> str:
-    """Return the warning for a repeated restore. RENEW needs none, so do not call this for it."""
+    """Return the warning for a restore that is run again. Call this only for an action that warns or stops."""
     if change is TargetChange.NOT_NOTED:
         return f"{_NO_SNAPSHOT}; to be sure, {_START_OVER}"
     if action is RepeatAction.RENEW_AND_WARN:
@@ -83,4 +88,5 @@ def repeat_warning(state: RestoreState, change: TargetChange, action: RepeatActi
             "the backup has changed since the earlier run, and --at leaves that out. A takeover records the newer files as"
             f" deleted; to get them, {_START_OVER}, without --at"
         )
-    return "nothing is restored: " * (action is RepeatAction.STOP) + outdated_text(state, change, address)
+    text = outdated_text(state, change, address)
+    return f"nothing is restored: {text}" if action is RepeatAction.STOP else text

@@ -1,8 +1,14 @@
 """Converts the metadata of an object's version to the JSON that a backup stores, and back.
 
-The cluster keeps the metadata in a `Head`, whose optional fields are in `Head.more` and are described in
-`peer.objects.fields`. The JSON is called the version's **state**. It omits everything that depends on how a cluster stores
-the bytes, so a restored version has the same state as the original, and is not copied again.
+The JSON is called the version's **state**. It omits everything that depends on how a cluster stores the bytes, so a restored
+version has the same state as the original, and is not copied again.
+
+The cluster keeps the metadata in a `Head`. Its optional fields are in the map `more`: `fields.X.of(more)` reads one, and
+`fields.X.into(more, value)` returns a map with it set, unless the value is empty.
+
+The ETag of a large object can be a hash over its pieces, as for an S3 multipart upload; it then contains a dash. To verify
+such an ETag, a client must know where the pieces end. That follows from the cluster's chunk size, and from the **cut**: a
+label by which the uploading client has named its rule for splitting the object.
 """
 
 from __future__ import annotations
@@ -26,9 +32,9 @@ LAST_US: Final = 253_402_300_799_999_999
 """The end of the year 9999."""
 MAX_HEAD_BYTES: Final = 64 * 1024
 ONE_CHUNK_BYTES: Final = 64 * 1024
-"""An object up to this size has the same ETag in every cluster. Larger ones depend on the cluster's chunk size."""
+"""An object up to this size is a single chunk in every cluster, so its ETag does not depend on the chunk size."""
 UNKNOWN_CUT: Final = "none"
-"""A value of `fields.CUT` that stops clients from verifying the ETag with this cluster's chunk size."""
+"""A cut that no client knows, so that none tries to verify the ETag."""
 _HANDLED_FIELDS: Final = (
     fields.HOLDER, fields.PARTS, fields.PART_LISTS, fields.ACL, fields.USER, fields.SUMS, fields.LOCK, fields.BATCH,
     fields.MOVED, fields.WENT, fields.ORIGIN, fields.PAIRED, fields.CUT, fields.FOREIGN, fields.RESTORED, fields.CUSTOMER,
@@ -42,6 +48,12 @@ Line = Annotated[str, Meta(pattern=r"^[^\r\n]*\Z")]
 LockMode = Annotated[str, Meta(pattern=r"^(|governance|compliance)\Z")]
 SavedPart = tuple[Count, Count, dict[Line, Line] | bytes | None]
 """A part of a multipart upload: (number, size, its checksums or its SSE-C envelope)."""
+SavedDestination = tuple[str, str, str, str, TimeUs]
+"""(new bucket, new key, new version id, version id before the rename, modification time before the rename)"""
+SavedFormerName = tuple[str, str, str, bool]
+"""(bucket, key, version id, whether older versions stayed under that name)"""
+SavedOrigin = tuple[TimeUs, Hex, Hex, Annotated[list[SavedFormerName], Meta(min_length=1)]]
+"""(when the object was first stored, id of the rename, id of the write that made its source, former names)"""
 
 
 class VersionState(Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -60,9 +72,9 @@ class VersionState(Struct, omit_defaults=True, forbid_unknown_fields=True):
     chunk_bytes: Count = DEFAULT_CHUNK_BYTES
     """The chunk size with which the ETag was computed, if the ETag depends on it."""
     cut: Line = ""
-    """Tells clients how the ETag was computed from parts."""
     acl: str = ""
     user: Hex = ""
+    """The id of the user whose usage the bytes count towards."""
     sums: dict[Line, Line] | None = None
     """Checksums, by algorithm."""
     parts: Annotated[list[SavedPart], Meta(max_length=PARTS_MOST)] | None = None
@@ -70,17 +82,17 @@ class VersionState(Struct, omit_defaults=True, forbid_unknown_fields=True):
     batch: str = ""
     """For a delete marker: the client's label for deletions that belong together."""
     moved: bool = False
-    """For a delete marker: the object exists under another name."""
-    went: tuple[str, str, str, str, TimeUs] | None = None
-    """For a delete marker: where a rename has put the object, as a `heads.Destination`."""
-    origin: (
-        tuple[TimeUs, Hex, Hex, Annotated[list[tuple[str, str, str, bool]], Meta(min_length=1)]] | None
-    ) = None
-    """For a renamed object: its `heads.Origin`, whose last element lists the former names."""
+    """For a delete marker: whether a move has left it, so that the object exists under another name."""
+    went: SavedDestination | None = None
+    """For a delete marker that a rename has left: the new name."""
+    origin: SavedOrigin | None = None
+    """For a renamed object: where it came from."""
     paired: tuple[str, str] | None = None
-    """For a version that a rewind has written outside its range: the related bucket and key inside the range."""
+    """Set by a rewind, which rolls a folder back to an earlier time. To undo a rename across the folder's boundary, it also
+    writes a version outside of the folder. That version has the (bucket, key) of its counterpart inside."""
     envelope: bytes = b""
-    """For an object under a client's key (SSE-C). Older Atoll refuses this field, or it would serve the ciphertext."""
+    """For an object that is encrypted with a customer's key (SSE-C): the data needed to decrypt it with that key. It is not
+    part of `other`, so that an older Atoll refuses to restore the object instead of serving its ciphertext."""
     other: bytes = b""
     """The head's other optional fields, as a msgpack map."""
 
@@ -100,41 +112,47 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
         state.chunk_bytes = chunk_bytes
     if not (more := head.more):
         return _without_defaults(msgspec.to_builtins(state))
-    # A version that was restored from a cluster with another chunk size keeps its original values in FOREIGN.
-    state.chunk_bytes, state.cut = fields.FOREIGN.of(more) or (state.chunk_bytes, fields.CUT.of(more) or "")
+    if original := fields.FOREIGN.of(more):  # the version was restored from a cluster with another chunk size
+        state.chunk_bytes, state.cut = original
+    else:
+        state.cut = fields.CUT.of(more) or ""
     state.acl, state.user = fields.ACL.of(more) or "", (fields.USER.of(more) or b"").hex()
     state.sums, state.lock = fields.SUMS.of(more) or None, fields.LOCK.of(more)
     state.batch, state.moved = fields.BATCH.of(more) or "", bool(fields.MOVED.of(more))
     state.parts = [(part.number, part.size, part.envelope or part.sums) for part in parts] or None
     state.envelope = head.envelope
-    if moved_to := head.destination:
-        state.went = (
-            moved_to.bucket,
-            moved_to.key.decode(),
-            moved_to.version,
-            moved_to.left,
-            moved_to.left_us,
-        )
+    if destination := head.destination:
+        new_bucket, new_key, new_version, old_version, old_modified_us = destination
+        state.went = (new_bucket, new_key.decode(), new_version, old_version, old_modified_us)
     if origin := head.origin:
         former = [(name.bucket, name.key.decode(), name.version, name.has_older) for name in origin.former]
-        state.origin = (origin.stored_us, origin.intent.hex(), origin.attempt.hex(), former)
+        rename_id, source_id = origin.intent, origin.attempt
+        state.origin = (origin.stored_us, rename_id.hex(), source_id.hex(), former)
     if paired := head.paired:
-        state.paired = (paired[0], paired[1].decode())
+        paired_bucket, paired_key = paired
+        state.paired = (paired_bucket, paired_key.decode())
     if other := fields.without(more, *_HANDLED_FIELDS):
         state.other = msgpack.packb(dict(sorted(other.items())))
-    return _without_defaults(
-        msgspec.json.decode(msgspec.json.encode(state))
-    )  # the round trip turns tuples into lists
+    # The round trip turns tuples into lists.
+    return _without_defaults(msgspec.json.decode(msgspec.json.encode(state)))
 
 
 def former_names_of(state: dict[str, Any]) -> list[Former]:
     """Return the names that a renamed version had, the latest first."""
-    names = state["origin"][3] if "origin" in state else ()
-    return [Former(bucket, key.encode(), version, older) for bucket, key, version, older in names]
+    if "origin" not in state:
+        return []
+    *_, names = state["origin"]
+    return _parse_former_names(names)
+
+
+def _parse_former_names(names: list[SavedFormerName]) -> list[Former]:
+    return [Former(bucket, key.encode(), version, has_older) for bucket, key, version, has_older in names]
 
 
 def _without_defaults(state: dict[str, Any]) -> dict[str, Any]:
-    """msgspec recognizes a default by identity, not equality, so two peers could otherwise produce different JSON."""
+    """Drop the fields that have their default values.
+
+    msgspec recognizes a default by identity, not equality, so two peers could otherwise produce different JSON."""
     return {
         name: value
         for name, value in state.items()
@@ -162,8 +180,9 @@ def parse_state(
         raise _cannot_restore(
             f"{error}; if a later version of Atoll wrote the backup, upgrade this peer"
         ) from None
-    place = place_in(version)
-    if place is None or counter_of(place) > LAST_US:
+    # A version id encodes 20 bytes: a counter of 8 bytes, which is the time of the write, and 12 that make it unique.
+    id_bytes = place_in(version)
+    if id_bytes is None or counter_of(id_bytes) > LAST_US:
         raise _cannot_restore(f"{version[:80]!r} is not a version id")
     if not state.modified_us:
         raise _cannot_restore("it has no time")
@@ -174,15 +193,18 @@ def parse_state(
     if not elsewhere:
         more = fields.merged(more, _name_bound_fields(state))
     if state.chunk_bytes != chunk_bytes and _etag_depends_on_chunks(size or 0, state.etag):
-        more = fields.CUT.into(fields.FOREIGN.into(more, (state.chunk_bytes, state.cut)), UNKNOWN_CUT)
+        # Clients would verify the ETag with the wrong chunk size. Prevent that, but keep the original values for `state_of`.
+        more = fields.FOREIGN.into(more, (state.chunk_bytes, state.cut))
+        more = fields.CUT.into(more, UNKNOWN_CUT)
     head = Head(
         size=size or 0,
         etag=state.etag,
         modified_us=state.modified_us,
         content_type=state.content_type,
         metadata=state.metadata or None,
-        attempt=place[8:] + place[:8],  # the same fields as the version's place, in another order
-        kind=INLINE,  # a placeholder until the restore has stored the bytes
+        attempt=id_bytes[8:]
+        + id_bytes[:8],  # a head stores the version id in this field, with the counter last
+        kind=INLINE,  # `kind` and `names` say where the bytes are; both are set once the restore has stored them
         names=b"",
         flags=(NULL_VERSION if null else 0) | (DELETE_MARKER if state.marker else 0),
         tags=state.tags or None,
@@ -199,9 +221,9 @@ def _etag_depends_on_chunks(size: int, etag: str) -> bool:
 
 def _parse_parts(state: VersionState, size: int | None) -> list[Part]:
     parts = [
-        Part(number, length, "", 0, None, envelope=extra)
+        Part(number, length, etag="", modified_us=0, sums=None, envelope=extra)
         if isinstance(extra, bytes)
-        else Part(number, length, "", 0, sums=extra)
+        else Part(number, length, etag="", modified_us=0, sums=extra)
         for number, length, extra in state.parts or ()
     ]
     if any(bool(part.envelope) != bool(state.envelope) for part in parts):
@@ -224,14 +246,21 @@ def _optional_fields(state: VersionState, other: More) -> More | None:
 def _name_bound_fields(state: VersionState) -> More | None:
     """Return the optional fields that are valid only under the version's original name."""
     more = fields.MOVED.into(fields.ACL.into(None, state.acl), state.moved)
-    if went := state.went:
-        more = fields.WENT.into(more, (went[0], went[1].encode(), *went[2:]))
-    if origin := state.origin:
-        former = [Former(bucket, key.encode(), version, older) for bucket, key, version, older in origin[3]]
-        intent, attempt = map(bytes.fromhex, origin[1:3])
-        more = Origin(state.modified_us, origin[0], intent, attempt, former).into(more)
-    if paired := state.paired:
-        more = fields.PAIRED.into(more, (state.modified_us, paired[0], paired[1].encode()))
+    if state.went:
+        new_bucket, new_key, new_version, old_version, old_modified_us = state.went
+        more = fields.WENT.into(
+            more, (new_bucket, new_key.encode(), new_version, old_version, old_modified_us)
+        )
+    if state.origin:
+        stored_us, rename_id, source_id, names = state.origin
+        former = _parse_former_names(names)
+        origin = Origin(
+            state.modified_us, stored_us, bytes.fromhex(rename_id), bytes.fromhex(source_id), former
+        )
+        more = origin.into(more)
+    if state.paired:
+        paired_bucket, paired_key = state.paired
+        more = fields.PAIRED.into(more, (state.modified_us, paired_bucket, paired_key.encode()))
     return more
 
 

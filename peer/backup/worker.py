@@ -1,10 +1,13 @@
 """The background worker that copies keys to a backup's target, on the orders of the backup's leader.
 
-An order names one key, and has a ticket number. The leader polls: each message brings new orders, and lists all tickets
-whose outcome it still waits for. So a lost reply loses nothing, and an order that is no longer listed is dropped.
+An order usually names one key, and has a ticket number. The leader polls: each message brings new orders, and lists all
+tickets whose outcome it still waits for. So a lost reply loses nothing, and an order that is no longer listed is dropped.
 
 Keys are copied in **lanes** by size, so that large keys do not hold up small ones. If a key turns out to be too large for
 its lane, the worker reports that, and the leader orders it again for the right lane.
+
+If the target is a folder, the files of many keys are **batched** to share one fsync. A key that only waits for that fsync
+does not count against the width of its lane (`LaneLimiter`).
 """
 
 from __future__ import annotations
@@ -53,13 +56,11 @@ VERSION_BYTES: Final = 16 << 10
 
 
 class OrderDone(Record, code=DONE):
-    """All fields but `wrote` are those of `copier.SyncResult`."""
-
-    wrote: bool
+    wrote: bool  # False if the target lacked nothing
     settled: bool  # False if the key kept changing, and must be ordered again
     listed: int | None = None  # how many files the key had at the target
     witnesses: Sequence[str] | None = None  # names of files that the target must now have
-    changed_us: int | None = None
+    changed_us: int | None = None  # when the key got the state that was copied
 
 
 class OrderLarger(Record, code=LARGER):
@@ -77,10 +78,12 @@ class Order(NamedTuple):
     """A bucket's name, `.accounts` or `.buckets`."""
     key: bytes
     by_folder: bool = False
-    """If set, `key` holds names of folders from a listing of the target, one per line. Each key has one folder there."""
+    """Each key has one folder at the target. If this is set, the order is for several keys that are known only by the names
+    of their folders, and `key` holds those names, one per line."""
     lane: int = 0
     distrusted: tuple[str, ...] = ()
-    """Files of the key that are damaged or may still arrive (COPIER-4), or `copier.MAY_BE_LOST`."""
+    """Names of the key's files that are damaged, or whose put failed but may still arrive. Besides names, this can hold the
+    flag `copier.MAY_BE_LOST`, which says that the target may have lost files."""
 
     def folders(self) -> list[str]:
         return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]
@@ -108,7 +111,7 @@ class _Session:
         self.after_us = 0
         """The time up to which the backup is complete. New files are dated after it."""
         self.queues: list[deque[tuple[int, Order, dict[bytes, bytes]]]] = [deque() for _ in range(lanes)]
-        """Entries are (ticket, order, the argument `noted` for `Area.page`)."""
+        """Entries are (ticket, order, noted). `noted` has the recent writes that the copy must include (row -> ballot)."""
         self.running: list[dict[int, asyncio.Task[None]]] = [{} for _ in range(lanes)]
         self.limiters = [
             LaneLimiter(width, partial(self._has_queue, lane), wake)
@@ -123,7 +126,7 @@ class _Session:
         return bool(self.queues[lane])
 
     def count_active(self, lane: int) -> int:
-        """Count the running orders, except those that wait for a shared fsync. The leader limits how many of those exist."""
+        """Count the running orders, except those that wait for a shared fsync."""
         return len(self.running[lane]) - self.limiters[lane].waiting
 
     def keep_only(self, tickets: Sequence[int], cancel: Callable[[asyncio.Task[None]], object]) -> None:
@@ -147,7 +150,7 @@ class _Session:
 
 class BackupWorker(Worker):
     name = "backup"
-    every_s = rest_most_s = 60.0
+    every_s = rest_most_s = 60.0  # the pause when idle, which a leader's poll cuts short
 
     def __init__(self, replica: Replica, options: Options, backlog_size: Callable[[], int]) -> None:
         """`backlog_size()` counts the keys that wait in the backups that this peer leads."""
@@ -205,7 +208,10 @@ class BackupWorker(Worker):
             self._drop_session(session_id, asyncio.Task.cancel)
 
     def _cancel_later(self, task: asyncio.Task[None]) -> None:
-        """If this peer was frozen, the task may just have written an outdated state. Let it correct that (COPIER-3)."""
+        """Cancel an abandoned order, but only after CANCEL_DELAY_S.
+
+        If this process was suspended for a while, the task may just have written an outdated state to the target. The
+        delay gives it time to notice and correct that (COPIER-3)."""
 
         def cancel() -> None:
             task.cancel()
@@ -231,7 +237,9 @@ class BackupWorker(Worker):
         for session in self._sessions.values():
             for lane, (_, width) in enumerate(self._options.lanes):
                 queue, running = session.queues[lane], session.running[lane]
-                limit = min(self._replica.throttle.lanes(width), int(self.per_second or width) or 1)
+                limit = self._replica.throttle.lanes(width)  # narrower while clients keep the peer busy
+                # If an operator has limited the keys per second, start no more than one second's worth at once.
+                limit = min(limit, int(self.per_second or width) or 1)
                 while queue and session.count_active(lane) < limit:
                     ticket, order, noted = queue.popleft()
                     running[ticket] = self.env.spawn(
@@ -276,10 +284,9 @@ class BackupWorker(Worker):
         if session.running[order.lane].pop(ticket, None) is not None:
             session.outcomes[ticket] = outcome
         active, width = session.count_active(order.lane), self._options.lanes[order.lane][1]
-        if (
-            not session.queues[order.lane] and 2 * active <= width
-        ):  # the lane is half idle, so ask for more orders
-            session.answer_poll()
+        is_half_idle = not session.queues[order.lane] and 2 * active <= width
+        if is_half_idle:
+            session.answer_poll()  # the leader then sends more orders
         self.wake()
 
 
@@ -308,11 +315,14 @@ class _LaneArea:
         lane = lane_of(self._options, sum(item.size or 0 for item in page.items), len(page.items))
         if lane > self._lane:
             raise _TooLargeForLane(lane)
-        read = self._read_throttled if self._lane else self._read_at_once
-        items = [item._replace(content=item.content and partial(read, item.content)) for item in page.items]
+        read = self._read_whole if self._lane == 0 else self._read_throttled
+        items = [
+            item._replace(content=partial(read, item.content) if item.content else None)
+            for item in page.items
+        ]
         return Page(items, page.next, page.changed_us)
 
-    async def _read_at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
+    async def _read_whole(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
         async with self._small_reads:
             blocks = [block async for block in content()]
         for block in blocks:

@@ -4,11 +4,13 @@ A key has the form `PHASE/KIND-ID`, such as `1/user-0a1b...`. Its state is JSON 
 is backed up without a change here. A restore goes through the phases in order, so that owners come first: the cluster's
 cleanup would delete a row whose owner is missing.
 
-Most keys hold one row. The exception is **given** access keys, whose ids a person has chosen. Such an id may be an e-mail
-address, and must not appear in a file name at the target. So these rows are grouped: the access keys by user, and the
-index of their ids by shard.
+In this file, `key` is a key in the backup, and `column` is a row's key within its table. The columns of a user's rows begin
+with the user's id. A record's optional fields are in its dictionary `more`. A `Link` is a share link, or a share with named
+people.
 
-In this file, `column` is a row's key within its table, and `key` is the key in the backup.
+Most keys hold one row. The exception is **given** access keys, whose ids a person has chosen. Each has two rows: its record
+in KEYS, and an entry in the index GIVEN_IDS. Such an id may be an e-mail address, and must not appear in a file name at the
+target. So one key holds all of a user's given access keys, and one key holds a whole shard of the index.
 """
 
 from __future__ import annotations
@@ -41,7 +43,15 @@ from peer.accounts.signin.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.tables import SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import WANTED
-from peer.backup.catalog.common import CatalogState, RowReader, rows_in, to_json, without
+from peer.backup.catalog.common import (
+    CatalogState,
+    RowReader,
+    catalog_item,
+    rows_in,
+    space_id_of,
+    to_json,
+    without,
+)
 from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import ACCOUNTS
 from peer.base.caches import remember
@@ -87,6 +97,7 @@ class Kind(NamedTuple):
             return self.prefix + b"%d" % _SHARDING.shard_of(column)
         if self is KEYS and column.startswith(GIVEN, ID_BYTES):
             return self.prefix + column[:ID_BYTES].hex().encode() + _GIVEN_SUFFIX
+        # The column of an authenticator app or of recovery codes is the user's id, the kind of proof, and a zero byte.
         if self is PROOFS and column[ID_BYTES:-1] not in (APP.encode(), RECOVERY.encode()):
             return None
         return self.prefix + column.hex().encode()
@@ -109,9 +120,8 @@ TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, None)  # of w
 GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, None, GIVEN_LEVEL)
 POLICIES: Final = Kind(b"3/policy-", 21, records.Policy, level=IDENTITY_LEVEL)
 GROUPS: Final = Kind(b"3/group-", 22, records.Group, level=IDENTITY_LEVEL)
-PROVIDERS: Final = Kind(
-    b"3/provider-", providers.SPACE, providers.Provider, 0, IDENTITY_LEVEL
-)  # of single sign-on
+# Single sign-on: the identity providers, and which user belongs to each of their subjects.
+PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, 0, IDENTITY_LEVEL)
 SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
 LINKS: Final = Kind(b"4/link-", 7, Link)
 KINDS: Final = (
@@ -136,8 +146,8 @@ def kind_of(key: bytes) -> Kind | None:
 
 def key_of_row(system_row: bytes) -> bytes | None:
     """Return the key that holds a row of the table SYSTEM, or None if the row is not part of this area."""
-    space, column = system_row[3:11], system_row[PREFIX_BYTES:]
-    if space == KEYS_ID:  # the column of zeros is the encryption policy; the others are keys of buckets
+    space, column = space_id_of(system_row), system_row[PREFIX_BYTES:]
+    if space == KEYS_ID:  # the column of zeros is the encryption policy; the others hold encryption keys
         return None if any(column) else ENCRYPTION
     kind = _KIND_BY_SPACE.get(space)
     return None if kind is None else kind.key_of(column)
@@ -163,10 +173,11 @@ class AccountsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
+        """Read a key. `noted` lists recent writes (row key -> ballot) whose consensus must be decided first."""
         reader = RowReader(self._replica)
         await reader.settle(noted)
         state = await self._read_state(key, reader)
-        return [] if state is None else [Item("", True, 0, reader.changed_us, state)]
+        return [] if state is None else [catalog_item(state, reader.changed_us)]
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         """Return when a key's row was deleted, or the current time if that is unknown."""
@@ -197,10 +208,7 @@ class AccountsArea:
                 if kind.is_group(key):
                     read_separately.add(key)
                 elif (fields := await self._export_row(kind, column, payload, find_bucket)) is not None:
-                    yield (
-                        key,
-                        Item("", True, 0, self._replica.env.wall_us(), {"rows": {column.hex(): fields}}),
-                    )
+                    yield key, catalog_item({"rows": {column.hex(): fields}}, self._replica.env.wall_us())
         for key in sorted(key for key in read_separately if key.startswith(prefix)):
             for item in await self.read(key):
                 yield key, item
@@ -252,9 +260,8 @@ class AccountsArea:
         if "sealed" in fields:
             sealed = fields.pop("sealed")
             fields["secret"] = sealed and self._sealer.open(sealed, kind.sealed_about(column))
-        if (
-            isinstance(record, Proof) and record.marks
-        ):  # recovery codes are stored as HMACs, so export the key of those
+        if isinstance(record, Proof) and record.marks:
+            # The `marks` are HMACs of recovery codes. Another cluster can verify the codes only with the HMACs' key.
             fields[MARKING] = marking_of(record, self._sealer)
             fields["more"] = without(record.more, MARKING) or None
         if isinstance(record, User) and self._plain:
@@ -285,7 +292,8 @@ async def rebind_link(
         return new_id(bucket) if bucket is not None and old_id(bucket) == id else b""
 
     if (moving := link.moving) is not None and moving.bucket:  # its files are being moved to another bucket
-        link = link.noting(moving._replace(bucket_id=await translate(moving.bucket, moving.bucket_id)))
+        moving = moving._replace(bucket_id=await translate(moving.bucket, moving.bucket_id))
+        link = link.noting(moving)  # stores it in the link
     id = await translate(link.bucket, link.bucket_id)
     return link._replace(bucket_id=id) if id else None
 
@@ -297,19 +305,24 @@ def _without_volatile_fields(record: Any) -> Any:
         return None if record.state == NEW else record._replace(more=more)
     if isinstance(record, Tenant):
         state = ACTIVE if record.state == DELETING else record.state  # the deletion may still be refused
-        return None if (record.more or {}).get(MADE_FOR) == NO_USER else record._replace(state=state)
+        is_being_created = (record.more or {}).get(MADE_FOR) == NO_USER
+        return None if is_being_created else record._replace(state=state)
     if isinstance(record, Proof):
         return record._replace(step=0, tries=0)
-    if (
-        isinstance(record, Link) and record.receives
-    ):  # an upload link: drop the reservations of running uploads
-        return Intake.of(record)._replace(holds=()).noted_in(record)
-    if isinstance(
-        record, Link
-    ):  # `used` counts downloads, and `most` is their limit; both divisions round up
-        step = -(-record.most // DOWNLOAD_STEPS) or 1
-        return record._replace(used=min(record.most, -(-record.used // step) * step), recent=())
+    if isinstance(record, Link) and record.receives:
+        # An upload link: drop the space that running uploads have reserved.
+        upload_counters = Intake.of(record)._replace(holds=())
+        return upload_counters.noted_in(record)
+    if isinstance(record, Link):
+        downloads, max_downloads = record.used, record.most
+        step = _divide_rounding_up(max_downloads, DOWNLOAD_STEPS) or 1
+        rounded_downloads = _divide_rounding_up(downloads, step) * step
+        return record._replace(used=min(max_downloads, rounded_downloads), recent=())
     return record
+
+
+def _divide_rounding_up(dividend: int, divisor: int) -> int:
+    return -(-dividend // divisor)
 
 
 def _without_secrets(record: Any) -> Any:
@@ -319,8 +332,10 @@ def _without_secrets(record: Any) -> Any:
     if isinstance(record, providers.Provider):
         return record._replace(sealed=b"")
     if isinstance(record, Link):
-        # A share with named people (`to`) has no token. But if it is bound to an access key (`makers`), that has a secret.
-        return record if record.to is not None and not record.narrowing.makers else None
+        has_secret_token = record.to is None  # a share with named people has none
+        # A link that was made with a restricted access key depends on that key, which a plain backup leaves out.
+        depends_on_access_key = bool(record.narrowing.makers)
+        return None if has_secret_token or depends_on_access_key else record
     is_harmless = isinstance(record, Tenant | Reference | records.Policy | records.Group) or (
         isinstance(record, AccessKey) and record.is_revoked
     )

@@ -2,6 +2,8 @@
 
 The copier reads them as two areas, `.accounts` and `.buckets`, which are sets of keys like a bucket. This module creates
 both, decides which buckets the backup covers, and maps a changed row of the cluster to the key that must be copied again.
+
+Those rows are in the table SYSTEM. A row's key names a **space**, one for each kind of record, followed by the record's key.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from peer.accounts.sealing import Sealer
 from peer.backup.catalog import accounts
 from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import RIGHTS_PREFIX, BucketSettingsArea, closed_buckets
-from peer.backup.catalog.common import rows_in
+from peer.backup.catalog.common import rows_in, space_id_of
 from peer.backup.items import Area
 from peer.backup.target.marks import encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS
@@ -26,11 +28,11 @@ from peer.replication.replica import Replica
 from peer.reports.backups import BEING_RESTORED
 
 _BUCKET_RECORDS_ID: Final = bucket_names(0).bucket
-CARRIED: Final = {
+BACKED_UP_SPACES: Final = {
     *(kind.space for kind in KINDS),
     *map(int.from_bytes, (_BUCKET_RECORDS_ID, SETTINGS_ID, KEYS_ID)),
 }
-"""The spaces of the table SYSTEM that are backed up. From KEYS_ID that is only the encryption policy, never a key."""
+"""Of the space KEYS_ID, only the encryption policy is backed up, and never an encryption key."""
 MAX_NAMED_BUCKETS: Final = 20
 _ID_MARKER: Final = b"\0"
 """Marks a reference as a bucket's id, not its name."""
@@ -38,23 +40,20 @@ _RIGHTS_PREFIX: Final = RIGHTS_PREFIX.encode()
 
 
 def key_of_row(row: bytes) -> tuple[str, bytes] | None:
-    """Return (area, reference) for a row that is part of the catalog, else None. This does no I/O.
+    """Given the key of a changed row, return the area and a reference to the key that must be copied again.
 
-    The reference is usually the key itself. But the row of a setting has only its bucket's id, so pass the result to
-    `Catalog.key_of`."""
+    Return None if the row is not part of the catalog. The reference is usually the key itself. But a setting's row has only
+    the id of its bucket, and this function does no I/O, so `Catalog.key_of` must look up the name."""
     if row[0] != SYSTEM:
         return None
-    space, id_end = row[3:11], PREFIX_BYTES + BUCKET_ID_BYTES
+    space, record_key = space_id_of(row), row[PREFIX_BYTES:]
     if space == _BUCKET_RECORDS_ID:
-        return BUCKETS, row[PREFIX_BYTES:]
-    if (
-        space == SETTINGS_ID
-    ):  # a row of rights takes effect only when the bucket's record changes to point at it
-        return (
-            None
-            if row.startswith(_RIGHTS_PREFIX, id_end)
-            else (BUCKETS, _ID_MARKER + row[PREFIX_BYTES:id_end])
-        )
+        return BUCKETS, record_key
+    if space == SETTINGS_ID:
+        bucket_id, setting = record_key[:BUCKET_ID_BYTES], record_key[BUCKET_ID_BYTES:]
+        if setting.startswith(_RIGHTS_PREFIX):
+            return None  # a new policy or ACL takes effect only when the bucket's record is changed to point at it
+        return BUCKETS, _ID_MARKER + bucket_id
     key = accounts.key_of_row(row)
     return None if key is None else (ACCOUNTS, key)
 
@@ -76,7 +75,8 @@ class Catalog:
 
     def covers(self, bucket: Bucket) -> bool:
         """A plain backup leaves out encrypted buckets, even if they are wanted."""
-        return self.wants(bucket.name) and not (self._plain and bucket.key_number)
+        is_encrypted = bucket.key_number != 0
+        return self.wants(bucket.name) and not (self._plain and is_encrypted)
 
     async def key_of(self, area: str, reference: bytes) -> bytes | None:
         """Resolve a result of `key_of_row`. Return None for a setting of a bucket that no longer exists."""

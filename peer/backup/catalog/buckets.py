@@ -1,8 +1,10 @@
-"""Presents the buckets' configuration to the backup as the keys of an area named `.buckets`.
+"""Presents the buckets' configuration to the backup as a pseudo-bucket (an area) named `.buckets`.
 
 A key is a bucket's name. Its state is JSON with the bucket's record, its rights (policy, ACL and the like), and all other
-settings as they are stored. So a new setting is backed up without a change here. What a restore has added to a bucket is
-taken out again, so that a restored bucket has the same state as the original.
+settings as they are stored. So a new setting is backed up without a change here.
+
+A restore leaves notes in the bucket's dictionary `more` and in its rights. These are left out of the state, so that a
+restored bucket has the same state as the original, and is not copied again.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 from peer.access.rules import PRINCIPALS
-from peer.backup.catalog.common import CatalogState, RowReader, rows_in, to_json, without
+from peer.backup.catalog.common import CatalogState, RowReader, catalog_item, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import BUCKETS
 from peer.bucketsettings.places import InRegister
@@ -30,11 +32,10 @@ from peer.replication.replica import Replica
 LOCAL_FIELDS: Final = ("id", "name", "generation", "state", "deleting_us", "gates", "key_number")
 """The fields of a bucket's record that are not backed up, because a restore sets them itself."""
 RESTORING: Final = "restoring"
-"""Key in `Bucket.more`, from when a restore creates the bucket until it has all its settings. The backed-up state has it
-only if the bucket was closed, which shows that objects were still missing."""
+"""Key in `Bucket.more`: a restore has created the bucket, and has not finished it."""
 RESTORED: Final = "restored"
-"""Key in `Bucket.more`, set when a full restore has completed the bucket: the time up to which the backup was complete.
-It is 0 if the restore has only created the bucket."""
+"""Key in `Bucket.more`: a restore of the whole backup has taken charge of the bucket. The value is 0 until the bucket is
+finished, and then the time up to which the backup was complete."""
 FORMER: Final = "former principals"
 """Key in the rights of a restored bucket. Policies name tenants by canonical ids, which differ between clusters, so a
 restore translates them. The value is the JSON of [translated principals, original cluster, original principals]."""
@@ -42,11 +43,11 @@ CLUSTER: Final = "principals of"
 """Key in the backed-up rights: the cluster whose canonical ids the principals use."""
 RIGHTS_PREFIX: Final = "rights-"
 """Begins the names of the settings rows that store rights."""
-_ALWAYS_READ: Final = {
+_KNOWN_SETTINGS: Final = {
     rules.SETTING,
     *(setting.place.name for setting in SETTINGS if isinstance(setting.place, InRegister)),
 }
-"""These settings are read even if a scan does not list them, because a tombstone shows when one was removed."""
+"""The names of all known settings that have rows of their own."""
 
 
 async def closed_buckets(replica: Replica) -> list[str]:
@@ -71,17 +72,21 @@ class BucketSettingsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
+        """Return the bucket's state as one item, or nothing if the backup does not cover such a bucket.
+
+        `noted` lists recent writes (row key -> ballot) whose consensus may still be open. They are decided first, so that
+        none takes effect after this read."""
         reader, name = RowReader(self._replica), key.decode(errors="replace")
         await reader.settle(noted)
         for _ in range(TRIES):
             bucket = await reader.bucket(name)
             if bucket is None or not self._covers(bucket):
                 return []
-            if (
-                rights := await self._rights.of(bucket)
-            ) is not None:  # None if they were replaced in the meantime
-                state = self._build_state(bucket, rights, await self._read_settings(bucket, reader))
-                return [Item("", True, 0, reader.changed_us, state)]
+            rights = await self._rights.of(bucket)
+            if rights is None:
+                continue  # they were replaced after the bucket's record was read
+            state = self._build_state(bucket, rights, await self._read_settings(bucket, reader))
+            return [catalog_item(state, reader.changed_us)]
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
@@ -96,11 +101,15 @@ class BucketSettingsArea:
                 yield key, item
 
     async def _read_settings(self, bucket: Bucket, reader: RowReader) -> dict[str, bytes]:
-        """A setting's row is keyed by the bucket's id and the setting's name. Its value is stored beside the row."""
+        """Return the bucket's settings by name, except for its rights.
+
+        A setting's row is keyed by the bucket's id and the setting's name. Its value is the row's attachment, `side`."""
         space = settings_space(self._replica.epoch.partition_power)
         shard, settings = space.shard_of(bucket.id), {}
         rows = rows_in(self._replica, space, bucket.id, shard)
-        for name in sorted({column[len(bucket.id) :].decode() async for column, _ in rows} | _ALWAYS_READ):
+        existing = {row_key[len(bucket.id) :].decode() async for row_key, _ in rows}
+        # Read absent settings, too. The reader tracks when its rows last changed, and a removal is such a change.
+        for name in sorted(existing | _KNOWN_SETTINGS):
             if not name.startswith(RIGHTS_PREFIX):
                 current = await reader.row(space.prefix(shard) + bucket.id + name.encode())
                 if current.payload is not None:
@@ -114,13 +123,15 @@ class BucketSettingsArea:
         if exported_rights.get(PRINCIPALS, "{}") != "{}":
             # If the principals are still as a restore translated them, export the original ones.
             translated, original_cluster, original = json.loads(rights.get(FORMER, "[null, null, null]"))
-            is_as_restored = translated == exported_rights[PRINCIPALS]
-            exported_rights |= (
-                {CLUSTER: original_cluster, PRINCIPALS: original}
-                if is_as_restored
-                else {CLUSTER: self._replica.epoch.cluster_id}
-            )
-        more = without(bucket.more, RIGHTS, RESTORED, CLOSED_FOR_RESTORE if bucket.is_closed else RESTORING)
+            if translated == exported_rights[PRINCIPALS]:
+                exported_rights |= {CLUSTER: original_cluster, PRINCIPALS: original}
+            else:
+                exported_rights[CLUSTER] = self._replica.epoch.cluster_id
+        more = without(bucket.more, RIGHTS, RESTORED, CLOSED_FOR_RESTORE)
+        # A bucket is closed to clients while its restore still lacks objects. Only then does RESTORING stay in the state,
+        # to warn whoever restores this backup that it holds an incomplete bucket.
+        if not bucket.is_closed:
+            more.pop(RESTORING, None)
         state: CatalogState = to_json(
             without(dataclasses.asdict(bucket), *LOCAL_FIELDS)
             | {"tenant": bucket.tenant.hex(), "encrypted": bucket.key_number != 0}

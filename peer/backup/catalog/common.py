@@ -2,6 +2,9 @@
 
 These are rows of the table SYSTEM, which has a numbered space for each kind of record. The cluster stores them as msgpack,
 and a backup stores them as JSON. This module reads the rows, converts between both forms, and lists what is not backed up.
+
+The backup treats each entity, such as a user or a bucket with its settings, like an object. An entity may have several
+rows. Each row is a consensus register, whose ballot begins with the time of its last write.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from typing import Any, Final, TypeVar
 import msgpack
 import msgspec
 
+from peer.backup.items import Item
 from peer.errors import AtollError, invalid_argument
 from peer.objects.heads import Bucket, bucket_names
 from peer.replication.ballot import counter_of
@@ -29,9 +33,9 @@ LEFT_OUT: Final = {
     8: "index of a tenant's buckets: rebuilt",
     11: "audit log",
     12: "index of names: rebuilt",
-    14: "counts of tries",
+    14: "counts of sign-in attempts",
     16: "events that wait for a webhook",
-    18: "notes of applied files: HMACs under the cluster key",
+    18: "what `atoll apply` last applied: HMACs under the cluster key",
     19: "intents of renames",
     20: "the backups' own rows",
     25: "the list of damaged objects",
@@ -41,11 +45,21 @@ LEFT_OUT: Final = {
     41: "ended moves",
     42: "WebDAV locks",
 }
-"""The spaces that are not backed up. A test fails if a space is neither here nor in `areas.CARRIED`."""
+"""The spaces that are not backed up. A test fails if a space is neither here nor in `areas.BACKED_UP_SPACES`."""
 
 CatalogState = dict[str, Any]
-"""The JSON that a backup stores for one key of the catalog."""
+"""The JSON that a backup stores for one entity."""
 T = TypeVar("T")
+
+
+def space_id_of(system_row: bytes) -> bytes:
+    """Return the 8 bytes of a row's key that name its space. They follow the table (1 byte) and the partition (2)."""
+    return system_row[3:11]
+
+
+def catalog_item(state: CatalogState, changed_us: int) -> Item:
+    """Present an entity as the only version of a key, without an id or content."""
+    return Item(version="", null=True, modified_us=0, changed_us=changed_us, state=state)
 
 
 def to_json(value: Any) -> Any:
@@ -104,7 +118,7 @@ def without(mapping: Mapping[str, T] | None, *names: str) -> dict[str, T]:
 
 
 class RowReader:
-    """Reads the rows that make up one key of the catalog, and tracks when the latest of them changed."""
+    """Reads the rows that make up one entity, and tracks when the latest of them changed."""
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
@@ -116,14 +130,17 @@ class RowReader:
         return self._latest_us or self.replica.env.wall_us()
 
     async def settle(self, noted: Mapping[bytes, bytes]) -> None:
-        """Force a decision on writes (row -> ballot) that may be undecided, so that none takes effect after our read."""
+        """Force a decision on recent writes, so that none takes effect after our read and is missed by the backup.
+
+        `noted` maps row keys to the ballots of writes that some peer has accepted and reported to the backup."""
         for row, ballot in noted.items():
             if (await self.row(row)).ballot < ballot:
                 await self.replica.registers.settle(row, gate=NO_GATE, above=ballot)
 
     async def row(self, row: bytes) -> Current:
+        """Read a row linearizably, with its attachment (`side`), which holds large values."""
         current = await self.replica.registers.read(row, want_side=True)
-        self._latest_us = max(self._latest_us, counter_of(current.ballot))  # a ballot's counter is a time
+        self._latest_us = max(self._latest_us, counter_of(current.ballot))
         return current
 
     async def bucket(self, name: str) -> Bucket | None:

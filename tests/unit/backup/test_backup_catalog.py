@@ -20,7 +20,7 @@ from peer.accounts.links import LinkTarget
 from peer.accounts.records import Tenant, User
 from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
-from peer.backup.catalog.areas import CARRIED, key_of_row
+from peer.backup.catalog.areas import BACKED_UP_SPACES, key_of_row
 from peer.backup.catalog.common import LEFT_OUT, from_json, to_json
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
@@ -50,7 +50,7 @@ def system_spaces() -> set[int]:
 
 
 def test_every_system_space_and_table_is_carried_or_listed_as_left_out() -> None:
-    assert system_spaces() == CARRIED | set(LEFT_OUT) and not CARRIED & set(LEFT_OUT)
+    assert system_spaces() == BACKED_UP_SPACES | set(LEFT_OUT) and not BACKED_UP_SPACES & set(LEFT_OUT)
     objects, unfinished = {keys.OBJECT, keys.HISTORY}, {keys.UPLOAD, keys.PART}
     assert set(keys.TABLES) == {keys.SYSTEM, keys.GATE} | objects | unfinished
 

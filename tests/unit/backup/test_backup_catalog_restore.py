@@ -17,7 +17,7 @@ from peer.accounts.records import OPERATOR, UNLIMITED
 from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
 from peer.backup.catalog.accounts import kind_of
-from peer.backup.records import BackupTable, open_secrets
+from peer.backup.records import BackupTable, unseal_bytes
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
@@ -84,7 +84,7 @@ def test_everything_works_as_before_also_after_a_second_loss() -> None:
         assert it.webhooks.send.call_args.args[1] == old.hook
         note = await BackupTable(it.replica).restored()
         assert note is not None and note.complete
-        assert open_secrets(accounts.sealer, note.backup_id, note.sealed).salt.hex() == NOTE["salt"]
+        assert unseal_bytes(accounts.sealer, note.backup_id, note.sealed).salt.hex() == NOTE["salt"]
         return await it.states()
 
     async def third(it: Cluster) -> None:

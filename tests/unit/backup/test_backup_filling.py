@@ -27,7 +27,7 @@ def test_a_failed_measurement_keeps_the_last_figure_until_the_next_use(
     monkeypatch.setattr(service, "FolderStore", lambda _: SimpleNamespace(examine=examine))
     target: Any = SimpleNamespace(sent_bytes=0)
     backup: Any = SimpleNamespace(address="/mnt/usb")
-    part = service._LocalState(Progress(), "", 0, instance=target, disk_checked_us=0)
+    part = service._LocalState(Progress(), "", 0, instance=target, is_folder_local=True)
 
     def measured() -> float:
         asyncio.run(object.__new__(service.Backups)._measure_disk_usage(backup, part))

@@ -11,7 +11,7 @@ import pytest
 from peer.accounts.providers import Provider
 from peer.accounts.sealing import Sealer
 from peer.accounts.signin.proofs import RECOVERY, Proofs, marking_of
-from peer.backup.records import Backup, BackupTable, Restored, Secrets, open_secrets, seal
+from peer.backup.records import Backup, BackupTable, Restored, Secrets, seal, unseal_bytes
 from peer.clusterkey import stored
 from peer.clusterkey.stored import SEALED
 from tests.support.backup.catalog_world import OLD, Cluster, fill, in_cluster
@@ -60,7 +60,7 @@ def test_nothing_that_the_old_key_has_sealed_is_left_and_all_opens_as_before(
         assert left() == 0
         assert await it.states() == before, "a backup has nothing to copy again"
         alone: Any = Sealer(SECOND)
-        assert open_secrets(alone, "b1", (await backups.find("usb")).sealed) == SECRETS
+        assert unseal_bytes(alone, "b1", (await backups.find("usb")).sealed) == SECRETS
 
     in_cluster(OLD, scenario)
 
