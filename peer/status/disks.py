@@ -1,7 +1,16 @@
 """The state of the disks of machines that run `atoll serve`, and the steps that bring an unusable disk back.
 
-A machine's supervisor knows all its disks, including those on which no peer can run. Each of its peers passes that list
-on in its report, so any one living peer of the machine is enough to learn it.
+`atoll serve` is a machine's *supervisor*: it runs one peer for each disk, and also knows the disks on which no peer can
+run. Each of its peers passes that list on in its report, so any one living peer of the machine is enough to learn it. A
+member's `zone` is the name of its machine.
+
+In the list, a disk's `member` is the id of the ring member that belongs at its path, or "". Its `state` is "member" (in
+use), "new" (joining), "left" (removed), or one of the unusable states, the keys of DISK_CODES: "failed", "not_mounted",
+and "waiting" for the operator's approval.
+
+A `step` is one instruction, and `advice` renders steps as sentences. A step's `purpose` is shown as a remark in
+parentheses, except in "wait until PURPOSE" and, for "run", in "PURPOSE: COMMAND". A step with `otherwise=CASE` reads "If
+CASE, ...", and begins an alternative to the steps before it.
 """
 
 from __future__ import annotations
@@ -9,21 +18,23 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from peer.base import uncoded
-from peer.reports.advice import Step, advice, step, with_alternative
+from peer.reports.advice import Step, advice, step
 from peer.reports.disk_fault import DiskFault
-from peer.reports.records import Disk, Reason
+from peer.reports.records import Disk, Reason, Severity
 from peer.reports.report import DiskReport, Report
 from peer.status import health_texts as texts
-from peer.status.node_status import DISK_CODES, DISK_WORDS
+from peer.status.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, URGENT
 from ring.members import Member
 
-UNPLUG = "if it cannot be unmounted, unplug it or restart the machine"
-FORMER_DISK = "the disk that was there before"
+UNPLUG_REMARK = "if it cannot be unmounted, unplug it or restart the machine"
+FORMER_DISK_REMARK = "the disk that was there before"
 
 
 class Disks:
-    """`reports` has each member's last report. Those of members that are not `answering` may be old, so they are
-    believed only about which member has which path."""
+    """All disks of the cluster, collected from each member's last report.
+
+    The reports of members that are not `answering` may be old, so they are believed only about which member has which path.
+    """
 
     def __init__(
         self, members: Iterable[Member], reports: Mapping[str, Report], answering: Collection[str]
@@ -48,29 +59,31 @@ class Disks:
                 self._add(reporter, disk)
 
     def _add(self, reporter: Member, disk: DiskReport) -> None:
-        id, is_current = disk["member"], reporter.id in self._answering
-        member, report = self._members.get(id), self._reports.get(id, {})
-        size = report.get("disk_bytes", member.weight if member else 0)
-        steps = _steps(reporter.zone, disk, size, is_lost=id in self._declared_lost)
-        # A member that answers runs somewhere else, whatever is wrong with the path where it used to be.
-        has_moved = id in self._answering and disk["state"] != "member"
-        if member and member.zone != reporter.zone and (has_moved or "machine" in report):
-            has_moved = True
+        """File one entry of the `reporter`'s list of disks, under its member or else among the `others`."""
+        member_id, machine, is_current = disk["member"], reporter.zone, reporter.id in self._answering
+        member, own_report = self._members.get(member_id), self._reports.get(member_id, {})
+        size = own_report.get("disk_bytes", member.weight if member else 0)
+        steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
+        # A member that answers although this path is not in use must be running from another path.
+        runs_elsewhere = member_id in self._answering and disk["state"] != "member"
+        names_its_machine = "machine" in own_report  # so its zone says where it really is
+        if member and member.zone != machine and (runs_elsewhere or names_its_machine):
+            # The disk was moved to another machine, and this supervisor still lists its old path.
             if disk["state"] in DISK_CODES:
                 disk = disk | {"problem": f"its disk is now in {member.zone}"}
-                steps = [step("drop", machine=reporter.zone, path=disk["path"])]
-        if member and not has_moved:
+                steps = [step("drop", machine=machine, path=disk["path"])]
+        elif member and not runs_elsewhere:
             self._add_member(disk, steps, is_current)
-        elif is_current:
-            key = reporter.zone, disk["path"]
-            self.steps.setdefault(key, steps)
-            self.others.setdefault(
-                key, _record(disk | {"remedy": advice(*steps)["remedy"]} if steps else disk)
-            )
+            return
+        if is_current:
+            if steps:
+                disk = disk | {"remedy": advice(*steps)["remedy"]}
+            self.steps.setdefault((machine, disk["path"]), steps)
+            self.others.setdefault((machine, disk["path"]), _record(disk))
 
     def _add_member(self, disk: DiskReport, steps: list[Step], is_current: bool) -> None:
         member = disk["member"]
-        if not is_current:
+        if not is_current:  # an old report: keep only the path, and assume no problem
             disk = disk | {"state": "member", "problem": "", "remedy": "", "fault": {}}
         else:
             self.served.add(member)
@@ -78,7 +91,9 @@ class Disks:
                 self.shares[member] = sibling
         if member not in self.of_member:
             record = _record(disk)
-            self.of_member[member] = record | {"word": "in use"} if disk["state"] == "member" else record
+            if disk["state"] == "member":
+                record["word"] = "in use"
+            self.of_member[member] = record
             self.steps[member] = steps
             if _fault_of(disk).get("readable"):
                 self.readable.add(member)
@@ -93,22 +108,25 @@ class Disks:
         return disk is not None and disk["state"] == "member" and not disk["problem"]
 
     def member_faults(self) -> list[Reason]:
-        """The reasons for unusable disks of members, whose copies are therefore missing."""
+        """One health reason for each member whose disk is unusable."""
         members = (member for member in self._members.values() if self.is_unusable(member.id))
         return [_reason(member.zone, self.of_member[member.id]) | {"node": member.name} for member in members]
 
     def non_member_faults(self, *, needed: bool = False) -> list[Reason]:
-        """The faults of unusable disks that hold no member. Unless the ring has too few peers and they are `needed`, the
-        operator may also take them off the machine's list."""
+        """The faults of unusable disks that hold no member.
+
+        `needed` says that the ring is short of disks. If it is not, the advice also offers to drop the path from the
+        supervisor's list.
+        """
         faults = []
         for (machine, path), disk in self.others.items():
             if steps := self.steps[machine, path]:
-                drop = (
-                    [] if needed or steps[0]["do"] == "drop" else [step("drop", machine=machine, path=path)]
-                )
-                fault = _reason(machine, disk) | advice(
-                    *with_alternative(steps, "you have no other disk", drop)
-                )
+                if not needed and steps[0]["do"] != "drop":
+                    steps = [
+                        *steps,
+                        step("drop", machine=machine, path=path, otherwise="you have no other disk"),
+                    ]
+                fault = _reason(machine, disk) | advice(*steps)
             elif disk["state"] in DISK_CODES:
                 fault = _reason(machine, disk if needed else _with_advice_to_drop(disk))
             else:
@@ -125,7 +143,7 @@ def problem_text(disk: Disk | DiskReport) -> str:
 
 
 def _fault_of(disk: DiskReport) -> DiskFault:
-    """Supervisors up to 0.28.0 report these facts only in the words of their problem and remedy."""
+    """The details of a disk's problem. Supervisors up to 0.28.0 send only texts, which the `uncoded` patterns parse."""
     if "fault" in disk:
         return disk["fault"]
     unmounted, approval = (
@@ -141,26 +159,37 @@ def _fault_of(disk: DiskReport) -> DiskFault:
     }
 
 
-def _steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -> list[Step]:
-    """First bring the disk back, unless the operator has declared it lost; otherwise replace it. A rare problem gets no
-    steps, so that the supervisor's own remedy is shown."""
+def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -> list[Step]:
+    """Bring the disk back, or else replace it. If the operator has declared it lost (`is_lost`), only replace it.
+
+    A disk that is fine gets no steps. Nor does one with a rare problem, so that the supervisor's own remedy is shown.
+    """
     fault, state = _fault_of(disk), disk["state"]
-    path, approval = fault.get("mount_point") or disk["path"], fault.get("approval")
+    empty_mount_point = fault.get("mount_point")
+    path = empty_mount_point or disk["path"]
+    approve_command = fault.get("approval")  # with it, the operator lets Atoll use the directory as it is
+
     bring_back = step("remount" if state == "failed" else "mount", machine=machine, path=path)
     if fault.get("hangs"):
-        bring_back["purpose"] = UNPLUG
-    elif approval and state == "failed":  # not every directory can be unmounted
-        bring_back["purpose"] = f"if `dmesg` shows that the disk was not at fault, `{approval}` is enough"
-    if approval and disk["member"] and (state == "waiting" or (is_lost and state == "not_mounted")):
-        # Something else is at the member's path, which Atoll uses only if the operator approves.
-        bring_back["purpose"] = FORMER_DISK
+        bring_back["purpose"] = UNPLUG_REMARK
+    elif approve_command and state == "failed":
+        # Offer a way without remounting, which is impossible if the directory is on the system's disk, for example.
+        bring_back["purpose"] = (
+            f"if `dmesg` shows that the disk was not at fault, `{approve_command}` is enough"
+        )
+
+    # A directory is at the member's path, but it is not the member's disk.
+    has_substitute = disk["member"] and (state == "waiting" or (is_lost and state == "not_mounted"))
+    is_given_up = is_lost and state in ("failed", "not_mounted")
+    if approve_command and has_substitute:
+        bring_back["purpose"] = FORMER_DISK_REMARK
         purpose = f"run this on {machine} to use what is at {path} now"
-        replace = step("run", machine=machine, purpose=purpose, command=approval)
-    elif fault.get("mount_point") or fault.get("broken") or (is_lost and state in ("failed", "not_mounted")):
+        replace = step("run", machine=machine, purpose=purpose, command=approve_command)
+    elif empty_mount_point or fault.get("broken") or is_given_up:
         replace = _replace_step(machine, path, size, disk.get("hardware", ""))
     else:
         return []
-    return with_alternative([] if is_lost else [bring_back], "that disk is broken or gone", [replace])
+    return [replace] if is_lost else [bring_back, replace | {"otherwise": "that disk is broken or gone"}]
 
 
 def _replace_step(machine: str, path: str, size: int, hardware: str) -> Step:
@@ -179,11 +208,17 @@ def _record(disk: DiskReport) -> Disk:
         "path": disk["path"],
         "state": state,
         "word": DISK_WORDS.get(state, state),
-        "look": "act" if state == "failed" else "mind" if state in DISK_CODES or state == "new" else "fine",
+        "look": _severity(state),
         "problem": disk["problem"],
         "remedy": disk["remedy"],
     }
     return record | {"hardware": hardware} if (hardware := disk.get("hardware")) else record
+
+
+def _severity(state: str) -> Severity:
+    if state == "failed":
+        return URGENT
+    return CAUTION if state in DISK_CODES or state == "new" else FINE
 
 
 def _with_advice_to_drop(disk: Disk) -> Disk:

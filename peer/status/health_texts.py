@@ -1,11 +1,16 @@
 """The wording of every health code: its messages, its remedy, and how the headline of `atoll status` names it.
 
-The rules that detect the faults (`verdict.rules`, `reasons`) call the functions here with what they have found. To add a
-health code, add a rule there, and a `_code` with its message function here.
+Each code is a constant in capitals. Calling it with a message builds a fault, a `Reason`. The functions that follow a
+code word its messages from what the rules (`verdict.rules`, `reasons`) have found. To add a health code, add a rule there,
+and a `_code` with its message function here.
 
-Codes are declared in the order in which their remedies are shown, the most urgent first. A message begins with its
-subject, and whatever follows its first colon is an explanation. Clients import this module, too, to summarise the answers
-of older peers.
+Codes have two orders. Their remedies are shown in the order of declaration, the most urgent first; the headline chooses
+by `Headline`. A message begins with its subject, and whatever follows its first colon is an explanation. Clients import
+this module, too, to summarise the answers of older peers. A *served* peer is one that `atoll serve` runs, one for each disk.
+
+A `step` is one instruction, and `advice` renders steps as sentences. A step's `purpose` is shown as a remark in
+parentheses, except in "wait until PURPOSE" and, for "run", in "PURPOSE: COMMAND". A step with `otherwise=CASE` reads "If
+CASE, ...", and begins an alternative to the steps before it.
 """
 
 from __future__ import annotations
@@ -79,24 +84,25 @@ NO_DETAILS: Final = "no details yet"
 # --- data that cannot be reached
 
 NO_QUORUM = _code("no_quorum", "Start the peers that are down. They find each other, even at new addresses.")
-START: Final = (
+START_HINT: Final = (
     "start the peers that are down: they find each other, even at new addresses. If they are running, restart this one"
     " with --join HOST:PEERPORT of one of them"
 )
-LOST: Final = "If no majority can be restored, continue without the lost peers: `atoll recover epoch`"
+RECOVER_HINT: Final = "If no majority can be restored, continue without the lost peers: `atoll recover epoch`"
 
 
-def no_quorum(partitions: int, *, with_hint: bool, emptied: Sequence[str], rolled_back: bool) -> Reason:
-    """`atoll recover epoch` gives up what only the missing peers have. So it is mentioned only if some of them, the
-    `emptied` ones, have lost their data already."""
+def no_quorum(partitions: int, *, with_start_hint: bool, emptied: Sequence[str], rolled_back: bool) -> Reason:
+    """`emptied` names the missing peers that have lost their data. `rolled_back` says that some of them were started
+    from an old copy of it."""
     message = f"{counted(partitions, 'partition has lost its', 'partitions have lost their')} majority"
-    if with_hint:
-        message += f"; {START}"
-    if emptied:
-        loss = "have lost their databases" if len(emptied) > 1 else "has lost its database"
-        message += (
-            f". {' and '.join(emptied)} {'cannot join again without one' if rolled_back else loss}. {LOST}"
-        )
+    if with_start_hint:
+        message += f"; {START_HINT}"
+    if emptied:  # recovery gives up what only the missing peers have, so it is not suggested sooner
+        if rolled_back:
+            problem = "cannot join again without one"  # without a majority
+        else:
+            problem = "have lost their databases" if len(emptied) > 1 else "has lost its database"
+        message += f". {' and '.join(emptied)} {problem}. {RECOVER_HINT}"
     return NO_QUORUM(message)
 
 
@@ -131,6 +137,8 @@ LINK_DOWN = _code("link_down", "Check cables, routes and firewalls between the m
 def link_down(
     source: str, target: str, unreached: str, addresses: str, *, mutual: bool, with_steps: bool
 ) -> Reason:
+    """`source` and `target` name two machines or peers, and `unreached` the members that get no traffic. The two names
+    are equal if the cut is between peers of one machine."""
     message = (
         f"{source} and {target} cannot reach each other" if mutual else f"{source} cannot reach {unreached}"
     )
@@ -168,6 +176,7 @@ CANNOT_RESTART = _code(
 
 
 def cannot_restart(peer: str, cause: str, setup_machine: str | None) -> Reason:
+    """`setup_machine` names the peer's machine if `atoll setup` has installed Atoll there."""
     reason = _about(peer, CANNOT_RESTART, f"Atoll could not start again: {cause}")
     if setup_machine is not None:
         reason["remedy"] = (
@@ -237,7 +246,7 @@ PEER_DOWN = _code(
     'Start {peers} again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
     _serious(10, "{place} {is} down"),
 )
-CALLED_AT: Final = "; its last known address is"
+ADDRESS_PREFIX: Final = "; its last known address is"
 
 
 class Absence(NamedTuple):
@@ -247,12 +256,13 @@ class Absence(NamedTuple):
     disk: tuple[str, str] | None
     """Path and machine."""
     state: str
-    """In gossip; "unknown" if `observer` has not heard of it since it started."""
+    """Its state in gossip. That is "unknown" if the `observer` has not heard of it since starting."""
     observer: str | None
+    """The name of the peer that writes the message."""
     is_joining: bool
     silent_for: str
     outlook: str | None
-    """Whether and when it will be removed, as worded by the worker that evicts."""
+    """How long it has been dead and when it will be removed, as in "(1 min); it is removed in 14 min"."""
     exit_problem: str
     lost_database: bool
     address: str
@@ -273,7 +283,7 @@ def peer_down(absence: Absence) -> Reason:
     if absence.lost_database:
         message += "; it has lost its database, and has asked to join again"
     if absence.address:
-        message += f"{CALLED_AT} {absence.address}"
+        message += f"{ADDRESS_PREFIX} {absence.address}"
     return PEER_DOWN(message)
 
 
@@ -283,7 +293,7 @@ def if_starting(absence: Absence) -> str:
 
 
 def removal_outlook(peer: str, outlook: str) -> str:
-    """Follows the message about a member's unusable disk."""
+    """Follows the message about a member's unusable disk. `outlook` is as in `Absence`."""
     return f"; {peer} is dead {outlook}"
 
 
@@ -309,7 +319,7 @@ ENCRYPTION_KEY = _code(
 )
 KEY_LOST_FOR_ALL: Final = "all_files"
 KEY_LOST_FOR_ENCRYPTED: Final = "encrypted_files"
-"""The `case` of a master key that no peer has, by what cannot be read."""
+"""Values of a fault's field `case`, which tells clients what cannot be read because no peer has the master key."""
 
 
 def key_problem(unreadable: str | None, missing_key: str | None) -> str:
@@ -335,9 +345,9 @@ def missing_key(
     return ENCRYPTION_KEY(f"{lacks}, so {effect}", case=KEY_LOST_FOR_ENCRYPTED)
 
 
-def supply_key(name: str, *, or_restore: bool, is_served: bool) -> Advice:
-    restore = [step("restore", otherwise="every copy of the master key is lost")] if or_restore else []
-    todo = advice(step("give_key", machine=name), *restore)
+def supply_key(name: str, *, offer_restore: bool, is_served: bool) -> Advice:
+    restore = [step("restore", otherwise="every copy of the master key is lost")] if offer_restore else []
+    todo = advice(step("give_key", machine=name), *restore)  # its sentence says to restart `atoll serve`
     return todo if is_served else todo | {"remedy": todo["remedy"].replace("`atoll serve`", "`atoll peer`")}
 
 
@@ -370,7 +380,7 @@ def disk_read_only(peer: str, cause: str) -> Reason:
 
 
 def served_disk_read_only(machine: str, path: str, hardware: str, cause: str) -> Reason:
-    message = f"{path} on {machine} is read-only" + (cause and f" ({cause})")
+    message = f"{path} on {machine} is read-only" + (f" ({cause})" if cause else "")
     return DISK_READ_ONLY(with_hardware(message, hardware))
 
 
@@ -480,7 +490,7 @@ def silent(peer: str) -> Reason:
     return SILENT(f"{peer} did not answer just now", node=peer)
 
 
-# --- restores and backups. `backups` has the messages for the many ways in which a backup fails.
+# --- restores and backups. The module `backups` words the messages. A backup's target is where it is stored.
 
 RESTORE_STOPPED = _code(
     "restore_stopped",
@@ -583,6 +593,7 @@ def cluster_key_not_replaced() -> Reason:
     )
 
 
+# In the next code, a target is a webhook that receives notifications.
 TARGET_REFUSING = _code(
     "target_refusing",
     "Test the webhook with `atoll target test`. Events wait for it for three days.",
@@ -750,7 +761,8 @@ def copies_waiting(copies: int, possible: int, steps_for_room: Sequence[Step] | 
     if steps_for_room is None:
         return COPIES_WAITING(message, remedy=f"Add a disk. Or free space, then `{command}`.")
     make_copies = step("run", purpose="make the missing copies, which fit now", command=command)
-    return COPIES_WAITING(message, **advice(*steps_for_room or [make_copies]))
+    steps = steps_for_room or [make_copies]
+    return COPIES_WAITING(message, **advice(*steps))
 
 
 NO_MACHINE_MAY_FAIL = _code(
@@ -800,7 +812,7 @@ NO_FAILURES_TOLERATED = _code(
     "no_failures_tolerated", "Do not stop any peer now. Start those that are down, or add peers."
 )
 MIRROR_COMPARING: Final = "comparing"
-"""The `case` of two mirrored disks that have yet to compare their data."""
+"""The value of a fault's field `case` for two mirrored disks that have yet to compare their data."""
 
 
 def no_failures_tolerated() -> Reason:
@@ -852,7 +864,7 @@ def databases_share_disk(machine: str, path: str, peers: int, marker_file: str) 
 def directories_share_disk(machine: str, paths: Sequence[str]) -> Reason:
     message = f"{names(paths)} on {machine} are on one disk; if it fails, objects can be lost"
     move = step("clone", machine=machine, path=paths[-1])
-    return NO_FAILURES_TOLERATED(message, **advice(move) | {"machine": machine})
+    return NO_FAILURES_TOLERATED(message, **advice(move)) | {"machine": machine}
 
 
 # --- work that Atoll does by itself
@@ -867,7 +879,7 @@ def ring_changing(partitions: int, queued: Sequence[str]) -> Reason:
     return RING_CHANGING(message)
 
 
-def waits_for(peers: str) -> str:
+def blocked_by(peers: str) -> str:
     """Follows the message about a change of the ring that cannot finish."""
     return f"; this waits for {peers}"
 
@@ -882,6 +894,7 @@ def chunks_moving(replicas: int) -> Reason:
 
 
 def coded_chunks_moving(most_partitions: int) -> Reason:
+    """`most_partitions` is the largest number of partitions that any one peer has still to fetch."""
     return CHUNKS_MOVING(
         f"new owners and holders still have to fetch chunks, each of up to {counted(most_partitions, 'partition')}"
     )
@@ -915,6 +928,7 @@ def checking_objects() -> Reason:
     return CATCHING_UP("after `atoll recover epoch` the peers check whether every object still has its bytes")
 
 
+# These two name their peer in `subject`. The API gives them no `node`, but the headline needs the name.
 CHUNKS_DAMAGED = _code("chunks_damaged", headline=_serious(140, "{disk} {has} damaged data"))
 ROWS_DAMAGED = _code("rows_damaged", headline=_serious(150, "{disk} {has} damaged metadata"))
 _FETCHED: Final = "; copies are fetched from the other peers"

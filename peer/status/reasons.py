@@ -1,7 +1,7 @@
 """The health rules that need only the peers' reports about themselves. `health_texts` has their wording.
 
-A **reason** makes the cluster degraded, because copies may be missing: a damaged database, a full disk. A **warning** is a
-fault that the other peers make up for, at the cost of time: a slow disk, a certificate that is about to expire. A bug in
+A **reason** makes the cluster degraded, because copies may be missing: a damaged database, a full disk. A **warning** needs
+attention, but costs no copies: a slow disk, a certificate that is about to expire. Both have the type `Reason`. A bug in
 the software is only a warning; if it makes copies go missing or requests fail, other rules report that.
 """
 
@@ -41,7 +41,8 @@ def reasons_of(reports: Iterable[Reported]) -> list[Reason]:
 def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
     reports = list(reports)
     warnings = _apply(PEER_WARNINGS, reports)
-    if any(report.get("old_seals") for _, report, _ in reports):
+    old_cluster_key_opens_secrets = any(report.get("old_seals") for _, report, _ in reports)
+    if old_cluster_key_opens_secrets:
         warnings.append(texts.cluster_key_not_replaced())
     return [
         *warnings,
@@ -107,7 +108,7 @@ def _certificate(peer: _Peer) -> Reason | None:
         warning = texts.certificate_unusable(peer.name, problem, last_day, has_expired=left_s <= 0)
     elif left_s <= 0:
         warning = texts.certificate_expired(peer.name, last_day)
-    elif address := certificate.get("lacks"):
+    elif address := certificate.get("lacks"):  # the machine has a new address, which it does not name
         warning = texts.certificate_lacks_address(peer.name, address)
     elif expires_soon(left_s, certificate.get("lifetime_s", math.inf)):
         warning = texts.certificate_expires(peer.name, last_day, left_s)
@@ -187,7 +188,7 @@ def read_only(report: Report) -> str:
 
 
 def lacks_master(report: Report) -> str:
-    """Why the peer cannot serve encrypted buckets; "" if it has the master keys that they need."""
+    """A text on which master key the peer lacks, or cannot read; "" if it has those that encrypted buckets need."""
     if not (keys := report.get("encryption")):
         return ""
     unreadable = None if keys.get("masters") else keys.get("problem")
@@ -195,21 +196,23 @@ def lacks_master(report: Report) -> str:
 
 
 def is_refused(certificate: Certificate | None) -> bool:
-    """Whether clients refuse a certificate: it has expired, or none of its names leads to its machine any more."""
+    """Whether clients refuse a certificate: it has expired, or names neither its machine's current address nor a host."""
     if not certificate:
         return False
     has_host_name = any(not is_address(name) and not is_loopback(name) for name in certificate["names"])
-    return certificate["expires_in_s"] <= 0 or ("lacks" in certificate and not has_host_name)
+    lacks_current_address = "lacks" in certificate
+    return certificate["expires_in_s"] <= 0 or (lacks_current_address and not has_host_name)
 
 
-def is_left_behind(names: Sequence[str], first: str, present: str) -> bool:
-    """Whether a certificate with these `names` was issued for an earlier address of a machine that is now at `present`.
+def is_left_behind(names: Sequence[str], original: str, current: str) -> bool:
+    """Whether a TLS certificate with these `names` was issued for an earlier address of its machine.
 
-    That is assumed if it names the machine's `first` address, or another one in the present subnet. Any other address
-    may be that of a NAT router, and still be right.
+    `original` is the address with which the machine joined, and `current` the one that it has now. A named address counts
+    as an earlier one if it is the original, or is in the current subnet. Any other may be that of a NAT router, and still
+    be right.
     """
-    if present in (first, *names) or not is_address(present):
+    if current in (original, *names) or not is_address(current):
         return False
-    subnet = ip_network((present, 64 if ":" in present else 24), strict=False)
+    subnet = ip_network((current, 64 if ":" in current else 24), strict=False)
     addresses = (name for name in names if is_address(name) and not is_loopback(name))
-    return any(address == first or ip_address(address) in subnet for address in addresses)
+    return any(address == original or ip_address(address) in subnet for address in addresses)

@@ -8,15 +8,24 @@ from peer.status import health_texts as texts
 from peer.status.members import Snapshot
 
 
-def unfinished(snapshot: Snapshot, *, is_running: bool) -> list[Reason]:
-    """The health rule for a restore that is running, or else for one that has stopped. Viewers see the result, so it
-    names no bucket."""
-    if (report := _report(snapshot)) is None or report["runs"] != is_running:
+def running_restore(snapshot: Snapshot) -> list[Reason]:
+    report = _report(snapshot)
+    return _fault(snapshot, report) if report and report["runs"] else []
+
+
+def stopped_restore(snapshot: Snapshot) -> list[Reason]:
+    report = _report(snapshot)
+    return _fault(snapshot, report) if report and not report["runs"] else []
+
+
+def _fault(snapshot: Snapshot, report: RestoreReport) -> list[Reason]:
+    """The health fault for an unfinished restore. It names no bucket, because users with few rights see it too."""
+    closed_count, is_running = report["closed"], report["runs"]
+    if closed_count == 0 and snapshot.backups:
+        # All buckets are open and a backup is configured: the operator has moved on. Without this way out, a restore
+        # whose source is gone would be reported forever.
         return []
-    # If the old backup is gone, the restore can never finish. Opening all buckets and adding a backup ends the warning.
-    if not report["closed"] and snapshot.backups:
-        return []
-    return [texts.unfinished_restore(report["percent"], report["closed"], is_running=is_running)]
+    return [texts.unfinished_restore(report["percent"], closed_count, is_running=is_running)]
 
 
 def closed_names(snapshot: Snapshot) -> str:
@@ -28,6 +37,7 @@ def closed_names(snapshot: Snapshot) -> str:
 
 
 def _report(snapshot: Snapshot) -> RestoreReport | None:
-    """Prefer a peer that sees the restore running: one that has just started has not seen a heartbeat of it yet."""
+    """The most telling of the peers' reports on the restore. A report that it runs wins, because a peer that has just
+    started has not received the restore's heartbeat yet."""
     reports = (snapshot.info(member.id).get("restore") for member in snapshot.answering)
     return max(filter(None, reports), key=lambda report: (report["runs"], report["closed"]), default=None)

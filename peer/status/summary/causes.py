@@ -1,4 +1,8 @@
-"""Names the cluster's faults in a few words each, for the title of `atoll status`: "/mnt/disk2 on nas-1 is full"."""
+"""Names the cluster's faults in a few words each, for the title of `atoll status`: "/mnt/disk2 on nas-1 is full".
+
+A fault has a health `code` and a `message`, and usually names its peer (`node`). The `Headline` of a code is a template for
+the phrase, with a rank. A peer's `zone` is its machine, and its `disk` is known if it runs under `atoll serve`.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.base.words import names
 from peer.status.health_texts import CODES, DISK_HANGING, Headline
-from peer.status.summary.facts import OF_DISKS
+from peer.status.summary.facts import UNUSABLE_DISK_CODES, disk_name, is_by_machine
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Reason
@@ -23,12 +27,12 @@ class Cause(NamedTuple):
 
 
 def causes(cluster: ClusterFacts, faults: Sequence[Reason], hangs: Sequence[Reason] = ()) -> list[Cause]:
-    """One cause for each health code, the worst first. `hangs` are the warnings about disks that do not answer at all."""
+    """One cause for each health code, the worst first. `hangs` are the warnings about disks that do not answer at all;
+    they form a cause of their own, apart from disks that are only slow."""
     groups: dict[tuple[str, Headline], list[Reason]] = {}
     for fault in faults:
-        groups.setdefault((fault["code"], DISK_HANGING if fault in hangs else _headline(fault)), []).append(
-            fault
-        )
+        headline = DISK_HANGING if fault in hangs else _headline(fault)
+        groups.setdefault((fault["code"], headline), []).append(fault)
     ranked = sorted(groups, key=lambda group: (not group[1].is_serious, group[1].rank))
     return [_cause(cluster, headline, groups[code, headline]) for code, headline in ranked]
 
@@ -44,47 +48,57 @@ def _cause(cluster: ClusterFacts, headline: Headline, faults: list[Reason]) -> C
     if not (template := headline.phrase):
         return Cause(beginning, explanation, headline.is_serious)
     peers = [peer for fault in faults for peer in _peers(cluster, fault)]
-    naming = disks if "{disk}" in template else hosts if "{machine}" in template else places
-    subjects = naming(cluster, peers)
+    if "{disk}" in template:
+        placeholder, subjects = "disk", disks(cluster, peers)
+    elif "{machine}" in template:
+        placeholder, subjects = "machine", machine_names(cluster, peers)
+    else:
+        placeholder, subjects = "place", places(cluster, peers)
     verbs = {"is": "are", "has": "have"} if len(subjects) > 1 else {"is": "is", "has": "has"}
-    phrase = template.format_map(dict.fromkeys(("place", "disk", "machine"), names(subjects)) | verbs)
+    phrase = template.format_map({placeholder: names(subjects), **verbs})
     return Cause(phrase, explanation if headline.explained else "", headline.is_serious)
 
 
 def _peers(cluster: ClusterFacts, fault: Reason) -> list[str]:
+    """The peers that a fault is about."""
     if "node" not in fault:
         return [subject_of(fault)]
-    if "machine" not in fault or fault["code"] in OF_DISKS:
-        return [fault["node"]]
-    return [node["name"] for node in cluster["nodes"] if node["zone"] == fault["machine"]] or [fault["node"]]
+    # A fault with `machine` stands for all peers there, unless it only says where an unusable disk is.
+    if "machine" in fault and fault["code"] not in UNUSABLE_DISK_CODES:
+        on_machine = [node["name"] for node in cluster["nodes"] if node["zone"] == fault["machine"]]
+        return on_machine or [fault["node"]]
+    return [fault["node"]]
 
 
 def subject_of(fault: Reason) -> str:
-    """The peer or disk that a fault without `node` is about. Older peers name it only at the start of the message."""
-    return fault.get("subject") or fault["message"].partition(": " if "machine" in fault else " ")[0]
+    """The peer or disk that a fault without `node` is about."""
+    if subject := fault.get("subject"):
+        return subject
+    # Older peers name it only in the message: "PATH on MACHINE: ..." for a disk, and otherwise "PEER has ...".
+    return fault["message"].partition(": " if "machine" in fault else " ")[0]
 
 
 def disks(cluster: ClusterFacts, peers: Collection[str]) -> list[str]:
     """Name these peers as "PATH on MACHINE" if they run under `atoll serve`."""
-    known = {
-        node["name"]: f"{node['disk']['path']} on {node['zone']}"
-        for node in cluster["nodes"]
-        if "disk" in node
-    }
+    known = {node["name"]: disk_name(node) for node in cluster["nodes"] if "disk" in node}
     return list(dict.fromkeys(known.get(peer, peer) for peer in peers))
 
 
-def hosts(cluster: ClusterFacts, peers: Collection[str]) -> list[str]:
+def machine_names(cluster: ClusterFacts, peers: Collection[str]) -> list[str]:
     """Name these peers by their machines if they run under `atoll serve`."""
     known = {node["name"]: node["zone"] for node in cluster["nodes"] if "disk" in node}
     return list(dict.fromkeys(known.get(peer, peer) for peer in peers))
 
 
 def places(cluster: ClusterFacts, peers: Collection[str]) -> list[str]:
-    """As `disks`, but name a machine if all its peers are among them."""
-    zones = {node["name"]: node["zone"] for node in cluster["nodes"] if "machines" in cluster}
-    complete = set(zones.values()) - {zone for peer, zone in zones.items() if peer not in peers}
-    return disks(cluster, [zones[peer] if zones.get(peer) in complete else peer for peer in peers])
+    """Name these peers as `disks` does, but name a machine instead if all its peers are among them."""
+    if not is_by_machine(cluster):
+        return disks(cluster, peers)
+    machine_of = {node["name"]: node["zone"] for node in cluster["nodes"]}
+    with_other_peers = {machine for peer, machine in machine_of.items() if peer not in peers}
+    whole_machines = set(machine_of.values()) - with_other_peers
+    subjects = [machine_of[peer] if machine_of.get(peer) in whole_machines else peer for peer in peers]
+    return disks(cluster, subjects)  # it leaves the names of machines as they are
 
 
 def one_of(machines: Sequence[str]) -> str:

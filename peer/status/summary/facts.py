@@ -1,4 +1,8 @@
-"""Reads from the answer to `GET /v1/cluster` the facts that several parts of the summary need."""
+"""Queries on the cluster's status document (`GET /v1/cluster`) that several parts of its summary need.
+
+The document lists the peers (`nodes`) and the faults, each with a health `code`. A fault is a *reason* if it makes the
+cluster degraded, and otherwise a *warning*. A peer's `zone` is its machine.
+"""
 
 from __future__ import annotations
 
@@ -10,20 +14,25 @@ from peer.status import node_status
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Node, Reason
 
-MOVING: Final = frozenset(
+MOVING_CODES: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
 )
 """The health codes of a cluster that is repairing or moving data by itself."""
 RESTORE_CODES: Final = frozenset({"restoring", "restore_stopped"})
-TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
-MARGIN_CODES: Final = TOO_FEW | {"no_machine_may_fail", "no_failures_tolerated"}
-OF_DISKS: Final = tuple(node_status.DISK_CODES.values())
-"""The health codes of disks that cannot be used."""
-NO_WRITES: Final = frozenset({"full", "read-only"})
+TOO_FEW_CODES: Final = frozenset({"too_few_peers", "seats_vacant"})
+LOW_TOLERANCE_CODES: Final = TOO_FEW_CODES | {"no_machine_may_fail", "no_failures_tolerated"}
+"""The health codes which say that too few failures are tolerated."""
+UNUSABLE_DISK_CODES: Final = tuple(node_status.DISK_CODES.values())
+NO_WRITE_FLAGS: Final = frozenset({"full", "read-only"})
 """The gossip flags of peers that accept no new data."""
 
 Refused = Literal["none", "chunks", "partitions", "all"]
 """Which writes fail because of full or read-only disks: "chunks" spares small objects, "partitions" hits only some keys."""
+
+
+def is_by_machine(cluster: ClusterFacts) -> bool:
+    """Whether status speaks of machines and their disks, rather than of single peers."""
+    return "machines" in cluster
 
 
 def faults(cluster: ClusterFacts) -> list[Reason]:
@@ -44,21 +53,23 @@ def unfinished_restore(cluster: ClusterFacts) -> Reason | None:
 
 
 def missing_key(cluster: ClusterFacts) -> Reason | None:
-    """The first fault about a master key that some bucket needs. Only these come with steps."""
+    """The first fault about a missing master key that some bucket needs. Unlike other faults with this code, such a
+    fault has `steps` for the operator."""
     return next(
         (fault for fault in faults(cluster) if fault["code"] == "encryption_key" and "steps" in fault), None
     )
 
 
 def is_offline(cluster: ClusterFacts) -> bool:
-    """Whether no partition answers. One that only lacks fragments still serves small objects."""
+    """Whether no request at all can be served."""
     partitions = cluster["partitions"]
+    # A partition that is unavailable only for lack of fragments keeps its majority, and still serves small objects.
     has_no_majority = not codes_of(cluster["reasons"]).isdisjoint(("no_quorum", "cut_off"))
     return partitions["unavailable"] == partitions["total"] and has_no_majority
 
 
-def is_margin_unknown(cluster: ClusterFacts) -> bool:
-    """Whether `tolerates` is 0 only because it is not known where all fragments are."""
+def is_tolerance_unknown(cluster: ClusterFacts) -> bool:
+    """Whether it is unknown how many peers may fail, because erasure-coded fragments may not be in their places."""
     return "coding" in cluster and cluster["coding"].get("survives_disks") is None
 
 
@@ -70,22 +81,29 @@ def is_down(node: Node) -> bool:
 
 
 def dead_machines(cluster: ClusterFacts) -> list[str]:
-    if "machines" not in cluster:
+    if not is_by_machine(cluster):
         return []
     return [machine["name"] for machine in cluster["machines"]["each"] if machine["down"]]
 
 
 def down_for_s(cluster: ClusterFacts) -> dict[str, float | None]:
-    """The dead machines and then the other disks or peers that are down, each with the seconds since its last contact.
-    While data is unavailable, suspects that do not answer count too, as they do for the verdict."""
+    """The dead machines and then the other disks or peers that are down, each with the seconds since its last contact."""
     machines, is_unavailable = dead_machines(cluster), cluster.get("verdict") == "unavailable"
     durations: dict[str, float | None] = dict.fromkeys(machines)
     for node in cluster["nodes"]:
+        # A suspect whose copies do not count (it is not `whole`) may be what makes the cluster unavailable.
         if is_down(node) or (is_unavailable and node["state"] == "suspect" and not node.get("whole")):
-            name = f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
-            name = node["zone"] if node.get("zone") in machines else name
-            durations[name] = min(filter(None, (durations.get(name), node.get("last_heard_s"))), default=None)
+            name = node["zone"] if node.get("zone") in machines else disk_name(node)
+            known_s = [seconds for seconds in (durations.get(name), node.get("last_heard_s")) if seconds]
+            durations[name] = min(
+                known_s, default=None
+            )  # for a machine, the latest contact with any of its peers
     return durations
+
+
+def disk_name(node: Node) -> str:
+    """As in "/mnt/disk2 on nas-1"; the peer's name if its disk is not known."""
+    return f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
 
 
 def down_names(cluster: ClusterFacts) -> list[str]:
@@ -102,7 +120,9 @@ def may_be_starting(cluster: ClusterFacts) -> bool:
 
 def removable(reasons: list[Reason]) -> bool:
     """Whether the cluster can go on without each peer or machine that is down."""
-    absences = (reason for reason in reasons if reason["code"] in ("peer_down", "rolled_back", *OF_DISKS))
+    absences = (
+        reason for reason in reasons if reason["code"] in ("peer_down", "rolled_back", *UNUSABLE_DISK_CODES)
+    )
     return all(reason.get("removable") for reason in absences)
 
 
@@ -110,7 +130,7 @@ def removable(reasons: list[Reason]) -> bool:
 
 
 def unwritable_peers(cluster: ClusterFacts) -> list[str]:
-    return [node["name"] for node in cluster["nodes"] if NO_WRITES.intersection(node["flags"])]
+    return [node["name"] for node in cluster["nodes"] if NO_WRITE_FLAGS.intersection(node["flags"])]
 
 
 def spare_for_writes(cluster: ClusterFacts) -> int:
@@ -118,6 +138,7 @@ def spare_for_writes(cluster: ClusterFacts) -> int:
 
     A write needs a majority of its owners. This assumes the worst case, in which one partition has all the owners that
     are down or unwritable. With too few peers, a partition has fewer owners than `replicas`.
+    Use it only if the cluster is not shown by machine, so that `down_names` are the names of peers.
     """
     owners = {node["name"] for node in cluster["nodes"] if node["ring"] != "drained"}
     failed = owners.intersection((*unwritable_peers(cluster), *down_names(cluster)))
@@ -125,7 +146,7 @@ def spare_for_writes(cluster: ClusterFacts) -> int:
 
 
 def stoppable_machines(cluster: ClusterFacts) -> list[str]:
-    """The running machines with data of which any one may be stopped."""
+    """The running machines that hold data and may be stopped, though only one at a time."""
     owning = {node["zone"] for node in cluster["nodes"] if node["partitions"]}
     return [
         machine["name"]
@@ -134,11 +155,17 @@ def stoppable_machines(cluster: ClusterFacts) -> list[str]:
     ]
 
 
-def trusted_peers(cluster: ClusterFacts) -> list[str] | None:
-    """The running peers whose TLS certificate clients accept; None if that is all of them."""
-    running = [node for node in cluster["nodes"] if not is_down(node)]
-    refused = {
+def split_by_certificate(cluster: ClusterFacts) -> tuple[list[str], list[str]]:
+    """The running peers whose TLS certificate clients accept, and those whose certificate they refuse."""
+    subjects = {
         fault.get("machine", fault.get("node", "")) for fault in faults(cluster) if fault.get("refused")
     }
-    trusted = [node["name"] for node in running if refused.isdisjoint((node["name"], node.get("zone")))]
-    return trusted if len(trusted) < len(running) else None
+    trusted, untrusted = list[str](), list[str]()
+    for node in cluster["nodes"]:
+        if is_down(node):
+            continue
+        if node["name"] in subjects or node.get("zone") in subjects:
+            untrusted.append(node["name"])
+        else:
+            trusted.append(node["name"])
+    return trusted, untrusted

@@ -1,7 +1,9 @@
 """Answers the four questions of `atoll status`: whether people can work, whether anything is lost, whether something
 else may fail, and when repair is done.
 
-Each function tests its cases from the worst to the best, and the first that applies is the answer.
+Each function tests its cases from the worst to the best, and the first that applies is the answer. The input is the
+cluster's status document, whose faults are `reasons` if they make the cluster degraded, and otherwise `warnings`. A peer is
+`whole` if it is known to have all its copies, and its `zone` is its machine.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from peer.base.words import counted, names, with_verb
 from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MIRROR_COMPARING
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
-from peer.status.summary.causes import disks, hosts, one_of, places, subject_of
+from peer.status.summary.causes import disks, machine_names, one_of, places, subject_of
 from peer.status.summary.facts import Refused, codes_of
 
 if TYPE_CHECKING:
@@ -28,7 +30,7 @@ NEED_NO_REPAIR: Final = facts.RESTORE_CODES | {"requests_failing", "encryption_k
 
 def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused) -> list[Answer]:
     """`hangs` are the warnings about disks that do not answer at all."""
-    may_fail = "May a machine fail?" if "machines" in cluster else "May another peer fail?"
+    may_fail = "May a machine fail?" if facts.is_by_machine(cluster) else "May another peer fail?"
     replies = {
         "Can people work?": _can_work(cluster, refused, hangs),
         "Is anything lost?": _is_lost(cluster),
@@ -45,25 +47,32 @@ def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused)
 
 
 def _can_work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Reply:
-    trusted = facts.trusted_peers(cluster)
-    if trusted == []:
+    trusted, untrusted = facts.split_by_certificate(
+        cluster
+    )  # peers, by whether clients accept their certificate
+    if untrusted and not trusted:
         return "No", "clients refuse the certificate", URGENT
     if cluster["partitions"]["unavailable"]:
         if facts.is_offline(cluster):
             return "No", "no file can be reached", URGENT
         return "Partly", "some files cannot be reached", URGENT
     if key := facts.missing_key(cluster):
-        return "No" if key.get("case") == KEY_LOST_FOR_ALL else "Partly", key["message"], URGENT
+        answer = "No" if key.get("case") == KEY_LOST_FOR_ALL else "Partly"
+        return answer, key["message"], URGENT
     if cut_off := facts.message_of(cluster, "cut_off"):
         return "Partly", cut_off, URGENT
     if refused != "none":
         return _writes_fail(cluster, refused, hangs)
     if failing := [reason["node"] for reason in cluster["reasons"] if reason["code"] == "requests_failing"]:
-        return "Partly", f"requests keep failing because of {names(hosts(cluster, failing))}", URGENT
+        return "Partly", f"requests keep failing because of {names(machine_names(cluster, failing))}", URGENT
     if restore := facts.unfinished_restore(cluster):
         return "Partly", restore["message"], CAUTION
-    if trusted:
-        return "Partly", f"clients accept only the certificate of {names(hosts(cluster, trusted))}", CAUTION
+    if untrusted:
+        return (
+            "Partly",
+            f"clients accept only the certificate of {names(machine_names(cluster, trusted))}",
+            CAUTION,
+        )
     return "Yes", "files can be read and written", FINE
 
 
@@ -104,7 +113,7 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         return "Not known", "Atoll checks whether all files are complete", CAUTION
     if (key := facts.missing_key(cluster)) and key.get("case") in (KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED):
         return "Not known", "nothing is, if you still have the master key", CAUTION
-    if facts.is_margin_unknown(cluster) and facts.down_names(cluster):
+    if facts.is_tolerance_unknown(cluster) and facts.down_names(cluster):
         return "Not known", "some fragments may be only on disks that do not answer", CAUTION
     if "coding" not in cluster and (lacking := redundancy["lacking"]):
         total = redundancy["objects"]
@@ -114,15 +123,13 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
 
 
 def _copies_left(cluster: ClusterFacts) -> str:
-    """Two copies are promised only if a single peer or machine may lack any."""
+    """Say what is left of the files that lack a copy. Two of three are left if only one peer or machine lacks any."""
     incomplete = [node["name"] for node in cluster["nodes"] if not node.get("whole")]
-    is_one_place = len(incomplete) == 1 or places(cluster, incomplete) == facts.down_names(cluster)[:1]
-    if (
-        incomplete
-        and is_one_place
-        and cluster["replicas"] == 3
-        and not facts.message_of(cluster, "too_few_peers")
-    ):
+    is_one_peer = len(incomplete) == 1
+    incomplete_places = places(cluster, incomplete)  # a machine's name stands for all its peers
+    is_one_dead_machine = len(incomplete_places) == 1 and incomplete_places == facts.down_names(cluster)[:1]
+    usually_three = cluster["replicas"] == 3 and not facts.message_of(cluster, "too_few_peers")
+    if usually_three and (is_one_peer or is_one_dead_machine):
         return "two of their three copies"
     return "a copy missing, but can be read"
 
@@ -142,23 +149,29 @@ def _damaged_objects(cluster: ClusterFacts) -> str:
 def _may_fail(cluster: ClusterFacts) -> Reply:
     if facts.missing_key(cluster) and not _has_spare_key_holder(cluster):
         return "Not now", "the master key is missing", URGENT
-    if (trusted := facts.trusted_peers(cluster)) is not None and len(hosts(cluster, trusted)) < 2:
+    trusted, untrusted = facts.split_by_certificate(cluster)
+    if untrusted and len(machine_names(cluster, trusted)) < 2:
         return "Not now", "clients would find no valid certificate", URGENT
-    # While fragments are not counted, only a warning or an outage tells that nothing may fail.
+    # While fragments may be out of place, the number of tolerated failures is unknown. A warning or an outage still
+    # makes the answer a definite no, which the functions below give.
     is_warned = codes_of(cluster["warnings"]) & {"no_failures_tolerated", "no_machine_may_fail"}
-    if facts.is_margin_unknown(cluster) and not (is_warned or cluster["partitions"]["unavailable"]):
+    if facts.is_tolerance_unknown(cluster) and not (is_warned or cluster["partitions"]["unavailable"]):
         if "fragments_moving" in codes_of(cluster["reasons"]):
             return "Not known", "until all fragments are in their places", CAUTION
         return "Not known", "until Atoll has compared the fragments", CAUTION
-    return (
-        _may_machine_fail(cluster, cluster["machines"]) if "machines" in cluster else _may_peer_fail(cluster)
-    )
+    if facts.is_by_machine(cluster):
+        return _may_machine_fail(cluster, cluster["machines"])
+    return _may_peer_fail(cluster)
 
 
 def _has_spare_key_holder(cluster: ClusterFacts) -> bool:
-    if "machines" in cluster:
-        return bool(cluster["machines"]["tolerates"])
-    return not facts.message_of(cluster, "encryption_key")  # it is only a warning while some peer has the key
+    """Whether a failure may be tolerable although some peers lack the master key."""
+    if facts.is_by_machine(cluster):
+        return bool(cluster["machines"]["tolerates"])  # that number already leaves one machine with the key
+    no_peer_has_key = bool(
+        facts.message_of(cluster, "encryption_key")
+    )  # otherwise the fault is only a warning
+    return not no_peer_has_key
 
 
 def _yes(cluster: ClusterFacts, failures: int, remark: str = "") -> Reply:
@@ -185,10 +198,11 @@ def _may_peer_fail(cluster: ClusterFacts) -> Reply:
 
 def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
     """The answer is yes only if that holds for every machine."""
-    tolerates = min(machines["tolerates"], machines["tolerates_writing"])
-    if tolerates > 0 and all(machine["may_fail"] for machine in machines["each"]):
-        return _yes(cluster, tolerates)
-    if machines["tolerates"]:
+    spare_for_reads = machines["tolerates"]
+    spare_for_both = min(spare_for_reads, machines["tolerates_writing"])
+    if spare_for_both > 0 and all(machine["may_fail"] for machine in machines["each"]):
+        return _yes(cluster, spare_for_both)
+    if spare_for_reads:
         return "No, writes would fail", _disks_take(cluster, "no writes"), CAUTION
     if cluster["partitions"]["unavailable"]:
         return "No", "some data is unavailable already", URGENT
@@ -198,7 +212,8 @@ def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
     exception = f"; only {stoppable} may be stopped" if stoppable else ""
     if link_down := facts.message_of(cluster, "link_down"):
         return "Not now", f"{link_down}{exception}", URGENT
-    if cluster["tolerates"] and all(node["whole"] for node in owners):
+    spare_disks = cluster["tolerates"]
+    if spare_disks and all(node["whole"] for node in owners):
         return _only_a_disk_may_fail(cluster, owning_machines, stoppable)
     if min(cluster["replicas"], len(owners)) < 3:
         by_disks = {
@@ -221,7 +236,8 @@ def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable
     if stoppable:
         because += f"; only {stoppable} may fail"
     spare_disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
-    return "No" if facts.unwritable_peers(cluster) else f"No, but {spare_disks} may", because, CAUTION
+    answer = "No" if facts.unwritable_peers(cluster) else f"No, but {spare_disks} may"
+    return answer, because, CAUTION
 
 
 # --- When is repair done?
@@ -241,7 +257,9 @@ def _repair_done(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Reply:
         return f"In {rounded_duration(redundancy['left_s'])}", repair_text(cluster) + throttled, CAUTION
     if event := _awaited_event(cluster, throttled):
         return "Not yet", f"when {event}", CAUTION
-    return "Not yet", repair_text(cluster) + throttled if limit else "Atoll is comparing the copies", CAUTION
+    if limit:
+        return "Not yet", repair_text(cluster) + throttled, CAUTION
+    return "Not yet", "Atoll is comparing the copies", CAUTION
 
 
 def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
@@ -250,7 +268,9 @@ def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
         return "the damaged objects are restored, replaced or deleted"
     if facts.message_of(cluster, "link_down"):
         return "the network is repaired"
-    if facts.down_names(cluster):
+    if facts.down_names(
+        cluster
+    ):  # their removal may have an estimated time; if not, `_awaited_event` names them
         return ""
     if hangs:
         are_leaving = all(warning["node"] in cluster.get("leaving", ()) for warning in hangs)
@@ -271,8 +291,10 @@ def _awaited_event(cluster: ClusterFacts, throttled: str) -> str:
     for peers, verb in ((cluster.get("leaving"), "left"), (cluster.get("joining"), "joined")):
         if peers:
             return f"{with_verb(disks(cluster, peers), 'has', 'have')} {verb}{throttled}"
-    if codes & facts.TOO_FEW:
-        unusable = [subject_of(reason) for reason in cluster["reasons"] if reason["code"] in facts.OF_DISKS]
+    if codes & facts.TOO_FEW_CODES:
+        unusable = [
+            subject_of(reason) for reason in cluster["reasons"] if reason["code"] in facts.UNUSABLE_DISK_CODES
+        ]
         return f"{with_verb(unusable)} back or replaced" if unusable else "there are more disks"
     return f"all fragments are in their places{throttled}" if "fragments_moving" in codes else ""
 

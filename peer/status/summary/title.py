@@ -1,4 +1,8 @@
-"""Chooses the title of `atoll status`, such as "Working, but nas-2 is down", and writes the sentences below it."""
+"""Chooses the title of `atoll status`, such as "Working, but nas-2 is down", and writes the sentences below it.
+
+The input is the cluster's status document. Its faults are in two lists: `reasons` make the cluster degraded, and
+`warnings` do not. A `Cause` sums up the faults of one health code in a phrase, and is either serious or minor.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +14,16 @@ from peer.base.words import with_verb
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
 from peer.status.summary.causes import Cause, causes, disks
-from peer.status.summary.facts import MOVING, OF_DISKS, TOO_FEW, Refused, codes_of
+from peer.status.summary.facts import MOVING_CODES, TOO_FEW_CODES, UNUSABLE_DISK_CODES, Refused, codes_of
 from peer.status.summary.questions import pieces_text, repair_text, rounded_duration
 from peer.status.summary.todo import can_wait
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Reason, Severity
 
-NO_CAUSES: Final = (
-    MOVING
-    | facts.MARGIN_CODES
+CODES_WITHOUT_CAUSE: Final = (
+    MOVING_CODES
+    | facts.LOW_TOLERANCE_CODES
     | facts.RESTORE_CODES
     | {"no_quorum", "fragments_unreadable", "cut_off", "objects_damaged", "leaving", "copies_waiting"}
 )
@@ -58,7 +62,8 @@ def title_of(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused, *
 def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
     if cluster["partitions"]["unavailable"]:
         return "Storage is offline" if facts.is_offline(cluster) else "Storage is partly offline"
-    if facts.trusted_peers(cluster) == []:
+    with_good_certificate, with_refused_certificate = facts.split_by_certificate(cluster)
+    if with_refused_certificate and not with_good_certificate:
         return "Clients cannot connect"
     if facts.missing_key(cluster):
         return "Encrypted files cannot be read"
@@ -76,11 +81,9 @@ def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
         return (
             Title("Restoring from a backup", CAUTION) if is_running else Title("Not all is restored", URGENT)
         )
-    if (
-        "peer_down" in codes
-        and facts.down_names(cluster)
-        and ("machines" not in cluster or facts.may_be_starting(cluster))
-    ):
+    # Machines and disks that are known to be down are named, by the cause below. Other peers are only counted.
+    only_count = not facts.is_by_machine(cluster) or facts.may_be_starting(cluster)
+    if "peer_down" in codes and facts.down_names(cluster) and only_count:
         return _working(f"with {_count_down(cluster)} {_down_text(cluster)}")
     if worst := leading_causes(cluster, hangs):
         return _working_but(worst[0].phrase, worst[0])
@@ -90,13 +93,13 @@ def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
 def _for_changes(cluster: ClusterFacts) -> Title | None:
     """The title while the cluster grows, shrinks or repairs itself."""
     codes = codes_of(cluster["reasons"])
-    if codes <= {*MOVING, *TOO_FEW, "leaving"}:
+    if codes <= {*MOVING_CODES, *TOO_FEW_CODES, "leaving"}:
         if leaving := cluster.get("leaving"):
             return _working(f"while {with_verb(disks(cluster, leaving), 'leaves', 'leave')}")
         if joining := cluster.get("joining"):
             remark = f"while {with_verb(disks(cluster, joining), 'joins', 'join')}"
             return Title(f"Starting, {remark}", CAUTION) if "too_few_peers" in codes else _working(remark)
-    if codes & TOO_FEW:
+    if codes & TOO_FEW_CODES:
         return _working(f"with too few {_noun(cluster)}s")
     return _working(f"while {repair_text(cluster)}") if cluster["verdict"] != "healthy" else None
 
@@ -106,14 +109,16 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
     if "no_machine_may_fail" in codes:
         return _working_but("no machine may fail")
     if (
-        "machines" in cluster
+        facts.is_by_machine(cluster)
         and cluster["replicas"] < 3
         and codes - {"copies_waiting"} == {"no_failures_tolerated"}
     ):
         return _working(f"with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything")
     if "copies_waiting" in codes:
         return _working("with too little room for all copies")
-    if codes:
+    if (
+        codes
+    ):  # warnings with a cause had their title earlier, so what remains is that no failure is tolerated
         return _working_but(f"no {_noun(cluster)} may fail")
     if "room" in cluster and "remedy" in cluster["room"]:
         filling = [
@@ -124,12 +129,13 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
 
 
 def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
-    """The serious causes, the worst first. Without any, the minor ones; warnings only if there is no reason at all."""
-    reasons = [reason for reason in cluster["reasons"] if reason["code"] not in NO_CAUSES]
+    """The causes worth naming, the worst first: the serious ones among all faults. If none is serious, the minor ones of
+    the `reasons` list, or of the `warnings` if that list is empty."""
+    reasons = [reason for reason in cluster["reasons"] if reason["code"] not in CODES_WITHOUT_CAUSE]
     warnings = [
         warning
         for warning in cluster["warnings"]
-        if warning["code"] not in NO_CAUSES
+        if warning["code"] not in CODES_WITHOUT_CAUSE
         and not (warning["code"] == "backup_failing" and can_wait(cluster, warning))
     ]
     serious = [cause for cause in causes(cluster, reasons + warnings, hangs) if cause.is_serious]
@@ -137,38 +143,42 @@ def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[
 
 
 def subtitle_of(cluster: ClusterFacts, title: Title, effect_on_work: str, hangs: Sequence[Reason]) -> str:
-    """The causes that the title does not name, and what they mean for clients."""
+    """The sentences below the title: the causes that it does not name, and what they mean for clients."""
     down, worst = facts.down_names(cluster), leading_causes(cluster, hangs)[:3]
-    clauses = [cause.explanation if cause == title.cause else str(cause) for cause in worst]
-    if (
-        down
-        and not title.names_problem
-        and codes_of(cluster["reasons"]).isdisjoint(("rolled_back", *OF_DISKS))
-    ):
-        clauses = _down_clauses(cluster, worst)
+    about_causes = _cause_clauses(cluster, title, worst)
     if cluster["partitions"]["unavailable"]:
-        clauses.append(f"too few {pieces_text(cluster)} are left to answer")
+        clauses = [*about_causes, f"too few {pieces_text(cluster)} are left to answer"]
     elif damaged := facts.message_of(cluster, "objects_damaged"):
-        clauses.insert(0, damaged.partition(":")[0])
+        how_many, _, _explanation = damaged.partition(":")  # "3 objects cannot be read: ..."
+        clauses = [how_many, *about_causes]
     elif restore := facts.unfinished_restore(cluster):
-        clauses.insert(0, restore["message"])
+        clauses = [restore["message"], *about_causes]
     elif down and title.says_working:
-        clauses.append(f"clients are served by {_the_others(cluster)}")
-    elif not any(clauses):
+        clauses = [*about_causes, f"clients are served by {_the_others(cluster)}"]
+    elif any(about_causes):
+        clauses = about_causes
+    else:
         clauses = [effect_on_work if worst or cluster["reasons"] else _redundancy_text(cluster)]
     return " ".join(as_sentence(cluster, clause) for clause in clauses if clause)
 
 
+def _cause_clauses(cluster: ClusterFacts, title: Title, worst: list[Cause]) -> list[str]:
+    """One clause for each cause. Of the cause that the title names, only the explanation is left, which may be empty."""
+    is_absence_explained = not codes_of(cluster["reasons"]).isdisjoint(("rolled_back", *UNUSABLE_DISK_CODES))
+    if facts.down_names(cluster) and not title.names_problem and not is_absence_explained:
+        return _down_clauses(cluster, worst)
+    return [cause.explanation if cause == title.cause else str(cause) for cause in worst]
+
+
 def _down_clauses(cluster: ClusterFacts, worst: list[Cause]) -> list[str]:
-    """Name all that is down, during an outage with the duration, and then the other serious causes."""
+    """One clause that names everything that is down, followed by the other serious causes."""
     subjects = []
     for name, seconds in facts.down_for_s(cluster).items():
-        if seconds and cluster["partitions"]["unavailable"]:
+        if seconds and cluster["partitions"]["unavailable"]:  # during an outage, also say for how long
             name += f" (for {rounded_duration(seconds) if seconds >= 10 else f'{seconds:.0f} s'})"
         subjects.append(name)
-    others = (
-        worst[1:] if "peer_down" in codes_of(cluster["reasons"]) else worst
-    )  # that cause always ranks first
+    # The cause for peers that are down always ranks first, and the first clause replaces it.
+    others = worst[1:] if "peer_down" in codes_of(cluster["reasons"]) else worst
     return [
         f"{with_verb(subjects)} {_down_text(cluster)}",
         *(str(cause) for cause in others if cause.is_serious),
@@ -176,7 +186,7 @@ def _down_clauses(cluster: ClusterFacts, worst: list[Cause]) -> list[str]:
 
 
 def _noun(cluster: ClusterFacts) -> str:
-    return "disk" if "machines" in cluster else "peer"
+    return "disk" if facts.is_by_machine(cluster) else "peer"
 
 
 def _down_text(cluster: ClusterFacts) -> str:
@@ -194,7 +204,7 @@ def _count_down(cluster: ClusterFacts) -> str:
 
 def _the_others(cluster: ClusterFacts) -> str:
     down = len(facts.down_names(cluster))
-    if "machines" in cluster:
+    if facts.is_by_machine(cluster):
         return "the others" if len(facts.dead_machines(cluster)) == down else "the other disks"
     running = len(cluster["nodes"]) - down
     return "the other one" if running == 1 else f"the other {running:,}"
@@ -204,7 +214,7 @@ def _redundancy_text(cluster: ClusterFacts) -> str:
     """How safe the data is in a cluster that has no fault."""
     if cluster["warnings"]:
         return cluster["warnings"][0]["message"]
-    is_one_machine = "machines" in cluster and len(cluster["machines"]["each"]) == 1
+    is_one_machine = facts.is_by_machine(cluster) and len(cluster["machines"]["each"]) == 1
     return cluster["redundancy"]["message"].rstrip(".") + (", all on one machine" if is_one_machine else "")
 
 

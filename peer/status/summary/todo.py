@@ -1,4 +1,10 @@
-"""Turns the cluster's reasons and warnings into the list of what an operator should do, the most urgent first."""
+"""Turns the cluster's faults into the list of what an operator should do, the most urgent first.
+
+A fault is a *reason* if it makes the cluster degraded, and otherwise a *warning*. Its health `code` has a usual remedy in
+REMEDIES, which is ordered by urgency; codes that heal by themselves are not in it. A fault may bring its own `remedy` text.
+If it also has `steps`, the same remedy as a list of actions, that remedy was worked out for the cluster's present state,
+so it is trusted to replace the remedies of faults that follow from it.
+"""
 
 from __future__ import annotations
 
@@ -6,17 +12,17 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.words import with_verb
-from peer.status.health_texts import CALLED_AT, REMEDIES, remedy
+from peer.status.health_texts import ADDRESS_PREFIX, REMEDIES, remedy
 from peer.status.summary import facts
-from peer.status.summary.causes import causes, disks, hosts, one_of
-from peer.status.summary.facts import MARGIN_CODES, OF_DISKS, codes_of
+from peer.status.summary.causes import causes, disks, machine_names, one_of
+from peer.status.summary.facts import LOW_TOLERANCE_CODES, UNUSABLE_DISK_CODES, codes_of
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Reason, Remedy
 
 PAUSED: Final = "Repair is paused: atoll repair resume"
 BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
-NEED_A_MAJORITY: Final = MARGIN_CODES | {
+NEED_A_MAJORITY: Final = LOW_TOLERANCE_CODES | {
     "objects_damaged",
     "rolled_back",
     "leaving",
@@ -26,26 +32,39 @@ NEED_A_MAJORITY: Final = MARGIN_CODES | {
     "not_ready",
 }
 """The health codes whose remedies cannot be carried out while data is unavailable."""
+ROOT_CAUSES: Final = ("peer_down", "disk_read_only", "disk_slow", "encryption_key", *UNUSABLE_DISK_CODES)
+"""The health codes of faults that can lower the tolerance of failures, or stop a backup."""
 
 
 def advice_lines(
     cluster: ClusterFacts, todo: list[Remedy], paused: bool, hangs: Sequence[Reason]
 ) -> list[str]:
-    """The remedies as sentences. If no reason needs the operator, the first says so."""
+    """The remedies as lines to show. If the cluster is degraded but needs no help, the first line says to wait.
+
+    `paused` says that an operator has paused repair. `hangs` are the warnings about disks that do not answer at all.
+    """
     lines = list(dict.fromkeys(entry["remedy"] for entry in todo))
-    if "room" in cluster and (for_room := cluster["room"].get("remedy")) and for_room not in lines:
-        lines.append(for_room)
+    if "room" in cluster and (for_space := cluster["room"].get("remedy")) and for_space not in lines:
+        lines.append(for_space)
     if paused:
         return [*lines, PAUSED]
-    reasons_need_action = not codes_of(cluster["reasons"]).isdisjoint(entry["code"] for entry in todo)
-    if hangs or not cluster["reasons"] or reasons_need_action:
-        return lines
-    has_serious_warning = any(cause.is_serious for cause in causes(cluster, cluster["warnings"]))
-    return lines if has_serious_warning else [BY_ITSELF, *lines]
+    return [BY_ITSELF, *lines] if _heals_by_itself(cluster, todo, hangs) else lines
+
+
+def _heals_by_itself(cluster: ClusterFacts, todo: list[Remedy], hangs: Sequence[Reason]) -> bool:
+    if not cluster["reasons"]:  # there is nothing to heal
+        return False
+    if hangs:  # repair cannot finish while a disk hangs
+        return False
+    if codes_of(cluster["reasons"]) & {entry["code"] for entry in todo}:  # some reason needs the operator
+        return False
+    # Advice to wait would play down a serious warning.
+    return not any(cause.is_serious for cause in causes(cluster, cluster["warnings"]))
 
 
 def remedies(cluster: ClusterFacts) -> list[Remedy]:
-    """One entry for the faults that share a code and a remedy. Entries with the same steps are merged, too."""
+    """One entry for each group of faults that share a code and a remedy. A remedy with steps appears only once, even if
+    faults with different codes share it."""
     groups: dict[tuple[str, str], list[Reason]] = {}
     for fault in facts.faults(cluster):
         if fault["code"] in REMEDIES and not can_wait(cluster, fault):
@@ -53,10 +72,8 @@ def remedies(cluster: ClusterFacts) -> list[Remedy]:
     entries: list[Remedy] = []
     for group in sorted(groups.values(), key=lambda group: _urgency(cluster, group[0])):
         entry = _entry(cluster, group)
-        with_same_steps = (
-            other for other in entries if "steps" in other and other["remedy"] == entry["remedy"]
-        )
-        if "steps" in entry and (earlier := next(with_same_steps, None)):
+        duplicates = (other for other in entries if "steps" in other and other["remedy"] == entry["remedy"])
+        if "steps" in entry and (earlier := next(duplicates, None)):
             earlier["nodes"] = list(dict.fromkeys(earlier["nodes"] + entry["nodes"]))
         else:
             entries.append(entry)
@@ -64,9 +81,11 @@ def remedies(cluster: ClusterFacts) -> list[Remedy]:
 
 
 def _urgency(cluster: ClusterFacts, fault: Reason) -> float:
-    """Lower is more urgent. An unusable disk that the ring does not need comes after all faults that cost copies."""
+    """The position of a fault's remedy in the list; lower is more urgent."""
     order = list(REMEDIES)
-    if fault["code"] in OF_DISKS and fault not in cluster["reasons"]:
+    if fault["code"] in UNUSABLE_DISK_CODES and fault not in cluster["reasons"]:
+        # As a mere warning, it is about a disk that the ring does not need. That is no emergency, so it goes near the
+        # end, just before the advice to add machines.
         return order.index("no_machine_may_fail") - 0.5
     return order.index(fault["code"])
 
@@ -77,7 +96,7 @@ def _entry(cluster: ClusterFacts, group: list[Reason]) -> Remedy:
     entry: Remedy = {
         "code": first["code"],
         "nodes": list(dict.fromkeys(fault["node"] for fault in about_peers)),
-        "why": first["message"].partition(CALLED_AT)[0],
+        "why": first["message"].partition(ADDRESS_PREFIX)[0],  # without a dead peer's last address
         "remedy": first.get("remedy") or _usual_remedy(cluster, first["code"], subjects),
     }
     if "steps" in first:
@@ -90,42 +109,53 @@ def _entry(cluster: ClusterFacts, group: list[Reason]) -> Remedy:
 
 
 def can_wait(cluster: ClusterFacts, fault: Reason) -> bool:
-    """Whether a fault's remedy is left out, because the steps for another fault cure it, or must come first."""
-    with_steps = {other["code"] for other in facts.faults(cluster) if "steps" in other}
+    """Whether a fault's remedy is left out for now, because the steps for another fault come first, or will cure it."""
+    codes_with_steps = {other["code"] for other in facts.faults(cluster) if "steps" in other}
     code = fault["code"]
-    if with_steps & {"no_quorum", "fragments_unreadable"}:
-        needs_deletions = code == "disk_full" and "steps" not in fault
-        is_spare_disk = code in OF_DISKS and "node" not in fault
-        return needs_deletions or is_spare_disk or code in NEED_A_MAJORITY
-    if code == "backup_held":  # until the check ends, it is not known what must be restored
+    if codes_with_steps & {"no_quorum", "fragments_unreadable"}:
+        return _must_wait_until_available(fault)
+    if code == "backup_held":  # what must be restored is not known until the check for lost objects ends
         return "losses" in cluster and cluster["losses"]["checking"]
-    waits_for_peers = (
-        code == "backup_failing" and "steps" in fault and fault["steps"][0]["do"] in ("wait", "start")
-    )
-    root_causes = ("peer_down", "disk_read_only", "disk_slow", "encryption_key", *OF_DISKS)
-    return (waits_for_peers or code in MARGIN_CODES) and not with_steps.isdisjoint(root_causes)
+    first_action = fault["steps"][0]["do"] if code == "backup_failing" and "steps" in fault else None
+    backup_waits_for_peers = first_action in ("wait", "start")
+    is_consequence = backup_waits_for_peers or code in LOW_TOLERANCE_CODES
+    return is_consequence and not codes_with_steps.isdisjoint(ROOT_CAUSES)
+
+
+def _must_wait_until_available(fault: Reason) -> bool:
+    """Whether a fault's remedy is impossible or beside the point while data is unavailable."""
+    code = fault["code"]
+    if code == "disk_full":
+        return (
+            "steps" not in fault
+        )  # its usual remedy is to delete objects or add a disk, which needs a majority
+    if code in UNUSABLE_DISK_CODES:
+        return "node" not in fault  # no peer belongs to this disk, so it cannot bring data back
+    return code in NEED_A_MAJORITY
 
 
 def _usual_remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
-    """The code's remedy, unless that would advise starting peers that may be running already."""
+    """The remedy for a fault that brings none of its own. Two codes have variants that fit the situation better."""
     if code == "peer_down" and facts.may_be_starting(cluster):
         return f"Wait if {with_verb(peers)} starting; otherwise start {'it' if len(peers) == 1 else 'them'}."
     if code == "no_failures_tolerated" and (caution := _stop_nothing(cluster)):
         return caution
     is_about_disks = code.startswith("disk_") or code in ("silent", "database_damaged")
-    return remedy(code, (disks if is_about_disks else hosts)(cluster, peers))
+    return remedy(code, (disks if is_about_disks else machine_names)(cluster, peers))
 
 
 def _stop_nothing(cluster: ClusterFacts) -> str:
+    """The remedy for a cluster that tolerates no failure; "" if the usual one, to start the peers that are down, fits."""
     if facts.message_of(cluster, "link_down"):
         return "Repair the network before you stop anything."
-    if "machines" in cluster:
+    if facts.is_by_machine(cluster):
         if stoppable := facts.stoppable_machines(cluster):
             return f"Until all copies are there again, only {one_of(stoppable)} may be stopped."
         return "Stop nothing else until all copies are there again."
     if facts.down_names(cluster):
         return ""
-    owners = sum(node.get("ring") != "drained" for node in cluster["nodes"])
-    if min(cluster.get("replicas", owners), owners) < 3:
+    peers_with_data = sum(node.get("ring") != "drained" for node in cluster["nodes"])
+    copies = min(cluster.get("replicas", peers_with_data), peers_with_data)
+    if copies < 3:
         return "Do not stop any peer. To tolerate a failure, the cluster needs 3 peers and 3 replicas."
     return "Do not stop any peer until all have caught up."

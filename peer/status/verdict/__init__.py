@@ -7,7 +7,9 @@ clocks         the rule about wrong clocks
 keyless        peers that lack the master key
 losses         objects that cannot be read any more
 service        requests that keep failing through Atoll's own fault
-machines       the state of each machine, remedies for peers that are down, and whether a machine may fail
+machines       the state of each machine, and who joins or leaves
+may_fail       the warnings that a disk or a machine must not fail
+peer_remedies  the remedies that bring back, remove or add peers
 missing        the steps for missing machines and disks
 stalled_disks  the steps for read-only and hanging disks
 answers        the summary: a title, four questions with answers, and what to do

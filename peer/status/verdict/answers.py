@@ -2,7 +2,8 @@
 
 The summary is part of the answer to `GET /v1/cluster`, so the command line, the terminal UI and the web UI show the same
 text. It never claims more health than the verdict. There is no I/O here, and clients use this module to fill in what
-the answers of older peers lack. `peer.status.summary` has the parts.
+the answers of older peers lack. In the summary, `told` is the subtitle and `look` a severity. `remedies` are records of
+what to do, `todo` is the first of them, and `advice` has them as lines to show.
 """
 
 from __future__ import annotations
@@ -12,45 +13,23 @@ from typing import TYPE_CHECKING, Final, cast
 
 from peer.base.words import counted, with_verb
 from peer.status import health_texts, node_status
-from peer.status.health_texts import CALLED_AT
 from peer.status.node_status import CAUTION, FINE, URGENT
+from peer.status.summary import facts as queries
 from peer.status.summary import todo
+from peer.status.summary.facts import Refused as Refused
 from peer.status.summary.facts import (
-    MOVING,
-    NO_WRITES,
-    OF_DISKS,
-    TOO_FEW,
-    Refused,
     codes_of,
     down_names,
-    is_margin_unknown,
-    removable,
+    is_by_machine,
+    is_tolerance_unknown,
     spare_for_writes,
     unwritable_peers,
 )
 from peer.status.summary.questions import answer_all
 from peer.status.summary.title import as_sentence, subtitle_of, title_of
-from peer.status.summary.todo import BY_ITSELF, PAUSED
 
 if TYPE_CHECKING:
     from peer.reports.records import Answer, Cluster, ClusterFacts, Reason, Severity, Summary
-
-# Released names, some of which are defined elsewhere now.
-__all__ = [
-    "BY_ITSELF",
-    "CALLED_AT",
-    "MOVING",
-    "NO_WRITES",
-    "OF_DISKS",
-    "PAUSED",
-    "TOO_FEW",
-    "Refused",
-    "intolerant",
-    "judged",
-    "removable",
-    "summarize",
-    "tolerance",
-]  # fmt: skip
 
 DRILL: Final = "This is a drill: it gets none of the real cluster's later changes, and sends no alerts, mails or webhooks."
 
@@ -65,12 +44,12 @@ def with_summary(
 ) -> Cluster:
     """Add the summary and the state of each node. Whatever `facts` has of these already is kept.
 
-    `paused` says that an operator has paused repair. `hanging` names the peers whose disk does not answer at all. `limit`
-    is a remark that fewer peers may be lost for good than may fail (`spread.permanent_loss_remark`).
-    Without `refused`, the worst case is assumed.
+    `paused` says that an operator has paused repair. `hanging` names the peers whose disk does not answer at all. `limit` is
+    a clause to add to the subtitle, such as "only 1 disk may be lost for good". `refused` says which writes fail because of
+    full or read-only disks; if it is None, that is estimated from the number of such disks.
     """
     warnings = facts.get("warnings", [])
-    if not is_margin_unknown(facts) and "no_failures_tolerated" not in codes_of(warnings):
+    if not is_tolerance_unknown(facts) and "no_failures_tolerated" not in codes_of(warnings):
         warnings = warnings + no_tolerance_warning(facts["verdict"], facts.get("tolerates"))
     cluster: ClusterFacts = {
         **facts,
@@ -84,6 +63,7 @@ def with_summary(
     summary = summarize(cluster, hangs, refused)
     if limit:
         summary["told"] += f" {limit.capitalize()}."
+    # Build the advice again, now from the remedies that were received, if any, and knowing whether repair is paused.
     summary["advice"] = todo.advice_lines(
         cluster, received.get("remedies", summary["remedies"]), paused, hangs
     )
@@ -91,7 +71,7 @@ def with_summary(
 
 
 def summarize(cluster: ClusterFacts, hangs: Sequence[Reason] = (), refused: Refused | None = None) -> Summary:
-    """Compute the summary. `hangs` are the warnings about disks that do not answer at all."""
+    """`hangs` are the warnings about disks that do not answer at all."""
     severity: Severity
     try:
         refused = _refused_writes(cluster, hangs, refused)
@@ -113,17 +93,17 @@ def summarize(cluster: ClusterFacts, hangs: Sequence[Reason] = (), refused: Refu
         "remedies": remedies,
         "todo": remedies[0] if remedies else None,
         "tolerance": _tolerance_of(cluster),
-        "advice": todo.advice_lines(cluster, remedies, False, hangs),
+        "advice": todo.advice_lines(cluster, remedies, paused=False, hangs=hangs),
     }
 
 
 def _refused_writes(cluster: ClusterFacts, hangs: Sequence[Reason], reported: Refused | None) -> Refused:
-    """Writes count as refused only while the summary can name a disk as the cause."""
+    """Which writes to show as refused: none, unless a full, read-only or hanging disk can be named as the cause."""
     if not unwritable_peers(cluster):
         return reported if hangs and reported else "none"
     if reported:
         return reported
-    spare = cluster["machines"]["tolerates_writing"] if "machines" in cluster else spare_for_writes(cluster)
+    spare = cluster["machines"]["tolerates_writing"] if is_by_machine(cluster) else spare_for_writes(cluster)
     return "all" if spare < 0 else "none"
 
 
@@ -131,8 +111,10 @@ def as_drill(cluster: Cluster, paused_workers: Collection[str]) -> Cluster:
     """Say that the cluster is a drill, a test restore. Its advice names each paused worker, because resuming all of them
     would also send the real cluster's webhooks."""
     summary = cluster["summary"]
-    advice = [line for line in summary["advice"] if line != PAUSED]
-    advice += [f"{PAUSED} {worker}" for worker in sorted(paused_workers)]
+    advice = [line for line in summary["advice"] if line != todo.PAUSED]
+    advice += [
+        f"{todo.PAUSED} {worker}" for worker in sorted(paused_workers)
+    ]  # "...: atoll repair resume NAME"
     return {**cluster, "summary": {**summary, "told": f"{summary['told']} {DRILL}", "advice": advice}}
 
 
@@ -164,8 +146,8 @@ def tolerance(failures: int | None) -> str:
 
 
 def _tolerance_of(cluster: ClusterFacts) -> str:
-    peers = None if is_margin_unknown(cluster) and not down_names(cluster) else cluster.get("tolerates")
-    if "machines" not in cluster or not peers:
+    peers = None if is_tolerance_unknown(cluster) and not down_names(cluster) else cluster.get("tolerates")
+    if not is_by_machine(cluster) or not peers:
         return tolerance(peers)
     machines = cluster["machines"].get("tolerates", 0)
     less_for_writes = cluster["machines"].get("tolerates_writing", 0) < max(machines, 1)
@@ -184,3 +166,7 @@ def no_tolerance_warning(verdict: str, tolerates: int | None) -> list[Reason]:
 judged = with_summary
 answers_of = summarize
 intolerant = no_tolerance_warning
+CALLED_AT = health_texts.ADDRESS_PREFIX
+BY_ITSELF, PAUSED = todo.BY_ITSELF, todo.PAUSED
+MOVING, NO_WRITES, removable = queries.MOVING_CODES, queries.NO_WRITE_FLAGS, queries.removable
+OF_DISKS, TOO_FEW = queries.UNUSABLE_DISK_CODES, queries.TOO_FEW_CODES

@@ -1,8 +1,9 @@
-"""Counts what the health rules share: which partitions are available, and how many more peers may fail.
+"""Computes the figures that several health rules need: which partitions are available, and how many peers may fail.
 
-A partition is a share of the hash space, kept by its owners. It is **full** if no owner may lack copies, and
-**unavailable** without a majority of its owners or, under an erasure code, without enough holders of fragments. Otherwise
-it is **degraded**.
+A partition is a share of the hash space. Its *owners* are the members that keep copies of it. With an erasure code, its
+large chunks are stored as fragments instead, on members called *holders*. A partition is **full** if all its owners and
+holders are known to have their data, **unavailable** without a majority of its owners or without enough fragments, and
+**degraded** otherwise. An *epoch* is one version of the ring, which assigns the partitions to members.
 """
 
 from __future__ import annotations
@@ -14,9 +15,9 @@ from peer.replication.quorum import Owners
 from peer.reports import records
 from peer.status.members import Snapshot
 from peer.status.reasons import warnings_of
-from peer.status.tolerance import shared_rows
 from peer.status.tolerance.coding import Coded
 from peer.status.tolerance.seatmap import SeatMap
+from peer.status.tolerance.shared_rows import find_shared_disks
 from peer.status.tolerance.spread import Spread
 from peer.status.verdict.keyless import Keyless
 from ring.epoch import Epoch
@@ -34,6 +35,7 @@ class Partitions:
         self._groups: list[tuple[Owners, int]] = []
         self._spread: Spread | None = None
         self._seatmap: SeatMap | None = None
+        """Which members hold the fragments of each partition."""
 
     def grouped(self, epoch: Epoch) -> list[tuple[Owners, int]]:
         """Each set of owners, with the number of its partitions."""
@@ -45,10 +47,10 @@ class Partitions:
         return self._groups
 
     def spread(self, epoch: Epoch) -> Spread:
-        """How the copies are spread over machines."""
+        """How the copies are spread over machines, which the ring calls zones."""
         groups = self.grouped(epoch)
         if self._spread is None:
-            zones = {member.id: member.zone for member in (*epoch.everybody, *epoch.members)}
+            zones = {member.id: member.zone for member in epoch.everybody}  # former members too
             self._spread = Spread((ids for owners, _ in groups for ids in owners.sets), zones)
         return self._spread
 
@@ -69,27 +71,27 @@ class Partitions:
         Also return how many more peers may fail while every partition keeps a majority of owners that lack nothing.
         With `coded`, fragments count for the states, but not for that number.
         """
-        non_voting = snapshot.non_voting.union(gone)
-        lacking = snapshot.lacking_copies.union(gone)
+        down = snapshot.non_voting.union(gone)
+        down_or_behind = snapshot.lacking_copies.union(gone)
         counts: records.Partitions = {"total": 0, "full": 0, "degraded": 0, "unavailable": 0}
-        tolerates = len(snapshot.epoch.members)
-        for owners, size in self.grouped(snapshot.epoch):
-            is_intact = lacking.isdisjoint(owners.everyone)
-            tolerates = min(tolerates, _beyond_majority(owners, lacking))
-            incomplete = unavailable = 0
+        spare_peers = len(snapshot.epoch.members)
+        for owners, group_size in self.grouped(snapshot.epoch):
+            spare_peers = min(spare_peers, _beyond_majority(owners, down_or_behind))
+            short_of_fragments = unavailable = 0  # numbers of partitions in this group
             if coded:
-                incomplete, unavailable = coded.seatmap.hit(
-                    owners, snapshot.lacking_fragments.union(gone), non_voting
+                short_of_fragments, unavailable = coded.seatmap.hit(
+                    owners, snapshot.lacking_fragments.union(gone), down
                 )
-            if not is_intact and _beyond_majority(owners, non_voting) < 0:
-                unavailable = size
-            may_be_full = is_intact and not owners.joint and (coded is None or coded.fragments_in_place)
-            full = size - incomplete if may_be_full else 0
-            counts["total"] += size
+            has_all_copies = down_or_behind.isdisjoint(owners.everyone)
+            if not has_all_copies and _beyond_majority(owners, down) < 0:
+                unavailable = group_size
+            is_moving = owners.joint or (coded is not None and not coded.fragments_in_place)
+            full = group_size - short_of_fragments if has_all_copies and not is_moving else 0
+            counts["total"] += group_size
             counts["full"] += full
-            counts["degraded"] += size - full - unavailable
+            counts["degraded"] += group_size - full - unavailable
             counts["unavailable"] += unavailable
-        return counts, max(0, tolerates)
+        return counts, max(0, spare_peers)
 
 
 def _beyond_majority(owners: Owners, excluded: frozenset[str]) -> int:
@@ -104,60 +106,80 @@ class Assessment:
     def __init__(self, snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]) -> None:
         self.snapshot = snapshot
         self.not_ready = list(not_ready)
+        """Why this peer does not take part in the ring; empty if it does."""
         self.coded = coded = partitions.coded(snapshot)
         self.keyless = Keyless(snapshot)
+        """The peers that lack the master key of the encrypted buckets."""
         self.peer_warnings = warnings_of(snapshot.reports)
         self.spread = partitions.spread(snapshot.epoch) if snapshot.by_machine else None
-        """None unless the cluster is shown by machine."""
 
-        counts, spare_peers = partitions.count(snapshot)
-        spare_peers = max(spare_peers, int(snapshot.is_mirror))
-        self.without_quorum = counts["unavailable"]
+        by_copies, spare_owners = partitions.count(snapshot)
+        by_all_data = partitions.count(snapshot, coded=coded)[0] if coded else by_copies
+        self.without_quorum = by_copies["unavailable"]
         """The number of partitions that have no majority of owners."""
-        if coded:
-            counts, _ = partitions.count(snapshot, coded=coded)
-        self.is_available = not counts["unavailable"]
+        self.is_available = not by_all_data["unavailable"]
         """Whether enough peers run for every partition, even if the network keeps some apart."""
-        self.cut_off: list[str] = []
-        """The members that cannot serve every partition."""
-        if snapshot.reach.cuts:
-            counts, spare_peers, self.cut_off = _count_with_cut_links(snapshot, partitions, coded)
-        self.counts = counts
-        # While fragments move, their margin is not known. That is no cause for a warning, so only metadata counts then.
-        self.spare_peers = coded.tolerates(spare_peers) if coded and coded.fragments_in_place else spare_peers
-        """How many peers may fail, going by copies and fragments alone."""
 
-        self.shared_disks = shared_rows.find_shared_disks(snapshot) if self.spare_peers else []
-        """Disks whose failure would stop several members."""
+        self.cut_off: list[str]
+        """The members that cannot serve every partition, because network links are cut."""
+        if snapshot.reach.cuts:
+            self.counts, spare_owners, self.cut_off = _count_with_cut_links(snapshot, partitions, coded)
+        else:
+            self.counts, self.cut_off = by_all_data, []
+            if (
+                snapshot.is_mirror
+            ):  # a ring of two disks in one machine, each of which can go on without a majority
+                spare_owners = max(spare_owners, 1)
+
+        self.spare_peers = spare_owners
+        """How many peers may fail, going by copies and fragments alone."""
+        # Fragments can lower that number. While they move, their effect is unknown, which is no cause for a warning.
+        if coded and coded.fragments_in_place:
+            self.spare_peers = coded.tolerates(spare_owners)
+
+        self.shared_disks = find_shared_disks(snapshot) if self.spare_peers else []
+        """Physical disks that several members use, so that one failure would stop them all."""
         self.vital_disks = [
             disk
             for disk in self.shared_disks
-            if partitions.count(snapshot, disk.members, coded)[0]["unavailable"]
+            if partitions.count(snapshot, gone=disk.members, coded=coded)[0]["unavailable"]
         ]
-        """Those of them whose failure would make data unavailable."""
+        """The shared disks whose failure would make data unavailable."""
 
     @property
     def tolerates(self) -> int:
-        """How many disks may fail. If one of them could stop several members, no second failure is promised."""
-        disks = int(not self.vital_disks) if self.shared_disks else self.spare_peers
-        return self.keyless.spare_peers(disks)
+        """How many peers may fail, considering also shared disks, and that a peer with the master key must remain."""
+        if self.vital_disks:
+            failures = 0
+        elif self.shared_disks:
+            failures = 1  # only the failure of one shared disk at a time was checked
+        else:
+            failures = self.spare_peers
+        return self.keyless.spare_peers(limit=failures)
 
 
 def _count_with_cut_links(
     snapshot: Snapshot, partitions: Partitions, coded: Coded | None
 ) -> tuple[records.Partitions, int, list[str]]:
-    """As `Partitions.count`, and also the members that cannot serve every partition (REACH-1). Clients can use any
-    peer, so the number of unavailable partitions is that of the peer which has the fewest."""
+    """Return the two results of `Partitions.count`, and the members that cannot serve every partition.
+
+    Peers do not forward requests, so to each peer the members that it cannot reach are as good as dead (REACH-1). Its
+    *view* is the set of those members. Peers on one host share their view.
+    """
     reach = snapshot.reach
-    by_view = {unreached: partitions.count(snapshot, unreached, coded) for unreached in reach.views()}
+    by_view = {view: partitions.count(snapshot, gone=view, coded=coded) for view in reach.views()}
     unavailable_at = {}
     for member in snapshot.answering:
-        if member.id in reach.places:
-            own_counts, _ = by_view[frozenset(reach.unreached.get(reach.places[member.id], ()))]
+        if host := reach.places.get(member.id):
+            own_counts, _ = by_view[frozenset(reach.unreached.get(host, ()))]
             unavailable_at[member.id] = own_counts["unavailable"]
-    counts, _ = partitions.count(snapshot, {target for _, target in reach.cuts}, coded)
-    counts["unavailable"] = min(unavailable_at.values())
+    cut_off = [member for member, unavailable in unavailable_at.items() if unavailable]
+    spare_in_worst_view = min(spare for _, spare in by_view.values())
+
+    # A partition is full only if every peer reaches all its owners.
+    unreached_by_some = {target for _, target in reach.cuts}
+    counts, _ = partitions.count(snapshot, gone=unreached_by_some, coded=coded)
+    counts["unavailable"] = min(unavailable_at.values())  # clients can use the peer with the best view
     counts["full"] = min(counts["full"], counts["total"] - counts["unavailable"])
     counts["degraded"] = counts["total"] - counts["full"] - counts["unavailable"]
-    spare_peers = min(spare for _, spare in by_view.values())
-    return counts, spare_peers, [member for member, unavailable in unavailable_at.items() if unavailable]
+    return counts, spare_in_worst_view, cut_off

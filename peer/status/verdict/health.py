@@ -1,8 +1,8 @@
-"""Decides whether the cluster is healthy, degraded or unavailable, and lists the reasons and warnings with their advice.
+"""Decides whether the cluster is healthy, degraded or unavailable, and lists its faults with advice.
 
-The rules (`rules`) find the faults, each by itself. This module runs them, and then adds the advice that depends on
-several faults at once. The verdict never claims more health than is known: a member that may lack copies counts as
-lacking them.
+A fault is either a **reason**, which makes the cluster degraded, or a **warning**, which does not. The `rules` find each
+fault by itself. This module runs them, and then adds the advice that depends on several faults at once. The verdict never
+claims more health than is known: a member that might lack copies counts as lacking them.
 """
 
 from __future__ import annotations
@@ -13,20 +13,15 @@ from peer.reports.advice import advice, for_services
 from peer.reports.records import Coding, Health, Reason, Verdict
 from peer.status import health_texts as texts
 from peer.status.capacity import shortage
-from peer.status.health_texts import LOST, START
 from peer.status.members import Snapshot
 from peer.status.placement import rezoning
 from peer.status.tolerance.coding import Coded
-from peer.status.verdict import machines, missing, rules, stalled_disks
+from peer.status.verdict import clocks, machines, missing, peer_remedies, rules, stalled_disks
 from peer.status.verdict.answers import no_tolerance_warning
-from peer.status.verdict.assessment import Assessment, Partitions
-from peer.status.verdict.clocks import skew_of
-from peer.status.verdict.rules import moves, unhealed
+from peer.status.verdict.assessment import Assessment
+from peer.status.verdict.assessment import Partitions as Partitions
 
-# Released names, some of which are defined elsewhere now.
-__all__ = ["LOST", "OF_GROWTH", "START", "Partitions", "moves", "skew_of", "unhealed", "verdict"]
-
-OF_GROWTH = (
+CURED_BY_GROWTH = (
     "too_few_peers",
     "seats_vacant",
     "copies_waiting",
@@ -37,8 +32,7 @@ OF_GROWTH = (
 
 
 def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]) -> Health:
-    """The cluster is unavailable if some partition is, and otherwise degraded if there is a reason. `not_ready` says
-    why this peer does not take part in the ring."""
+    """Evaluate a snapshot of the members. `not_ready` says why this peer does not take part in the ring, if it does not."""
     cluster = Assessment(snapshot, partitions, not_ready)
     reasons = [
         shortage.with_disk_advice(snapshot, reason) for reason in rules.apply(rules.REASON_RULES, cluster)
@@ -47,18 +41,18 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     state: Verdict = "degraded" if reasons else "healthy"
     if cluster.counts["unavailable"]:
         state = "unavailable"
+    # Add the general warning that no further peer may fail, unless a rule has given a more specific one.
     if all(warning["code"] != "no_failures_tolerated" for warning in warnings):
         warnings += no_tolerance_warning(state, cluster.tolerates)
-    missing.advise(snapshot, reasons)
+    missing.add_steps_for_missing_members(snapshot, reasons)
     if snapshot.by_machine:
-        reasons, warnings = (
-            machines.merge_by_machine(snapshot, reasons),
-            machines.merge_by_machine(snapshot, warnings),
-        )
+        reasons = machines.merge_by_machine(snapshot, reasons)
+        warnings = machines.merge_by_machine(snapshot, warnings)
+    faults = reasons + warnings  # the calls below change them in place
     _advise_rezoning(cluster, warnings)
-    _advise_waiting_for_joins(snapshot, reasons + warnings)
-    stalled_disks.advise(snapshot, reasons + warnings)
-    _adapt_steps_to_services(snapshot, reasons + warnings)
+    _advise_waiting_for_joins(snapshot, faults)
+    stalled_disks.advise(snapshot, faults)
+    _adapt_steps_to_services(snapshot, faults)
     health: Health = {
         "verdict": state,
         "reasons": reasons,
@@ -66,26 +60,37 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         "tolerates": cluster.tolerates,
         "partitions": cluster.counts,
     }
-    if coded := cluster.coded:
-        health["tolerates"] = cluster.tolerates if coded.fragments_in_place else 0
-        health["coding"] = _coding(cluster, coded, health["tolerates"])
+    if coded := cluster.coded:  # the cluster has erasure-coded data
+        if not coded.fragments_in_place:  # fragments may be anywhere, so no failure is known to be safe
+            health["tolerates"] = 0
+        health["coding"] = _erasure_coding_report(cluster, coded, health["tolerates"])
     return health
 
 
-def _coding(cluster: Assessment, coded: Coded, spare_peers: int) -> Coding:
-    snapshot, spare_machines = cluster.snapshot, None
-    if cluster.spread is not None:
-        for_metadata = snapshot.reach.margin(cluster.spread, snapshot.lacking_or_spreading)
-        spare_machines = max(0, coded.margin(for_metadata).machines)
-    coding = coded.to_map(spare_peers, spare_machines)
-    if cluster.shared_disks and coding["survives_disks"]:
-        coding["survives_disks"] = min(coding["survives_disks"], cluster.tolerates)
-    return coding
+def _erasure_coding_report(cluster: Assessment, coded: Coded, spare_peers: int) -> Coding:
+    """The status of erasure coding, including how many peers and machines may fail."""
+    snapshot = cluster.snapshot
+    spare_machines = None
+    if (copies_by_machine := cluster.spread) is not None:  # status groups the peers by machine
+        # A margin says how many machines may fail. Metadata is kept as copies; the fragments can only lower its margin.
+        unreliable_members = snapshot.lacking_or_spreading
+        metadata_margin = snapshot.reach.margin(copies_by_machine, unreliable_members)
+        spare_machines = max(0, coded.margin(metadata_margin).machines)
+    report = coded.to_map(spare_peers, spare_machines)
+    # The report assumes that each member has a physical disk of its own. If some share one, it promises too much.
+    if cluster.shared_disks and report["survives_disks"]:
+        report["survives_disks"] = min(report["survives_disks"], cluster.tolerates)
+    return report
 
 
 def _advise_rezoning(cluster: Assessment, warnings: list[Reason]) -> None:
-    """With three machines or more, copies may share one because a disk was moved there and has kept its old zone."""
-    if cluster.spread is None or len(cluster.spread.machines) <= 2:
+    """If no machine may fail although there are three or more, advise correcting the zones of moved disks, if any.
+
+    The ring spreads copies over zones, normally one for each machine. A disk that is moved to another machine keeps its
+    zone, so two copies can end up on one machine.
+    """
+    machines_with_copies = cluster.spread.machines if cluster.spread is not None else ()
+    if len(machines_with_copies) < 3:
         return
     for warning in warnings:
         if warning["code"] == "no_machine_may_fail" and (
@@ -95,24 +100,32 @@ def _advise_rezoning(cluster: Assessment, warnings: list[Reason]) -> None:
 
 
 def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
-    """While peers are joining, and no other member is absent, the operator should wait rather than add or start any."""
-    absent, epoch = machines.absent(snapshot), snapshot.epoch
-    if not absent <= epoch.joining or any(map(snapshot.disks.is_unusable, absent)):
-        return
-    joining = list(map(snapshot.display_name, machines.joining(snapshot)))
-    are_unseen = (
-        absent and epoch.kind == "joint" and all(snapshot.state(member) == "unknown" for member in absent)
+    """While peers are joining and no other member is down, advise waiting instead of adding or starting peers."""
+    absent, newly_admitted = peer_remedies.absent(snapshot), snapshot.epoch.joining
+    if not absent <= newly_admitted or any(map(snapshot.disks.is_unusable, absent)):
+        return  # an established member is down, or a new one has a bad disk: waiting cures neither
+    running_joiners = list(map(snapshot.display_name, machines.joining(snapshot)))
+    is_ring_changing = snapshot.epoch.kind == "joint"
+    # A new member of which gossip has not heard yet counts as down, but is probably just starting.
+    absent_are_starting = (
+        bool(absent) and is_ring_changing and all(snapshot.state(member) == "unknown" for member in absent)
     )
     for fault in faults:
-        if joining and fault["code"] in OF_GROWTH:
-            fault.update(texts.wait_for_join(joining, are_seen=True))
-        elif are_unseen and fault["code"] in ("peer_down", "no_quorum"):
+        if running_joiners and fault["code"] in CURED_BY_GROWTH:
+            fault.update(texts.wait_for_join(running_joiners, are_seen=True))
+        elif absent_are_starting and fault["code"] in ("peer_down", "no_quorum"):
             fault.update(texts.wait_for_join(snapshot.display_names(absent), are_seen=False))
 
 
 def _adapt_steps_to_services(snapshot: Snapshot, faults: list[Reason]) -> None:
-    """On machines that `atoll setup` has installed, the steps use systemctl."""
+    """Reword the advice to use systemctl on machines where `atoll setup` has installed Atoll as a service."""
     for fault in faults:
         steps = for_services(fault.get("steps", ()), snapshot.setup_machines)
         if any("service" in step for step in steps):
             fault.update(advice(*steps))
+
+
+# Former names, kept for programs that import them.
+OF_GROWTH = CURED_BY_GROWTH
+LOST, START = texts.RECOVER_HINT, texts.START_HINT
+moves, unhealed, skew_of = rules.moves, rules.unhealed, clocks.skew_of

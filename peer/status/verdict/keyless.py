@@ -11,10 +11,11 @@ from collections.abc import Collection
 from peer.reports.records import Reason
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
+from ring.members import Member
 
 
 class Keyless:
-    """`peers` lack the key. If there are none, no method here limits anything."""
+    """Divides the answering peers into those without the key and its holders. If none lacks it, nothing is limited."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
@@ -27,10 +28,19 @@ class Keyless:
         without_key = {
             id for id, keys in self._reports.items() if keys.get("lacking") or not keys.get("masters")
         }
-        self.peers = [peer for peer in snapshot.answering if is_needed and peer.id in without_key]
-        self._holders = [peer for peer in snapshot.answering if self.peers and peer not in self.peers]
-        self.degrades = snapshot.by_machine or not self._holders
-        """Otherwise it is only a warning: a single `atoll peer` may be run without the key on purpose."""
+        self.peers: list[Member] = []
+        """The peers that lack a needed key."""
+        self._holders: list[Member] = []
+        """The peers that have it. Filled only if some peer lacks it."""
+        if is_needed:
+            self.peers = [peer for peer in snapshot.answering if peer.id in without_key]
+            self._holders = [peer for peer in snapshot.answering if peer.id not in without_key]
+
+    @property
+    def degrades(self) -> bool:
+        """Whether the `faults` make the cluster degraded. They are only warnings if some peer has the key and the peers
+        were started one by one, not machine by machine: a single `atoll peer` may be run without the key on purpose."""
+        return self._snapshot.by_machine or not self._holders
 
     def needs(self, members: Collection[str]) -> bool:
         """Whether only these members have the key."""
@@ -41,15 +51,17 @@ class Keyless:
         return min(limit, len(self._holders) - 1) if self._holders else limit
 
     def spare_machines(self, limit: int) -> int:
+        """How many machines may fail while one with the key remains; at most `limit`, and -1 if none has the key."""
         return min(limit, len({peer.zone for peer in self._holders}) - 1) if self.peers else limit
 
     def faults(self) -> list[Reason]:
-        """One for each machine that lacks the key, or for each peer if the cluster is not shown by machine."""
+        """One fault for each machine (zone) that lacks the key, or for each peer if peers are not grouped by machine."""
         snapshot, faults = self._snapshot, dict[str, Reason]()
         holders = snapshot.display_names({peer.id for peer in self._holders})
         affects_all = any(keys.get("affects") == "all" for keys in self._reports.values())
         has_full_backup = any(not backup.report["left_out"] for backup in snapshot.backups)
-        or_restore = has_full_backup and len(self.peers) == len(snapshot.epoch.members)
+        no_member_has_key = len(self.peers) == len(snapshot.epoch.members)
+        offer_restore = has_full_backup and no_member_has_key
         for peer in self.peers:
             name, keys = peer.zone if snapshot.by_machine else peer.name, self._reports[peer.id]
             fault = texts.missing_key(
@@ -61,7 +73,9 @@ class Keyless:
             )
             fault["node"] = peer.name
             fault.update(
-                texts.supply_key(name, or_restore=or_restore, is_served=peer.id in snapshot.disks.served)
+                texts.supply_key(
+                    name, offer_restore=offer_restore, is_served=peer.id in snapshot.disks.served
+                )
             )
             faults.setdefault(name, fault | {"machine": name} if snapshot.by_machine else fault)
         return list(faults.values())

@@ -16,13 +16,12 @@ from peer.status.members import Snapshot
 from peer.status.tolerance.reach import cut_from
 from ring.members import Member
 
-IF_IT_STAYS = texts.IF_IT_STAYS  # a released name
-
 
 def all_answer(snapshot: Snapshot) -> bool:
-    """Whether every member has just answered, and knows which chunks its disk holds. Only then is a chunk that nobody
-    has really lost."""
-    answering = {member.id for member in snapshot.answering} - cut_from(snapshot.info(snapshot.me))
+    """Whether every member has just answered, and knows which chunks its disk holds. Until then, a chunk that cannot be
+    found does not count as lost."""
+    out_of_my_reach = cut_from(snapshot.info(snapshot.me))
+    answering = {member.id for member in snapshot.answering} - out_of_my_reach
     return all(
         member.id in answering and _knows_its_chunks(snapshot.info(member.id))
         for member in snapshot.epoch.members
@@ -30,27 +29,28 @@ def all_answer(snapshot: Snapshot) -> bool:
 
 
 def _knows_its_chunks(report: Report) -> bool:
-    """A peer that has lost its database starts the scrub worker only after it has indexed its chunks again."""
+    """Whether the peer has indexed its chunks. The sign is its scrub worker, which starts only after that."""
     return any(worker["name"] == Scrub.name for worker in report.get("healing", {}).get("workers", ()))
 
 
 def losses(snapshot: Snapshot, *, named: bool = False) -> Losses:
-    """With `named`, include the name of the first lost object, which only operators may see."""
+    """Sum up the search for lost objects. With `named`, include the first one's name, which only operators may see."""
     reports = _reports(snapshot, snapshot.living)
-    # Each owner of the list counts all of it. One that was away may still have entries that were removed since.
+    # Each peer that stores the list of lost objects reports its whole length, so the counts are not added up. A peer
+    # that is behind may still have entries that were removed since, so it is asked only if no other has a count.
     up_to_date = _reports(
         snapshot, (member for member in snapshot.living if member.id not in snapshot.behind)
     )
-    counting = [report for report in up_to_date if "objects" in report] or reports
-    longest = max(counting, key=lambda report: report.get("objects", 0), default=LossReport())
+    with_count = [report for report in up_to_date if "objects" in report] or reports
+    highest = max(with_count, key=lambda report: report.get("objects", 0), default=LossReport())
     scrubbed_us = [snapshot.healing(member.id).get("scrubbed_us", 0) for member in snapshot.living]
     summary: Losses = {
-        "objects": longest.get("objects", 0),
+        "objects": highest.get("objects", 0),
         "checking": any(report.get("checking") for report in reports),
         "scrubbed": iso_time(min(scrubbed_us)) if scrubbed_us and all(scrubbed_us) else None,
     }
-    if named and "first" in longest:
-        summary["first"] = longest["first"]
+    if named and "first" in highest:
+        summary["first"] = highest["first"]
     return summary
 
 
@@ -59,17 +59,19 @@ def _reports(snapshot: Snapshot, members: Iterable[Member]) -> list[LossReport]:
 
 
 def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
-    """Add the reason for objects that are lost, may be lost, or are being checked.
-
-    Lost objects replace `chunks_missing` if all peers are up, since it then has nothing to add.
-    """
+    """Add to the cluster's health `reasons` one for objects that are lost, may be lost, or are being checked."""
     reports = _reports(snapshot, snapshot.living)
+    others = [reason for reason in reasons if reason["code"] != "chunks_missing"]
     if lost := losses(snapshot)["objects"]:
-        others = [reason for reason in reasons if reason["code"] != "chunks_missing" or snapshot.dead]
-        return [texts.objects_damaged(lost), *others]
-    is_reported = any(reason["code"] == "chunks_missing" for reason in reasons)
-    if any(report.get("unsure") for report in reports) and not is_reported:
+        # `chunks_missing` advises starting the peers that are down. If none is, it has nothing to add.
+        return [texts.objects_damaged(lost), *(reasons if snapshot.dead else others)]
+    has_chunks_missing = len(others) < len(reasons)
+    if any(report.get("unsure") for report in reports) and not has_chunks_missing:
         return [*reasons, texts.data_not_found(all_are_up=not snapshot.dead)]
     if any(report.get("checking") for report in reports):
         return [*reasons, texts.checking_objects()]
     return reasons
+
+
+# Former names, kept for programs that import them.
+IF_IT_STAYS = texts.IF_IT_STAYS

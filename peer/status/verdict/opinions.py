@@ -94,7 +94,7 @@ def _describe_agreement(
 
 
 def _describe_missing_views(views: Sequence[View], prevailing: Mapping[str, State]) -> Iterator[str]:
-    """Also mention the opposite: peers that report a view although they are considered gone."""
+    """Name the peers that count as living but gave no view, and those that gave one although they count as gone."""
     without_view = [view for view in views if view["believes"] is None]
     if silent := [
         view for view in without_view if prevailing.get(view["id"]) in LIVING and not view.get("answers")

@@ -5,8 +5,10 @@ behind, no data is moving, and no repair is due. Numbers of objects are estimate
 objects it holds in how many partitions, and objects are spread evenly over partitions. Under an erasure code no number
 is given, because each chunk of an object is on other peers.
 
-After a change of the ring, a new owner first *merges* a partition's metadata, and then *fetches* its chunks. A *hint*
-is a note, kept by another peer, of a write that an owner has missed.
+After a change of the ring, a new owner first *merges* a partition's metadata, and then *fetches* its chunks; a peer that
+does either is a *mover*. A *hint* is a note, kept by another peer, of a write that an owner has missed. Under an erasure
+code, a *seat* is a member's duty to hold one fragment of each chunk of a partition. A fragment is *misplaced* while it is
+on another member, or still has a former code.
 """
 
 from __future__ import annotations
@@ -32,16 +34,17 @@ MOVING = ("transition", "anti-entropy")
 UNEVEN = 0.1
 """Disks with equal shares of the ring may differ by this fraction of their bytes, although both are complete."""
 FEW_HINTS = 1000
+"""Up to this many hints are assumed to be delivered by a single poll."""
 POLL_S = 5.0
 """A peer asks the others for its hints at least this often."""
 
 
 class Lack(NamedTuple):
-    """Why copies are missing. `objects` estimates how many lack one, or is 0 if unknown; after damage it counts chunks
-    or rows."""
+    """Why copies are missing."""
 
     message: str
     objects: int = 0
+    """About how many objects lack a copy; 0 if unknown. For damaged data, the number of chunks or rows instead."""
     left_s: float | None = None
 
 
@@ -49,24 +52,27 @@ class Redundancy:
     """Compares the copies that the ring requires with what the living peers report."""
 
     def __init__(self, snapshot: Snapshot, coded: Coded | None = None, removable: bool = False) -> None:
-        """`removable` says whether the cluster can go on without its dead members."""
+        """`coded` is the state of erasure coding, if any. `removable` says whether the dead members may be removed."""
         self._snapshot, self._epoch = snapshot, snapshot.epoch
+        self._is_ring_changing = snapshot.epoch.kind == "joint"
         self._back = "back or removed" if removable else "back"
         self._coded = coded
         self._a_copy = "one of their copies" if coded is None else "a copy or a fragment"
         self._healing = {member.id: snapshot.healing(member.id) for member in snapshot.living}
+        """Each living member's report on repair."""
         self._limits = {
             member: report.get("bytes_per_s", 0)
             for member, report in self._healing.items()
             if report.get("throttled")
         }
+        """The bandwidth limit of each member whose repair is being throttled."""
         self._partitions = 1 << self._epoch.partition_power
-        counted_partitions = self._sum("counted")
+        counted_partitions = self._sum("counted")  # those whose objects the peers have counted
         self._per_partition = self._sum("objects") / counted_partitions if counted_partitions else 0.0
         self.objects = round(self._per_partition * self._partitions)
 
     def to_map(self) -> records.Redundancy:
-        """Report only the worst cause."""
+        """The API's record. Its message names only the worst cause of missing copies."""
         message, lacking, left_s = (
             self._dead_owners()
             or self._misplaced_fragments()
@@ -92,41 +98,49 @@ class Redundancy:
     # --- reasons why copies are missing, the worst first
 
     def _dead_owners(self) -> Lack | None:
-        """A remaining time is known only if the current change of the ring removes all dead owners."""
-        before, dead = self._epoch.previous, self._snapshot.dead
-        # A member that only the new ring has is still taking over its first partitions: no copy is missing with it.
-        dead = dead if before is None else dead.intersection(before.member_ids)
+        dead = self._snapshot.dead
+        if (old_ring := self._epoch.previous) is not None:
+            dead = dead.intersection(
+                old_ring.member_ids
+            )  # a member that is still joining has no copies to lose
         if not dead:
             return None
-        affected = sum(not dead.isdisjoint(self._owners(partition)) for partition in range(self._partitions))
-        if not affected:
-            return None  # they own nothing
-        if self._epoch.kind == "joint" and dead.isdisjoint(self._epoch.table.member_ids):
-            affected = min(affected, self._sum("merging") or affected)
-            return self._objects_lack(self._objects_in(affected), self._moving_s(), self._healing)
-        lacking, until = self._objects_in(affected), self._with_verb(dead, "is", "are")
+        partitions = sum(
+            not dead.isdisjoint(self._owners(partition)) for partition in range(self._partitions)
+        )
+        if not partitions:
+            return None
+        all_are_being_removed = self._is_ring_changing and dead.isdisjoint(self._epoch.table.member_ids)
+        if all_are_being_removed:  # new owners are taking over, so the end can be estimated
+            if not_taken_over := self._sum("merging"):
+                partitions = min(partitions, not_taken_over)
+            return self._objects_lack(self._objects_in(partitions), self._moving_s(), self._healing)
+        lacking, until = self._objects_in(partitions), self._with_verb(dead, "is", "are")
         return Lack(f"{self._objects_text(lacking)} lack {self._a_copy} until {until} {self._back}.", lacking)
 
     def _misplaced_fragments(self) -> Lack | None:
         if self._coded is None or not self._coded.moving():
             return None
-        times = [self._moving_s()] if self._movers() else []
-        if self._snapshot.with_misplaced or not times:
-            times.append(self._coded.left_s())
-        left_s = longest(times)
+        # Two kinds of work may be left: movers fetch chunks, and a background worker relocates misplaced fragments.
+        if not self._movers():
+            left_s = self._coded.left_s()
+        elif self._snapshot.with_misplaced:  # some members have misplaced fragments, so both kinds are left
+            left_s = longest([self._moving_s(), self._coded.left_s()])
+        else:
+            left_s = self._moving_s()
         message = "Until all fragments are in their places, it is not known whether any are missing"
         return Lack(f"{message}{self._time_left_text(left_s, self._movers())}.", left_s=left_s)
 
     def _moving_data(self) -> Lack | None:
         merging, fetching = self._sum("merging"), self._sum("fetching")
-        if not (merging or fetching or self._epoch.kind == "joint"):
+        if not (merging or fetching or self._is_ring_changing):
             return None
         lacking, left_s = self._objects_in(max(merging, fetching)), self._moving_s()
         subject = f"{self._objects_text(lacking)} are still to be copied to their new owners"
         return Lack(f"{subject}{self._time_left_text(left_s, self._healing)}.", lacking, left_s)
 
     def _members_behind(self) -> Lack | None:
-        """Each waiting hint counts as one object that lacks a copy."""
+        """Living members have missed writes. Each waiting hint counts as one object that lacks a copy."""
         hints = sum((Counter(report.get("hints", {})) for report in self._healing.values()), Counter[str]())
         waiting = {target: count for target, count in hints.items() if target in self._healing}
         if not (members := self._snapshot.behind.union(waiting)):
@@ -200,9 +214,9 @@ class Redundancy:
         ]
 
     def _moving_s(self) -> float | None:
-        """Seconds until no peer merges or fetches; None if one cannot tell."""
-        if self._epoch.kind == "joint" and self._epoch.seats is not None:
-            return None  # the fragments are yet to come (SEAT-3)
+        """Seconds until no peer merges or fetches; None if that is not known for some mover."""
+        if self._is_ring_changing and self._epoch.seats is not None:
+            return None  # fragments begin to move only after the change of the ring has ended (SEAT-3)
         if any(self._obstacle(member) or member in self._snapshot.silent for member in self._movers()):
             return None
         moving = [self._healing[member] for member in self._movers()]
@@ -211,40 +225,54 @@ class Redundancy:
         # An older peer reports only its workers' queues, which also hold routine comparisons.
         return work.left_s(worker for member in self._healing for worker in self._workers(member, MOVING))
 
-    def _throttled_s(self, measured_s: float | None) -> float | None:
-        """Correct the peers' own estimate if repair has a bandwidth limit.
+    def _throttled_s(self, reported_s: float | None) -> float | None:
+        """Seconds until the movers are done: their own estimate `reported_s`, or a better one if they are throttled.
 
-        Their estimate counts partitions, so it comes late, and is far too long if most partitions are empty. A better one
-        is the bytes that each machine still lacks, compared with complete members, divided by its limit.
+        Their estimate counts partitions, so it comes late, and is far too long if most partitions are empty. The better
+        one is the bytes that each machine still lacks, compared with complete members, divided by its bandwidth limit.
         """
         movers, snapshot = self._movers(), self._snapshot
-        shares = self._epoch.seats.seats_of if self._epoch.seats else self._epoch.table.partitions_of
-        complete = list(filter(shares, self._healing.keys() - {*movers, *snapshot.behind}))
+        up_to_date = self._healing.keys() - {*movers, *snapshot.behind}
+        complete = [member for member in up_to_date if self._shares(member)]
         if not self._limits or not complete or snapshot.with_misplaced:
-            return measured_s
-        per_share = min(self._rebuild_bytes(id) / shares(id) for id in complete)  # some keep garbage
-        times: list[float | None] = []
-        for zone in {member.zone for member in snapshot.living if member.id in movers}:
-            disks = [member.id for member in snapshot.living if member.zone == zone and member.id in movers]
-            total = per_share * sum(map(shares, disks))
-            lacking = total - sum(map(self._rebuild_bytes, disks))
-            limit = max(self._limits.get(id, 0) for id in disks)
-            if limit and lacking > UNEVEN * total:
-                times.append(lacking / limit)
-            else:  # too little is left to measure in bytes
-                is_plausible = (measured_s or 0.0) * limit <= 2 * UNEVEN * total
-                times.append(measured_s if is_plausible else None)
-        return longest(times)
+            return reported_s
+        # Uncollected garbage makes some members larger, so the smallest figure is the closest to the truth.
+        bytes_per_share = min(self._rebuild_bytes(member) / self._shares(member) for member in complete)
+        movers_by_machine: dict[str, list[str]] = {}
+        for member in snapshot.living:
+            if member.id in movers:
+                movers_by_machine.setdefault(member.zone, []).append(member.id)
+        return longest(
+            [self._machine_s(ids, bytes_per_share, reported_s) for ids in movers_by_machine.values()]
+        )
+
+    def _machine_s(self, movers: list[str], bytes_per_share: float, reported_s: float | None) -> float | None:
+        """Seconds until the `movers` of one machine, which share a bandwidth limit, have all their bytes."""
+        final_bytes = bytes_per_share * sum(map(self._shares, movers))
+        lacking_bytes = final_bytes - sum(map(self._rebuild_bytes, movers))
+        noise_bytes = UNEVEN * final_bytes
+        bytes_per_s = max(self._limits.get(member, 0) for member in movers)
+        if bytes_per_s and lacking_bytes > noise_bytes:
+            return lacking_bytes / bytes_per_s
+        # There is no limit, or the rest is lost in the noise. The true rest is then at most the measured one plus the
+        # noise, so an estimate that implies more than twice the noise is wrong.
+        implied_bytes = (reported_s or 0.0) * bytes_per_s
+        return reported_s if implied_bytes <= 2 * noise_bytes else None
+
+    def _shares(self, member: str) -> int:
+        """The member's part of the data: its number of seats under an erasure code, and otherwise of partitions."""
+        seats = self._epoch.seats
+        return seats.seats_of(member) if seats else self._epoch.table.partitions_of(member)
 
     def _rebuild_bytes(self, member: str) -> int:
-        """The bytes that must be read to rebuild what a member holds: k fragments for each of its own."""
+        """The bytes that must be transferred to rebuild what a member holds. Rebuilding one fragment reads k others."""
         seats, coding = self._epoch.seats, self._snapshot.coding(member)
         reread = (seats.code.k - 1) * coding["held_bytes"] if seats and coding else 0
         return self._snapshot.info(member).get("used_bytes", 0) + reread
 
     def _catch_up_s(self, members: Collection[str], waiting: Mapping[str, int]) -> float | None:
-        """Seconds until these members have caught up, and their `waiting` hints are delivered; None if that is not known
-        for one of them. A few hints need no estimate, as the next poll delivers them."""
+        """Seconds until these members have caught up; None if that is not known for one of them. `waiting` has the
+        number of undelivered hints by member."""
         left = []
         for member in members:
             if self._obstacle(member) or member in self._snapshot.silent:
@@ -256,11 +284,14 @@ class Redundancy:
             )
             if waiting.get(member) and rate > 0:
                 estimates.append(waiting[member] / rate)
-            unknown = any(worker.get("queue") and worker.get("left_s") is None for worker in workers)
-            is_slow = member in self._snapshot.behind or member in self._limits
-            if unknown or (not estimates and (is_slow or waiting[member] > FEW_HINTS)):
-                return None
-            left.append(max(estimates, default=POLL_S))
+            if any(worker.get("queue") and worker.get("left_s") is None for worker in workers):
+                return None  # a busy worker has no estimate
+            if estimates:
+                left.append(max(estimates))
+            elif member in self._snapshot.behind or member in self._limits or waiting[member] > FEW_HINTS:
+                return None  # it needs more than the next poll
+            else:
+                left.append(POLL_S)
         return max(left, default=None)
 
     # --- words

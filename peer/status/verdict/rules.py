@@ -1,8 +1,10 @@
-"""The health rules. Each takes an `Assessment` of the cluster, and returns a reason or warning for each fault it finds.
+"""The health rules. Each takes an `Assessment` of the cluster, and returns a record for each fault that it finds.
 
-A **reason** is a fault because of which copies may be missing or requests fail; it makes the cluster degraded. A
-**warning** does not. The tables at the end list the rules in the order in which status shows their results. The wording
-is in `health_texts`, and the rules that need only one peer's report are in `reasons`.
+A fault is either a **reason**, which makes the cluster degraded because copies may be missing or requests fail, or a
+**warning**, which does not. Both have the type `Reason`; the table in which a rule stands decides which they are. The
+tables at the end also fix the order in which status shows the faults. The wording is in `health_texts`.
+
+A member's `zone` is its machine. `atoll serve` runs one peer for each disk of a machine; such members are *served*.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from peer.status import restores
 from peer.status.members import Snapshot
 from peer.status.reasons import reasons_of
 from peer.status.tolerance import links
-from peer.status.verdict import machines
+from peer.status.verdict import machines, may_fail, peer_remedies
 from peer.status.verdict.assessment import Assessment
 from peer.status.verdict.clocks import wrong_clocks
 from peer.status.verdict.losses import losses, with_losses
@@ -36,6 +38,7 @@ def apply(rules: Iterable[Rule], cluster: Assessment) -> list[Reason]:
 
 
 def _rolled_back(cluster: Assessment) -> Iterator[Reason]:
+    """Members that were started from an old copy of their data."""
     if peers := cluster.snapshot.display_names(cluster.snapshot.rolled_back):
         yield texts.rolled_back(peers)
 
@@ -46,14 +49,14 @@ def _unusable_disks(cluster: Assessment) -> Iterator[Reason]:
         member = ids[reason["node"]]
         if outlook := _removal_outlook(cluster, member):
             reason["message"] += texts.removal_outlook(reason["node"], outlook)
-        if cluster.is_available and machines.removable(cluster.snapshot, {member}):
+        if cluster.is_available and peer_remedies.removable(cluster.snapshot, {member}):
             reason["removable"] = True
         yield reason
 
 
 def _peers_down(cluster: Assessment) -> Iterator[Reason]:
-    """One reason for each member that is down, or for its machine if all members there are. The two rules above report
-    members whose cause is known."""
+    """One reason for each member that is down for an unknown cause. A machine whose members are all down gets a single
+    reason. Unusable disks and rollbacks are known causes, and have their own rules."""
     snapshot = cluster.snapshot
     for member in snapshot.epoch.members:
         if (
@@ -74,10 +77,12 @@ def _down(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -
     absence = _absence(cluster, members, is_machine=is_machine)
     reason = texts.peer_down(absence) | {"node": first.name}
     if not cluster.is_available:
-        return reason | {"remedy": machines.remedy_for_lost_majority(snapshot)}
-    if machines.removable(snapshot, {member.id for member in members}):
+        return reason | {"remedy": peer_remedies.remedy_for_lost_majority(snapshot)}
+    if peer_remedies.removable(snapshot, {member.id for member in members}):
         reason["removable"] = True
-    return reason | {"remedy": texts.if_starting(absence) + machines.remedy_for_down_peer(snapshot, first)}
+    return reason | {
+        "remedy": texts.if_starting(absence) + peer_remedies.remedy_for_down_peer(snapshot, first)
+    }
 
 
 def _absence(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -> texts.Absence:
@@ -113,10 +118,10 @@ def _old_versions(cluster: Assessment) -> Iterator[Reason]:
 def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
     if not cluster.without_quorum:
         return
-    snapshot, remedy = cluster.snapshot, machines.remedy_for_lost_majority(cluster.snapshot)
+    snapshot, remedy = cluster.snapshot, peer_remedies.remedy_for_lost_majority(cluster.snapshot)
     reason = texts.no_quorum(
         cluster.without_quorum,
-        with_hint=not (remedy and snapshot.by_machine),
+        with_start_hint=not (remedy and snapshot.by_machine),
         emptied=[member.name for member in snapshot.without_database],
         rolled_back=any(member.id in snapshot.rolled_back for member in snapshot.without_database),
     )
@@ -124,17 +129,19 @@ def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
 
 
 def _missing_peers(snapshot: Snapshot) -> int:
-    return snapshot.epoch.replicas - snapshot.epoch.table.width
+    copies_required, copies_placed = snapshot.epoch.replicas, snapshot.epoch.table.width
+    return copies_required - copies_placed
 
 
 def _too_few_peers(cluster: Assessment) -> Iterator[Reason]:
-    """Disks that are out of use could fill the gap, so here they are reasons, and otherwise only warnings."""
+    """The ring has fewer peers than replicas. Unusable disks outside the ring then are reasons too, because they could
+    provide the missing peers. With enough peers, `_disks_out_of_use` reports them as warnings."""
     snapshot = cluster.snapshot
     if missing := _missing_peers(snapshot):
         yield from snapshot.disks.non_member_faults(needed=True)
-        reason = texts.too_few_peers(missing) | {"remedy": machines.remedy_to_add_peer(snapshot)}
+        reason = texts.too_few_peers(missing) | {"remedy": peer_remedies.remedy_to_add_peer(snapshot)}
         if snapshot.disks.of_member:
-            reason.update(machines.add_disks_or_machine(snapshot, missing))
+            reason.update(peer_remedies.add_disks_or_machine(snapshot, missing))
         yield reason
 
 
@@ -154,7 +161,8 @@ def moves(snapshot: Snapshot) -> list[Reason]:
     """Reasons for what new owners have still to copy. Metadata moves while the ring changes; chunks may take longer."""
     healing = [snapshot.healing(member.id) for member in snapshot.living]
     reasons = []
-    if snapshot.epoch.kind == "joint":
+    is_ring_changing = snapshot.epoch.kind == "joint"
+    if is_ring_changing:
         merging = sum(report.get("merging", 0) for report in healing)
         reasons.append(texts.ring_changing(merging, machines.queued(snapshot)))
     fetching = [report.get("fetching", 0) for report in healing]
@@ -204,30 +212,32 @@ def _missed_changes(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 def _peer_warnings(cluster: Assessment) -> list[Reason]:
-    """The warnings of `reasons`, without those that another rule reports in their place."""
+    """The warnings from the peers' own reports, except those that another rule reports in their place."""
     refused = _refused_certificates(cluster)
-    return [
-        warning
-        for warning in _with_renewal_steps(cluster)
-        if warning not in refused and not (warning["code"] == "encryption_key" and cluster.keyless.peers)
-    ]
+    warnings = [warning for warning in _with_renewal_steps(cluster) if warning not in refused]
+    if cluster.keyless.peers:  # `_missing_key` reports the peers without the master key
+        return [warning for warning in warnings if warning["code"] != "encryption_key"]
+    return warnings
+
+
+def _missing_key(cluster: Assessment, *, as_reasons: bool) -> list[Reason]:
+    """The peers that lack a needed master key. `keyless.degrades` decides whether they are reasons or warnings."""
+    return cluster.keyless.faults() if cluster.keyless.degrades == as_reasons else []
 
 
 def _refused_certificates(cluster: Assessment) -> list[Reason]:
-    """Under `atoll serve`, the warnings about certificates become reasons once clients refuse those of all peers."""
-    renewable = [
+    """The certificate warnings of served peers, as reasons, if clients can connect to no peer at all."""
+    of_served_peers = [
         warning
         for warning in _with_renewal_steps(cluster)
-        if warning["code"] == "tls_certificate" and "steps" in warning
+        if warning["code"] == "tls_certificate" and "steps" in warning  # only served peers get steps
     ]
-    return (
-        renewable
-        if sum("refused" in warning for warning in renewable) == len(cluster.snapshot.answering)
-        else []
-    )
+    refused_count = sum("refused" in warning for warning in of_served_peers)
+    return of_served_peers if refused_count == len(cluster.snapshot.answering) else []
 
 
 def _with_renewal_steps(cluster: Assessment) -> Iterator[Reason]:
+    """The warnings from the peers' own reports. Those about the certificate of a served peer get steps to renew it."""
     snapshot = cluster.snapshot
     served = {member.name: member.zone for member in snapshot.answering if member.id in snapshot.disks.served}
     for warning in cluster.peer_warnings:
@@ -242,13 +252,15 @@ def _with_renewal_steps(cluster: Assessment) -> Iterator[Reason]:
 
 def _no_machine_may_fail(cluster: Assessment) -> list[Reason]:
     snapshot = cluster.snapshot
-    if cluster.spread is None or not cluster.is_available:
+    if (
+        cluster.spread is None or not cluster.is_available
+    ):  # `spread` is None unless peers are grouped by machine
         return []
-    warnings = machines.copies_waiting_warning(snapshot.epoch, snapshot) + machines.tolerance_warnings(
+    warnings = may_fail.copies_waiting_warning(snapshot.epoch, snapshot) + may_fail.tolerance_warnings(
         snapshot, cluster.spread, cluster.spare_peers
     )
     if cluster.coded and all(warning["code"] != "no_machine_may_fail" for warning in warnings):
-        warnings += cluster.coded.exposed(cluster.spare_peers)
+        warnings += cluster.coded.exposed(cluster.spare_peers)  # the same check for erasure-coded fragments
     return warnings
 
 
@@ -266,23 +278,26 @@ STORAGE_RULES: Final[Sequence[Rule]] = (
     lambda cluster: unhealed(cluster.snapshot),
     lambda cluster: reasons_of(cluster.snapshot.reports),
 )
+"""A part of REASON_RULES. It is separate because `with_losses` amends its results if objects are lost."""
 REASON_RULES: Final[Sequence[Rule]] = (
     lambda cluster: links.cut_links(cluster.snapshot),
     lambda cluster: links.cut_off_reason(cluster.snapshot, cluster.cut_off if cluster.is_available else ()),
     lambda cluster: with_losses(cluster.snapshot, apply(STORAGE_RULES, cluster)),
     lambda cluster: map(texts.not_ready, cluster.not_ready),
-    lambda cluster: restores.unfinished(cluster.snapshot, is_running=False),
-    lambda cluster: cluster.keyless.faults() if cluster.keyless.degrades else [],
+    lambda cluster: restores.stopped_restore(cluster.snapshot),
+    lambda cluster: _missing_key(cluster, as_reasons=True),
     _refused_certificates,
 )
 WARNING_RULES: Final[Sequence[Rule]] = (
-    lambda cluster: [disk.warning() for disk in cluster.vital_disks],
-    lambda cluster: restores.unfinished(cluster.snapshot, is_running=True),
+    lambda cluster: [
+        disk.warning() for disk in cluster.vital_disks
+    ],  # one disk that several members depend on
+    lambda cluster: restores.running_restore(cluster.snapshot),
     _disks_out_of_use,
     _peer_warnings,
     lambda cluster: wrong_clocks(cluster.snapshot),
     lambda cluster: links.lossy_links(cluster.snapshot),
-    lambda cluster: [] if cluster.keyless.degrades else cluster.keyless.faults(),
+    lambda cluster: _missing_key(cluster, as_reasons=False),
     lambda cluster: [warning for backup in cluster.snapshot.backups for warning in backup.warnings()],
     lambda cluster: cluster.coded.warnings() if cluster.coded else [],
     _no_machine_may_fail,

@@ -1,6 +1,6 @@
 """Detects that clients' requests keep failing or hanging through Atoll's own fault: the health code `requests_failing`.
 
-Each peer watches its own error counters and buffer pools (`Service`), and reports the result to the others. Any peer
+Each peer watches its own error counters and buffer pools (`ServiceMonitor`), and reports the result to the others. Any peer
 then applies the rule (`failing_requests`) to these reports. The share of failed requests does not matter, because one
 kind of request may always fail among many that work.
 """
@@ -62,8 +62,11 @@ class _PoolMonitor:
         self._waiting_since_s: float | None = None
 
     def is_stuck(self, now_s: float, stats: BufferStats) -> bool:
-        served = stats.waits - stats.waiting - stats.timeouts
-        if stats.lent < stats.bound or served != self._served:
+        served = (
+            stats.waits - stats.waiting - stats.timeouts
+        )  # all waits so far that have ended with a buffer
+        has_free_buffer = stats.lent < stats.bound
+        if has_free_buffer or served != self._served:
             self._waiting_since_s = None
         elif self._waiting_since_s is None and (stats.waiting or stats.timeouts > self._timeouts):
             self._waiting_since_s = now_s
@@ -71,7 +74,7 @@ class _PoolMonitor:
         return self._waiting_since_s is not None and now_s - self._waiting_since_s >= STUCK_S
 
 
-class Service:
+class ServiceMonitor:
     """Tracks how well one peer serves its clients. Call `look` about once a second."""
 
     def __init__(self) -> None:
@@ -85,8 +88,11 @@ class Service:
         refused: Mapping[str, int],
         pools: Iterable[BufferStats],
     ) -> ServiceReport:
-        """`failed` and `refused` count the answers with 500 and 503, by operation. Return the operations and pools
-        whose trouble still lasts."""
+        """Take a sample. `failed` and `refused` count the answers with 500 and 503 so far, by operation.
+
+        The result names the operations that keep answering 500 ("failed") or 503 ("refused"), the pools that are "stuck",
+        and the pools that are "short" of buffers, so that waits keep timing out.
+        """
         pools = list(pools)
         return {
             "failed": self._failed.update(now_s, failed),
@@ -108,18 +114,22 @@ def failing_requests(reports: Iterable[Reported]) -> list[Reason]:
 
 
 def _blame(peer: str, report: Report, refused: Sequence[str]) -> Reason | None:
-    """`refused` are the operations to which any peer keeps answering 503. Most causes of that, such as dead peers, have
-    rules of their own. So it counts only against a peer whose software or buffers fail, whichever peer gave the answer."""
-    fault, pools = _recurring_fault(report), sorted({*_listed(report, "stuck"), *_listed(report, "short")})
+    """The reason against `peer`, if it makes requests fail. `refused` are the operations to which any peer keeps
+    answering 503."""
+    exception = _recurring_exception(report)
+    stuck_pools = _listed(report, "stuck")
+    troubled_pools = sorted({*stuck_pools, *_listed(report, "short")})
     if failed := _listed(report, "failed"):
-        return texts.requests_fail(peer, failed, fault)
-    if {CLIENT_POOL, UPLOAD_POOL}.intersection(_listed(report, "stuck")):
+        return texts.requests_fail(peer, failed, exception)
+    if CLIENT_POOL in stuck_pools or UPLOAD_POOL in stuck_pools:
         return texts.requests_hang(peer)
-    if refused and (pools or fault):
-        return texts.requests_refused(peer, refused, pools, fault)
+    # Most causes of 503s, such as dead peers, have rules of their own. Here only a peer with failing software or buffers
+    # is blamed, even if another peer gave the answers.
+    if refused and (troubled_pools or exception):
+        return texts.requests_refused(peer, refused, troubled_pools, exception)
     is_older_version = "service" not in report
-    if is_older_version and fault and report.get("requests", {}).get("status 500", 0) >= REPEATS:
-        return texts.requests_fail(peer, (), fault)
+    if is_older_version and exception and report.get("requests", {}).get("status 500", 0) >= REPEATS:
+        return texts.requests_fail(peer, (), exception)
     return None
 
 
@@ -127,7 +137,13 @@ def _listed(report: Report, key: Literal["failed", "refused", "stuck", "short"])
     return list(report.get("service", {}).get(key, ()))
 
 
-def _recurring_fault(report: Report) -> Fault | None:
+def _recurring_exception(report: Report) -> Fault | None:
     """The latest exception in the peer's software that has recurred, and has not stopped."""
-    faults = report.get("failing") or ()
-    return next((fault for fault in faults if fault["count"] >= REPEATS and fault["ago_s"] < QUIET_S), None)
+    exceptions = report.get("failing") or ()
+    return next(
+        (error for error in exceptions if error["count"] >= REPEATS and error["ago_s"] < QUIET_S), None
+    )
+
+
+# Former names, kept for programs that import them.
+Service = ServiceMonitor

@@ -1,5 +1,14 @@
-"""Adds advice to the faults of disks that are still in use, but read-only or hanging. Also names the disks for which a
-change of the ring is waiting."""
+"""Adds advice to the faults of disks that are still in use, but read-only or hanging, and names the disks that block a
+change of the ring.
+
+Steps are given only for *served* members, whose disks `atoll serve` supervises. A member may keep its database on a
+separate disk (`--rows`). The steps concern the member's main disk, so they are left out if that other disk is at fault.
+
+A `step` is one instruction, and `advice` renders steps as sentences. A step's `purpose` is shown as a remark in
+parentheses, except in "wait until PURPOSE" and, for "run", in "PURPOSE: COMMAND". A step with `otherwise=CASE` reads "If
+CASE, ...", and begins an alternative to the steps before it. The step "revive" stops Atoll, checks the
+disk and mounts it again; "clone" copies it to a new disk.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +17,7 @@ from peer.reports.advice import Step, advice, step
 from peer.reports.records import Reason
 from peer.reports.report import Report
 from peer.status import health_texts as texts
-from peer.status.disks import UNPLUG
+from peer.status.disks import UNPLUG_REMARK
 from peer.status.members import Snapshot
 from peer.status.reasons import read_only
 from ring.eviction import lost_majorities, waits_for
@@ -18,12 +27,12 @@ RING_CHANGE_CODES = frozenset({"ring_changing", "leaving", "chunks_moving", "fra
 
 
 def advise(snapshot: Snapshot, faults: list[Reason]) -> None:
-    """Change these reasons and warnings in place."""
+    """Change the `faults` in place."""
     served = {member.name: member for member in snapshot.living if member.id in snapshot.disks.served}
     for fault in faults:
         code, member = fault["code"], served.get(fault.get("node", ""))
         if code in RING_CHANGE_CODES and (blockers := _blockers(snapshot)):
-            fault["message"] += texts.waits_for(snapshot.describe(blockers))
+            fault["message"] += texts.blocked_by(snapshot.describe(blockers))
         elif member and code == "disk_read_only":
             _advise_read_only(snapshot, member, fault)
         elif member and code == "disk_slow" and member.id in snapshot.hanging:
@@ -34,45 +43,64 @@ def _blockers(snapshot: Snapshot) -> set[str]:
     """The members that keep a change of the ring from finishing, because they cannot store what they must."""
     epoch, stalled = snapshot.epoch, set(snapshot.unwritable)
     for member in snapshot.full:
-        if snapshot.healing(member).get("merging") or snapshot.healing(member).get("fetching"):
+        progress = snapshot.healing(member)
+        has_data_to_receive = progress.get("merging") or progress.get("fetching")
+        if has_data_to_receive:
             stalled.add(member)
-    if stalled and epoch.kind == "joint" and not lost_majorities(epoch, stalled):
+    is_handing_over = epoch.kind == "joint"  # partitions have both their old and their new owners
+    if stalled and is_handing_over and not lost_majorities(epoch, stalled):
+        # The old owners can do without the stalled members, so only those block that are among the new owners.
         return {member for member in stalled if waits_for(epoch, member)}
     return stalled
 
 
-# The steps below concern a member's own directory. They do not apply if the fault is on the separate disk of `--rows`.
-
-
 def _advise_hanging(snapshot: Snapshot, member: Member, fault: Reason) -> None:
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
-    if (slow := report["condition"]["slow"]) and slow.get("disk") == "rows/":
+    machine, path = member.zone, disk["path"]
+    slow = report["condition"]["slow"]
+    if slow and slow.get("disk") == "rows/":  # the separate disk of the database
         return
-    remark = f"not if it is only frozen for a snapshot; {UNPLUG}"
-    remount = step("revive", machine=member.zone, path=disk["path"], purpose=remark)
-    fault.update(texts.served_disk_hangs(member.zone, disk["path"], disk.get("hardware", "")))
-    fault.update(advice(*_wait_for_release(report, member, disk["path"]) or [remount]))
+    if _may_stop_by_itself(report):
+        first_step = _wait_for_release(machine, path)
+    else:
+        # A file system also hangs while a backup tool freezes it, and needs no repair then.
+        caveats = f"not if it is only frozen for a snapshot; {UNPLUG_REMARK}"
+        first_step = step("revive", machine=machine, path=path, purpose=caveats)
+    fault.update(texts.served_disk_hangs(machine, path, disk.get("hardware", "")))
+    fault.update(advice(first_step))
 
 
 def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None:
-    """The disk may hold the last copy of something, so it is cloned unless the others are known to have all its data."""
+    """Advise mounting the disk again, or else replacing it."""
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
     cause, machine, path = read_only(report), member.zone, disk["path"]
-    if member.id not in snapshot.silent and report.get("rows_read_only", ROWS_READ_ONLY.match(cause)):
+    is_report_current = member.id not in snapshot.silent
+    # Older peers lack the field, and name the database's disk only in the text of the cause.
+    is_database_disk = report.get("rows_read_only", ROWS_READ_ONLY.match(cause))
+    if is_report_current and is_database_disk:
         return
-    if report.get("dispensable") and snapshot.machines[machine] == [member]:
+    others_have_its_data = report.get("dispensable")
+    is_only_disk_of_machine = snapshot.machines[machine] == [member]
+    if (
+        others_have_its_data and is_only_disk_of_machine
+    ):  # so the whole machine can start again with empty disks
         replace = step("start_empty", machine=machine, purpose="stop Atoll first; the others have all data")
-    else:
+    else:  # cloning is always safe, even if the disk has the last copy of something
         replace = step("clone", machine=machine, path=path, bytes=report.get("disk_bytes", member.weight))
-    steps = [step("revive", machine=machine, path=path), replace | {"otherwise": "it stays read-only"}]
+    if _may_stop_by_itself(report):
+        steps = [_wait_for_release(machine, path)]
+    else:
+        steps = [step("revive", machine=machine, path=path), replace | {"otherwise": "it stays read-only"}]
     fault.update(texts.served_disk_read_only(machine, path, disk.get("hardware", ""), cause))
-    fault.update(advice(*_wait_for_release(report, member, path) or steps))
+    fault.update(advice(*steps))
 
 
-def _wait_for_release(report: Report, member: Member, path: str) -> list[Step]:
-    """A disk cannot be unmounted while its peer runs. If the peer is about to stop by itself, it is enough to wait."""
-    if report.get("resigning", False) is False:
-        return []
-    return [
-        step("wait", purpose=f"Atoll has stopped using {path} on {member.zone}; status then says what to do")
-    ]
+def _may_stop_by_itself(report: Report) -> bool:
+    """Whether the peer has decided to stop because of its disk (True), or has not noticed the fault yet (None)."""
+    return report.get("resigning", False) in (True, None)
+
+
+def _wait_for_release(machine: str, path: str) -> Step:
+    """The step to wait for the peer to stop, because its disk cannot be unmounted before."""
+    until = f"Atoll has stopped using {path} on {machine}; status then says what to do"
+    return step("wait", purpose=until)

@@ -1,4 +1,8 @@
-"""Sums up the background workers: the state of each, and of each kind of worker over all peers. No I/O."""
+"""Sums up the background workers: the state of each, and of each kind of worker over all peers. No I/O.
+
+In the API's records, `worker` is the name of the kind, and `part` the fraction of its current pass that a worker has done.
+A `standing` is a state (`word`) with its severity (`look`).
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from peer.status.node_status import CAUTION, FINE, URGENT
 if TYPE_CHECKING:
     from peer.reports.records import Failure, Severity, Work, Worker, WorkerFigures, Workers, WorkStanding
 
-LOOKS: Final[Mapping[str, Severity]] = {
+SEVERITIES: Final[Mapping[str, Severity]] = {
     "failing": URGENT,
     "paused": CAUTION,
     "unknown": CAUTION,
@@ -56,23 +60,24 @@ def kind_of(workers: Sequence[Worker], failed: Sequence[Failure] = ()) -> Work:
 def standing_of(workers: Iterable[Worker]) -> WorkStanding:
     """The state of a group of workers, with its severity."""
     states = set(map(_state, workers))
-    state = next((state for state in LOOKS if state in states), "unknown")
-    return {"word": state, "look": LOOKS[state]}
+    state = next((state for state in SEVERITIES if state in states), "unknown")
+    return {"word": state, "look": SEVERITIES[state]}
 
 
 def left_s(workers: Iterable[WorkerFigures]) -> float | None:
-    """Seconds until all these workers are done. None if none has work, or if one with work makes no progress."""
+    """Seconds until all these workers are done. None if none has work, or if one that has work gives no estimate."""
     with_work = (
         worker for worker in workers if worker.get("queue") or worker.get("part") or worker.get("left_s")
     )
-    times = [worker.get("left_s") for worker in with_work]
-    return None if None in times else max((time or 0.0 for time in times), default=None)
+    estimates = [worker.get("left_s") for worker in with_work]
+    known = [estimate for estimate in estimates if estimate is not None]
+    return max(known, default=None) if len(known) == len(estimates) else None
 
 
 def _state(worker: Worker) -> str:
-    """A worker reports "idle" between two steps, even if its pass or its queue is not finished."""
+    """The worker's state. A reported "idle" is corrected if work is left, since workers also report it between steps."""
     if (state := worker.get("state")) != "idle":
-        return state if state in LOOKS else "unknown"
+        return state if state in SEVERITIES else "unknown"
     if worker.get("part") is not None or worker.get("left_s"):
         return "busy"
     return "waiting" if worker.get("queue") else "idle"
@@ -93,4 +98,5 @@ def _obstacle(state: str, workers: Sequence[Worker], failed: Sequence[Failure]) 
 
 
 # Former names, kept for programs that import them.
+LOOKS = SEVERITIES
 judged = with_states
