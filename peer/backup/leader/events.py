@@ -3,6 +3,8 @@
 The state machine decides on claims, statements that the backup is complete up to a time. In each round, the leader reads
 every peer's journal of changes, and queues the changed keys for copying to the target, where the backup is stored. If the
 journals have missed changes, there is a gap, which a full comparison of cluster and target fills.
+
+A new claim is first **written** to the target, for restores, and then **stored** in the cluster, for the next leader.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ class Round(NamedTuple):
     number: int
     time_us: int
     journals: dict[str, Any]
-    """The journal positions after this round, as fields of `Progress`. The next leader continues from them."""
+    """The journal positions after this round, as fields of the stored record. The next leader continues from them."""
 
 
 # --- events
@@ -99,9 +101,10 @@ class TargetRolledBack(Struct):
 
 
 class FileLost(Struct):
-    """A comparison has found a file missing, or these files damaged. It blocks new claims while it repairs them."""
+    """A comparison has found a missing or damaged file. The comparison itself blocks new claims until the repair is done."""
 
     folder: str = ""
+    """For damage: the folder at the target that has the files named in `damaged`. Both are empty for a missing file."""
     damaged: Sequence[str] = ()
 
 
@@ -120,7 +123,7 @@ class FillGap(Struct):
 
 
 class CompareIfDue(Struct):
-    """Start the daily comparison or a check if one is due. There is no gap that would prevent it."""
+    """Start the daily comparison, or one that verifies files, if it is due. This is sent only while there is no gap."""
 
     time_us: int
 
@@ -142,7 +145,7 @@ class WriteClaim(Struct):
 
 
 class StoreClaim(Struct):
-    """Store the claim in the cluster, unless the phase is no longer STORING by then. Then send ClaimStored."""
+    """Store the claim in the cluster, unless it has been withdrawn by then. Then send ClaimStored."""
 
     round: Round
 

@@ -26,6 +26,7 @@ _OUTAGE_CAUSES: Final = ("unreachable", "unavailable")
 def failure_from_error(env: Env, activity: str, error: Exception, previous: Failure | None) -> Failure:
     """The result keeps the start time of `previous`. An unexpected error is also logged."""
     known = error if isinstance(error, AtollError) else env.failed(f"a backup's {activity}", error)
+    # A missing master key is also raised as Unavailable, but has its own cause, because waiting for peers will not help.
     cause = "peers" if isinstance(known, Unavailable) and cause_of(known) != "master-key" else cause_of(known)
     return Failure(cause, str(known), previous.since_us if previous else env.wall_us())
 

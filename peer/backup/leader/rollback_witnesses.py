@@ -2,8 +2,11 @@
 
 WITNESS-1  Storage that was rolled back lacks everything that was written during some span of time. So the leader remembers
     **witnesses**: its last claim (the file that says up to when the backup is complete), and files spread over the time
-    since. They are stored for the next leader, and checked before and after each claim is written. A witness is forgotten
-    only after it has been seen in the storage together with a later one.
+    since. They are stored for the next leader, and checked before and after each claim is written. A witness that was seen
+    in the storage together with a later one can be forgotten: a rollback that loses it would lose the later one too.
+
+Until they are checked, witnesses accumulate. Beyond MAX_WITNESSES they are thinned out evenly, so that they still span the
+whole time.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from peer.backup.target.store import Store, TargetError
 
 MAX_WITNESSES: Final = 32
 NEWEST_KEPT: Final = 8
-"""The newest witnesses vouch for all earlier ones. One would be enough if peers reported files in the order of writing."""
+"""How many witnesses stay after a check. Peers report files out of order, so any of these may be the one written last."""
 
 
 class WitnessSet:
