@@ -1,7 +1,8 @@
 """Restores account records from a backup: users, tenants, keys, links, groups, policies, providers and webhook targets.
 
-Each key of the backup's `.accounts` area has a state, a JSON object with one or more table rows. This module encrypts
-("seals") their secrets with this cluster's key, writes the rows, and rebuilds the indexes of names and e-mail addresses.
+Each key of the backup's `.accounts` area has a state, a JSON object with one or more rows of the table for its `Kind`. A row
+is a record under a **column**, its id within that table. This module encrypts ("seals") the records' secrets with this
+cluster's key, writes the rows, and rebuilds the indexes of names and e-mail addresses.
 With few exceptions, a row that the cluster already has is kept. `CatalogRestore` decides when accounts may be written.
 
 Each result is an `Outcome`: "restored", "there" (it existed), "missing" (a dry run did not find it), or "left" (left out).
@@ -50,7 +51,8 @@ from peer.objects.encryption.masters import MissingMaster
 from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
-from ring.levels import LAPSE_LEVEL, READS
+from ring.levels import LAPSE_LEVEL
+from ring.levels import READS as MAX_READABLE_LEVEL
 
 MAX_RENAME_ATTEMPTS: Final = 100
 NO_PASSWORD: Final = (
@@ -76,18 +78,20 @@ class AccountsRestore:
 
     async def restore(self, key: bytes, state: CatalogState, *, dry: bool) -> Outcome:
         """Restore all rows of one key, and return the worst of their outcomes."""
-        with reject_malformed(f"the account {key.decode(errors='replace')[:80]!r}"):
-            if key == ENCRYPTION:
-                kind, encrypts_new_buckets = None, check_types(state["new_buckets"], bool)
-            else:
-                kind = kind_of(key)
-                records = dict(self._decode_row(kind, key, *row) for row in state["rows"].items())
-                lacks_password = "password" not in state["rows"][min(state["rows"])]
-        if kind is None:
+        description = f"the account {key.decode(errors='replace')[:80]!r}"
+        if key == ENCRYPTION:  # this one key holds a setting of the cluster instead of rows
+            with reject_malformed(description):
+                encrypts_new_buckets = check_types(state["new_buckets"], bool)
             return await self._restore_encryption_policy(encrypts_new_buckets, dry)
+        with reject_malformed(description):
+            kind, rows = kind_of(key), state["rows"]
+            records = dict(self._decode_row(kind, key, *row) for row in rows.items())
+            first_row = rows[min(rows)]  # a user has only this row; a state without rows is malformed
+        assert kind is not None  # or `_decode_row` would have raised
         outcomes = [await self._restore_row(kind, column, record, dry) for column, record in records.items()]
         notes = [outcome.why for outcome in outcomes if outcome.why]
-        notes += [NO_PASSWORD] if kind.record is User and lacks_password else []
+        if kind.record is User and "password" not in first_row:
+            notes.append(NO_PASSWORD)
         worst = min(
             (outcome.outcome for outcome in outcomes), key=("left", "missing", "restored", "there").index
         )
@@ -96,13 +100,13 @@ class AccountsRestore:
     def _decode_row(
         self, kind: Kind | None, key: bytes, column_hex: str, saved: CatalogState
     ) -> tuple[bytes, Any]:
-        """Return a row's column (its key in the table) and its record. Raise ValueError if the row is malformed, or too
-        new for this version. `peer.backup.catalog.accounts` does the encoding."""
+        """Return a row's column and record. Raise ValueError if it is malformed, or too new for this version."""
         column, fields = bytes.fromhex(column_hex), from_json(saved)
-        if kind is None or kind.key_of(column) != key or fields.pop(NEEDED_LEVEL, 0) > READS:
+        if kind is None or kind.key_of(column) != key or fields.pop(NEEDED_LEVEL, 0) > MAX_READABLE_LEVEL:
             raise ValueError
         if "secret" in fields:
             secret = fields.pop("secret")
+            # The associated data binds the sealed secret to its row. An empty secret stays empty.
             fields["sealed"] = secret and self._sealer.seal(secret, kind.sealed_about(column))
         if MARKING in fields:  # the HMAC key of recovery codes
             fields["more"] = (fields["more"] or {}) | {
@@ -149,6 +153,7 @@ class AccountsRestore:
             return Outcome("left", refusal)
 
         overwrites = await self._should_overwrite(kind, record)
+        # A new link must also be entered in the indexes by which it is found, before and after its row is written.
         async with self._links.entering(record) if is_new and isinstance(record, Link) else nullcontext():
             stored = await table.change(
                 column, lambda current: record if current is None or overwrites else current
@@ -170,6 +175,7 @@ class AccountsRestore:
         """Raise unless the cluster's storage format is new enough for this record."""
         need(self._replica.epoch, max(kind.level, level_of(record)))
         if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
+            # This optional field of single sign-on came with a later format.
             need(self._replica.epoch, LAPSE_LEVEL)
 
     async def _attach_to_restored_bucket(self, link: Link) -> Link | None:
@@ -250,8 +256,10 @@ def _expected_column(record: Any, default: bytes) -> bytes:
     """Return the key under which the record belongs in its table, or `default` if its fields do not determine that."""
     if isinstance(record, User | Tenant):
         return record.id
-    if isinstance(record, AccessKey | Link):
-        return record[0] + record[1]
+    if isinstance(record, AccessKey):
+        return record.user + record.number
+    if isinstance(record, Link):
+        return record.user + record.id
     if isinstance(record, Policy | Group):
         return row_of(record.tenant, record.name)
     if isinstance(record, Target | Provider):
@@ -268,7 +276,9 @@ async def _conflicting_record(index: Index, table: Table[Any], name: str, record
 
 
 async def _rename(names: Index, table: Table[Any], other: User | Tenant) -> str:
-    # Contrary to NAME-1, the index is written before the record. After a crash in between, the old name still signs in.
+    """Give `other` the first free name of "NAME-new", "NAME-new2" and so on, and return it."""
+    # Normally a record is written before its index entry (NAME-1). Here the index can come first: after a crash in
+    # between, the record still has its old name, which still signs in.
     for number in range(1, MAX_RENAME_ATTEMPTS):
         name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
         if await names.claim(name, other.id):

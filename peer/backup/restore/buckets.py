@@ -4,12 +4,16 @@ CATALOG-2  Until its objects are restored, a bucket has only its compression and
     none that grants access, deletes or refuses an object, or calls a webhook. A bucket that was not created by a restore
     keeps its own settings.
 
+A **full restore**, of the whole backup, first creates all buckets and then fills them. It **reserves** the buckets that it
+creates, so that a restore of one bucket, from another backup or time, cannot finish them with other files or rights.
 Three optional fields in the bucket's record (`Bucket.more`) track a restore:
 
-- RESTORING names the saved bucket for which this one was created, until `finish`.
-- CLOSED_FOR_RESTORE makes the bucket answer 503, so that clients do not take missing files for deleted.
-- RESTORED is 0 if a full restore (of the whole backup) has reserved the bucket for itself. Once the bucket is complete, it
-  is the backup's claim, the time up to which the backup was complete. A repeated run then skips the bucket.
+- RESTORING names the saved bucket for which this one was created. `finish` removes it.
+- CLOSED_FOR_RESTORE makes the bucket answer 503, so that clients do not take missing files for deleted. `finish` removes it.
+- RESTORED is present, with the value 0, while the bucket is reserved. If all objects were restored, `finish` sets it to
+  `claimed_us`, the time up to which the backup was complete. A repeated run with the same time then skips the bucket.
+
+A bucket's **rights** are the texts of its policy, ACL, CORS rules and the like.
 
 Each result is an `Outcome`: "restored", "there" (it existed), "missing" (a dry run has work left), or "left" (left out).
 """
@@ -53,7 +57,7 @@ from peer.objects.versions.locks import LOCK, Default
 from peer.replication.replica import Replica
 from ring.levels import CLOSED_LEVEL, RESTORE_LEVEL
 
-LEVEL: Final = RESTORE_LEVEL  # released name
+LEVEL: Final = RESTORE_LEVEL  # unused here; an earlier release exported this name, so it stays importable
 WITHOUT_SETTINGS: Final = "without its policy, ACL, lifecycle rules and notifications"
 EXPIRY_WARNING: Final = (
     "restored versions keep their age, so a lifecycle rule that covers them may delete them again soon"
@@ -66,11 +70,10 @@ class DesiredBucket(NamedTuple):
     record: Bucket
     encrypted: bool
     rights: dict[str, str]
-    """The texts of its policy, ACL, CORS rules and the like."""
     settings: dict[str, bytes]
     origin: list[str | int]
     """The value for RESTORING: the name and creation time of the bucket in the backup."""
-    note: str = ""
+    warning: str = ""
     """Explains to the user how it differs from the backup."""
     is_orphan: bool = False
     """Whether its tenant no longer exists."""
@@ -78,13 +81,13 @@ class DesiredBucket(NamedTuple):
     def is_being_restored_in(self, bucket: Bucket) -> bool:
         return (bucket.more or {}).get(RESTORING) == self.origin
 
-    def as_private_copy(self, note: str) -> DesiredBucket:
+    def as_private_copy(self, warning: str) -> DesiredBucket:
         """Drop the settings that must not carry over to another name or tenant."""
         return self._replace(
             record=replace(self.record, more=without(self.record.more, notifications.RULES) or None),
             rights=without(self.rights, POLICY, PRINCIPALS, CLUSTER, ACL, lifecycle.SETTING),
             settings=without(self.settings, lifecycle.SETTING),
-            note=note,
+            warning=warning,
         )
 
 
@@ -130,7 +133,9 @@ class BucketsRestore:
         close: bool = False,
         claimed_us: int = 0,
     ) -> Outcome:
-        """Create the bucket if it is missing. Refuse an existing one that must not receive these objects."""
+        """Create the bucket if it is missing. Refuse an existing one that must not receive these objects.
+
+        `close` creates it closed to clients. `claimed_us` is 0 if even a completed bucket must not be skipped."""
         desired = await self._desired_bucket(name, state, into, tenant)
         await self.check_can_encrypt([name] if desired.encrypted else [])
         bucket = await self._find(desired.record.name)
@@ -138,11 +143,13 @@ class BucketsRestore:
         if bucket is None:
             self._require_format_level(desired, close)
             if dry:
-                return Outcome("missing", desired.note)
+                return Outcome("missing", desired.warning)
             # A full restore ignores the cluster's policy of encrypting new buckets.
             encrypted = desired.encrypted or (not is_full_restore and await self._encrypts_new_buckets())
-            is_reserved = close and is_full_restore and RESTORING not in state["more"]
-            bucket = await self._create(desired, encrypted, close, is_reserved)
+            # Only closed buckets are created ahead of their objects. One that is half restored in the backup itself is not
+            # reserved, because it takes a restore from an earlier time to finish it.
+            reserve = close and is_full_restore and not _was_half_restored(state)
+            bucket = await self._create(desired, encrypted=encrypted, close=close, reserve=reserve)
         if claimed_us and (bucket.more or {}).get(RESTORED) == claimed_us:
             return Outcome("there", is_complete=True)
         await self._check_destination(bucket, desired, name, tenant)
@@ -155,7 +162,7 @@ class BucketsRestore:
             await self._set_rights(bucket, _restrictions_only(desired.rights))
         return Outcome(
             "restored" if is_new else "there",
-            await self._notes_for_user(bucket, desired),
+            await self._warnings(bucket, desired),
             destination=destination_of(bucket),
             is_closed=bucket.is_closed or UNSET,
         )
@@ -165,15 +172,16 @@ class BucketsRestore:
         need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
         if policy := policy_in(desired.rights, desired.record.name):
             need(self._replica.epoch, policy.level)
+            # Some statements are valid at an older level too, but older peers interpret them differently.
             need_level(self._replica.epoch, desired.rights[POLICY])
 
-    async def _notes_for_user(self, bucket: Bucket, desired: DesiredBucket) -> str:
-        notes = [desired.note] if desired.note else []
-        if not bucket.key_number and await self._encrypts_new_buckets():
-            notes.append(
+    async def _warnings(self, bucket: Bucket, desired: DesiredBucket) -> str:
+        warnings = [desired.warning] if desired.warning else []
+        if not _is_encrypted(bucket) and await self._encrypts_new_buckets():
+            warnings.append(
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
-        return "; ".join(notes)
+        return "; ".join(warnings)
 
     async def finish(
         self,
@@ -190,8 +198,9 @@ class BucketsRestore:
     ) -> Outcome:
         """Give a bucket that `prepare` has created its remaining settings, and open it.
 
-        `destination` is the token that `prepare` returned. A reserved bucket is finished only by a restore that leaves it
-        as the full restore would (BACKUP-7)."""
+        `destination` is the token from `prepare`, which changes if the bucket is replaced or given to another tenant.
+        `claimed_us` is 0 if some objects could not be restored. `matches_full_restore` says that the caller is the full
+        restore, or restores the same backup to the same time. Only then is a reserved bucket finished (BACKUP-7)."""
         desired = await self._desired_bucket(name, state, into, tenant)
         if dry:
             bucket = await self._find(desired.record.name)
@@ -199,14 +208,18 @@ class BucketsRestore:
         bucket = await self._buckets.find(desired.record.name, fresh=True)
         if destination not in ("", destination_of(bucket)):
             raise destination_changed(bucket.name)
-        is_reserved = RESTORED in (bucket.more or ()) and not matches_full_restore
-        stays_incomplete = prefix and (bucket.is_closed or is_reserved)  # only some of its keys were restored
-        if not desired.is_being_restored_in(bucket) or stays_incomplete:
-            return Outcome("there", is_closed=bucket.is_closed or UNSET)
-        if is_reserved:
+        is_closed = bucket.is_closed or UNSET
+        if not desired.is_being_restored_in(bucket):  # finished already, or not created by a restore
+            return Outcome("there", is_closed=is_closed)
+        # The bucket is unfinished, so RESTORED can only be a reservation.
+        is_reserved_for_other = RESTORED in (bucket.more or ()) and not matches_full_restore
+        if prefix and (bucket.is_closed or is_reserved_for_other):
+            # This restore has brought only some keys, and the bucket waits for the rest.
+            return Outcome("there", is_closed=is_closed)
+        if is_reserved_for_other:
             reason = "the unfinished restore of everything may bring other files or rights; repeat it to finish this bucket"
-            return Outcome("left", reason, is_closed=bucket.is_closed or UNSET)
-        if bucket.is_closed and RESTORING in state["more"]:
+            return Outcome("left", reason, is_closed=is_closed)
+        if bucket.is_closed and _was_half_restored(state):
             return Outcome(
                 "left",
                 "this state of the backup is itself half restored; give an earlier --at",
@@ -222,7 +235,8 @@ class BucketsRestore:
 
         def finished(current: Bucket) -> Bucket:
             more = without(current.more, RESTORING, CLOSED_FOR_RESTORE) | (desired.record.more or {})
-            more |= {RESTORED: claimed_us} if claimed_us else {}
+            if claimed_us:
+                more[RESTORED] = claimed_us
             # A bucket with object locks must keep versioning enabled (LOCK-2).
             suspends = desired.record.versioning == SUSPENDED and LOCK not in more
             return replace(
@@ -236,47 +250,51 @@ class BucketsRestore:
         bucket = await self._buckets.find(name, fresh=True)
         if dry or not bucket.is_closed:
             return Outcome("missing" if bucket.is_closed else "there")
+        # None removes the field. With `obeyed`, no peer goes on using the old record from its cache.
         await self._buckets.set_more(bucket, CLOSED_FOR_RESTORE, None, obeyed=True)
         return Outcome("restored")
 
     async def access_views(
-        self, name: str, state: CatalogState, note: Note
+        self, name: str, state: CatalogState, request: Note
     ) -> tuple[list[AccessView], AccessView]:
-        """Return what decides who can read the source and the destination. Refuse a destination that `prepare` would.
+        """Return the tenant and rights of the source and of the destination, from which the caller finds new readers.
 
-        The first source is the bucket as it was saved. If that bucket still exists, a second one shows it as it is now."""
-        source = Place(name, note.source, not note.source or note.source.endswith("/"))
-        place = Place(note.into or name, note.prefix, source.is_folder)
-        check_bucket_name(place.bucket)
-        bucket = await self._find(place.bucket)
-        if not state:  # the backup has lost the bucket's record
-            destination = await self._current_access(place)
-            assert destination.bucket is not None
-            await self._check_tenant(
-                destination.bucket, note.tenant, is_expected=destination.tenant == OPERATORS
-            )
-            return [AccessView(source, None, {})], destination
-        saved, desired = (
-            _decode_state(name, state),
-            await self._desired_bucket(name, state, note.into, note.tenant),
-        )
-        sources = [AccessView(source, saved.record.tenant, await self._translate_principals(saved.rights))]
-        original = await self._find(name)
-        if original and original.created_us == saved.record.created_us:
-            is_unfinished = saved.is_being_restored_in(original)  # then it does not have its rights yet
-            sources.append(
-                sources[0]._replace(bucket=original) if is_unfinished else await self._current_access(source)
-            )
+        The source is the key or folder `request.source` of the saved bucket. It is restored as `request.prefix`. Like
+        `prepare`, this raises if the destination must not receive the objects."""
+        is_folder = not request.source or request.source.endswith("/")
+        source = Place(bucket=name, name=request.source, is_folder=is_folder)
+        destination = Place(bucket=request.into or name, name=request.prefix, is_folder=is_folder)
+        check_bucket_name(destination.bucket)
+        bucket = await self._find(destination.bucket)
+        if not state:  # the backup has lost the bucket's record, so its tenant and rights are unknown
+            current = await self._current_access(destination)
+            assert current.bucket is not None
+            await self._check_tenant(current.bucket, request.tenant, is_expected=current.tenant == OPERATORS)
+            return [AccessView(source, tenant=None, rights={})], current
+        saved = _decode_state(name, state)
+        desired = await self._desired_bucket(name, state, request.into, request.tenant)
+        sources = await self._source_views(source, saved)
         if bucket is not None:
-            await self._check_destination(bucket, desired, name, note.tenant)
-            if not desired.is_being_restored_in(bucket):
-                return sources, await self._current_access(place)
+            await self._check_destination(bucket, desired, name, request.tenant)
+            if not desired.is_being_restored_in(bucket):  # it keeps its own rights
+                return sources, await self._current_access(destination)
         # The destination will get the rights from the backup.
-        rights = {} if bucket is None else dict((await self._current_access(place)).rights)
+        rights = {} if bucket is None else dict((await self._current_access(destination)).rights)
         rights |= await self._translate_principals(desired.rights)
-        return sources, AccessView(place, (bucket or desired.record).tenant, rights, bucket)
+        return sources, AccessView(destination, (bucket or desired.record).tenant, rights, bucket)
+
+    async def _source_views(self, source: Place, saved: DesiredBucket) -> list[AccessView]:
+        """Return the source as it was saved and, if that bucket still exists, also as it is now."""
+        as_saved = AccessView(source, saved.record.tenant, await self._translate_principals(saved.rights))
+        original = await self._find(source.bucket)
+        if original is None or original.created_us != saved.record.created_us:
+            return [as_saved]
+        if saved.is_being_restored_in(original):  # it has yet to get its saved rights
+            return [as_saved, as_saved._replace(bucket=original)]
+        return [as_saved, await self._current_access(source)]
 
     async def _current_access(self, place: Place) -> AccessView:
+        """Read the bucket's record and rights, bypassing the cache. Raise NotFound if it does not exist."""
         bucket, rights = await self._objects.rights.judging(place.bucket, fresh=True)
         return AccessView(place, bucket.tenant, rights, bucket)
 
@@ -285,12 +303,13 @@ class BucketsRestore:
     ) -> None:
         """Refuse a bucket that belongs to the wrong tenant, or would store encrypted objects unencrypted."""
         if bucket.name == name:
+            # An orphan goes to the operators, but not into an unrelated bucket of theirs that has the same name.
             only_shares_name = desired.is_orphan and bucket.created_us != desired.record.created_us
             is_expected = bucket.tenant == desired.record.tenant and not only_shares_name
         else:
             is_expected = bucket.tenant in (desired.record.tenant, OPERATORS)
         await self._check_tenant(bucket, tenant, is_expected=is_expected)
-        if desired.encrypted and not bucket.key_number:
+        if desired.encrypted and not _is_encrypted(bucket):
             raise Conflict(
                 f"the backup's bucket {name!r} is encrypted, and {bucket.name!r} is not; encrypt it first, or restore with"
                 " --into a new bucket",
@@ -361,20 +380,25 @@ class BucketsRestore:
         except NotFound:
             return None
 
-    async def _create(
-        self, desired: DesiredBucket, encrypted: bool, close: bool, is_reserved: bool
-    ) -> Bucket:
+    async def _create(self, desired: DesiredBucket, *, encrypted: bool, close: bool, reserve: bool) -> Bucket:
+        """Create the bucket with only the settings that CATALOG-2 allows."""
         record = desired.record
+        saved_more = record.more or {}
         more: dict[str, object] = {RESTORING: desired.origin}
-        more |= {LOCK: list(Default())} if LOCK in (record.more or {}) else {}
-        more |= {TITLE.name: title} if (title := (record.more or {}).get(TITLE.name)) else {}
-        more |= {COMPRESS: True} if record.compresses else {}
-        more |= {CLOSED_FOR_RESTORE: True} if close else {}
-        more |= {RESTORED: 0} if is_reserved else {}
+        if LOCK in saved_more:
+            more[LOCK] = list(Default())  # object locks are enabled, but without a default retention yet
+        if title := saved_more.get(TITLE.name):
+            more[TITLE.name] = title
+        if record.compresses:
+            more[COMPRESS] = True
+        if close:
+            more[CLOSED_FOR_RESTORE] = True
+        if reserve:
+            more[RESTORED] = 0
         if encrypted:
             await self._objects.keys.set_up()
-        # Suspended versioning is enabled until `finish`, so that the bucket accepts old versions.
-        initial = replace(record, more=more, versioning=record.versioning and ENABLED)
+        # Only a bucket with versioning enabled accepts old versions. If it was suspended, `finish` suspends it again.
+        initial = replace(record, more=more, versioning=NEVER if record.versioning == NEVER else ENABLED)
         bucket = await self._buckets.create_like(initial, encrypted=encrypted)
         try:
             await self._tenants.check_open(record.tenant)
@@ -386,7 +410,10 @@ class BucketsRestore:
 
     async def _encrypts_new_buckets(self) -> bool:
         policy = await self._objects.keys.policy()
-        return self._objects.keys.founding if policy is None else policy.new_buckets
+        if policy is not None:
+            return policy.new_buckets
+        # Until a policy is stored, a cluster encrypts if it was created with master keys.
+        return self._objects.keys.founding
 
     async def _set_rights(self, bucket: Bucket, rights: Mapping[str, str]) -> None:
         await self._objects.rights.change(bucket.name, await self._translate_principals(rights))
@@ -401,6 +428,7 @@ class BucketsRestore:
                 for name, id in json.loads(former).items()
             }
             texts[PRINCIPALS] = json.dumps(ids)
+            # A later backup of this bucket saves the original ids instead, as long as the translated ones are unchanged.
             texts[FORMER] = json.dumps([texts[PRINCIPALS], cluster, former])
         return texts
 
@@ -425,6 +453,15 @@ class BucketsRestore:
                 yield tenant.id
 
 
+def _is_encrypted(bucket: Bucket) -> bool:
+    return bool(bucket.key_number)
+
+
+def _was_half_restored(state: CatalogState) -> bool:
+    """Whether the backup saved the bucket while an earlier restore was still filling it."""
+    return RESTORING in state["more"]
+
+
 def _decode_state(name: str, state: CatalogState) -> DesiredBucket:
     with reject_malformed(f"the bucket {name[:80]!r}"):
         fields = from_json(state)
@@ -433,11 +470,8 @@ def _decode_state(name: str, state: CatalogState) -> DesiredBucket:
         settings = check_types(fields.pop("settings"), dict[str, bytes])
         fields |= {"id": b"", "name": name, "generation": 1, "tenant": bytes.fromhex(fields["tenant"])}
         Bucket(**fields)  # refuses unknown fields
-        record = check_types(
-            fields
-            | {"more": without(check_types(fields["more"], dict[str, Any]), RIGHTS, RESTORING) or None},
-            Bucket,
-        )
+        more = without(check_types(fields["more"], dict[str, Any]), RIGHTS, RESTORING)
+        record = check_types(fields | {"more": more or None}, Bucket)
         if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
             raise ValueError
         _validate_settings(record, rights, settings)
@@ -448,12 +482,14 @@ def _validate_settings(record: Bucket, rights: Mapping[str, str], settings: Mapp
     """Parse every setting now, so that a malformed one fails the restore rather than later requests."""
     check_types(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
     policy_in(rights, record.name)
+    # A setting is stored in the bucket's record, among its rights, or in a row of its own (a register).
     values_by_place: dict[type, Mapping[str, Any]] = {
         InRecord: record.more or {},
         InRights: rights,
         InRegister: settings,
     }
     for setting in SETTINGS:
+        # Lifecycle rules have a special place in the cluster, but the backup saves them like any register.
         place = InRegister(lifecycle.SETTING) if setting is LIFECYCLE else setting.place
         if isinstance(place, InRecord | InRights | InRegister) and place.name in values_by_place[type(place)]:
             setting.load(values_by_place[type(place)][place.name])
@@ -464,7 +500,6 @@ def _restrictions_only(rights: Mapping[str, str]) -> dict[str, str]:
     """Keep the public access block, the object ownership, and the Deny statements of the policy."""
     kept = {name: text for name, text in rights.items() if name in (BLOCK, OWNERSHIP)}
     if POLICY in rights and (denials := denials_of(rights[POLICY])):
-        kept |= {name: text for name, text in rights.items() if name in (PRINCIPALS, CLUSTER)} | {
-            POLICY: denials
-        }
+        kept |= {name: text for name, text in rights.items() if name in (PRINCIPALS, CLUSTER)}
+        kept[POLICY] = denials
     return kept

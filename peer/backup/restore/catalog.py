@@ -1,14 +1,18 @@
 """Runs the steps of a restore that concern the catalog, that is, accounts and bucket settings rather than objects.
 
-The restore command sends one `Step` at a time. Each may be repeated, and must run with system permissions. The order is:
+The restore command sends one `Step` at a time, with records from the backup as `entries` and parameters in `note`. Each
+step may be repeated, and must run with system permissions. With `dry`, it changes nothing.
 
-- One bucket: `readers`, `bucket`, its objects, `bucket-done`.
-- A full restore: `begin`, `account` for tenants, `bucket` for every bucket (closed to clients), `account` for the rest,
-  `accounts-done`, each bucket as above, `end`.
-- A full restore that cannot close buckets: `begin`, `account` for all but links, each bucket, `account` for links, `end`.
+One bucket takes the steps `readers` (ask who could read the destination), `bucket` (create it), its objects, `bucket-done`
+(apply its settings), and `shares` (ask which share links died with the old bucket). A **full restore** of a backup takes:
 
-The cluster records the progress of a full restore in one row, `Restored`. A step's `Outcome` is "restored", "there" (it
-existed), "missing" (a dry run has work left), or "left" (left out).
+    begin, account (tenants), bucket (all of them, closed to clients), account (the rest), accounts-done, each bucket, end
+
+A cluster whose storage format is too old cannot close buckets. There, share links are restored last instead, just before
+`end`, because a link needs its bucket to exist. The cluster records the progress of a full restore in one row,
+`Restored`. The command may have to run several times to complete it.
+
+An `Outcome` is "restored", "there" (nothing to do), "missing" (a dry step, which did not do it), or "left" (left out).
 
 CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` requires an empty cluster. So no restore brings a
     revoked key or a deleted user back into a cluster that is in use. Only an account that was left out, and so has never
@@ -45,6 +49,7 @@ from peer.backup.restore.readers import ReaderFinder
 from peer.backup.restore.shares import find_ended_shares
 from peer.backup.restore.steps import Entry, Note, Outcome, Step
 from peer.backup.takeover import BeginAction, decide_begin, invalidates_progress
+from peer.backup.target.snapshots import Snapshot
 from peer.base.times import iso_time
 from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import OPERATORS
@@ -73,11 +78,12 @@ class CatalogRestore:
         self._find_bucket = objects.buckets.find
         self._sealer = accounts.sealer
         self._table = BackupTable(replica)
+        """Its `change_restored(change)` updates the row atomically. If `change` returns an error, it raises that error."""
         self._account_restore = AccountsRestore(replica, objects, accounts, require_master_keys)
         self._bucket_restore = BucketsRestore(replica, objects, accounts.tenants, require_master_keys)
 
     async def run(self, step: Step) -> list[Outcome]:
-        """Run any step except `version`, `mend` and `delete`. `step.note` holds its parameters."""
+        """Run a step. The caller itself runs those that concern objects: `version`, `mend` and `delete`."""
         note = step.note
         try:
             salt = bytes.fromhex(note.salt)
@@ -85,41 +91,54 @@ class CatalogRestore:
                 raise ValueError("it names no backup")
         except ValueError as error:
             raise invalid_argument(f"the note of the step is malformed: {error}") from None
-        if step.step == "begin":
-            return [await self._begin(note, salt, step.dry)]
-        if step.step == "end":
-            return [await self._describe_restore(note.backup) if step.dry else await self._end(note)]
-        if step.step == "shares":
-            return [await self._find_ended_shares(step)]
-        if step.step == "readers":
-            return [await self._find_readers(step)]
-        if step.step in ("running", "stopped", "accounts-done") and step.dry:
-            return [Outcome("missing")]
-        if step.step in ("running", "stopped"):  # heartbeats for the status
-            if note.percent == 100 and note.everything:
-                await self._set_flag(SETTLED)
-            await self._table.set_heartbeat(note.percent, step.step == "running")
-            return [Outcome("restored")]
-        if step.step == "accounts-done":  # its entries are the accounts that the command could not read
-            await self._record_left_out(
-                await self._require_begun(), step.entries, [Outcome("left")] * len(step.entries)
-            )
-            await self._set_flag(ACCOUNTS_DONE)
-            return [Outcome("restored")]
-        if step.step == "open":
-            return [await self._bucket_restore.open(note.into, dry=step.dry)]
-        if step.step == "account":
-            return await self._restore_accounts(step)
-        if step.step == "bucket":
-            return await self._prepare_buckets(step)
-        return await self._finish_buckets(step)
+        match step.step:
+            case "begin":
+                return [await self._begin(note, salt, step.dry)]
+            case "end" if step.dry:  # the command's way to ask for the state of the restore
+                return [await self._describe_restore(note.backup)]
+            case "end":
+                return [await self._end(note)]
+            case "shares":
+                return [await self._find_ended_shares(step)]
+            case "readers":
+                return [await self._find_readers(step)]
+            case "running" | "stopped" | "accounts-done" if step.dry:
+                return [Outcome("missing")]
+            case "running" | "stopped":
+                return [await self._record_heartbeat(note, is_running=step.step == "running")]
+            case "accounts-done":
+                return [await self._end_accounts(unreadable=step.entries)]
+            case "open":  # an operator opens a closed bucket before it is finished
+                return [await self._bucket_restore.open(note.into, dry=step.dry)]
+            case "account":
+                return await self._restore_accounts(step)
+            case "bucket":
+                return await self._prepare_buckets(step)
+            case _:  # bucket-done
+                return await self._finish_buckets(step)
+
+    async def _record_heartbeat(self, note: Note, *, is_running: bool) -> Outcome:
+        """Store the command's progress, which the cluster's status shows."""
+        if note.percent == 100 and note.everything:
+            # All that can be restored is here, even if `end` never comes because the backup has lost some files.
+            await self._set_flag(SETTLED)
+        await self._table.set_heartbeat(note.percent, runs=is_running)
+        return Outcome("restored")
+
+    async def _end_accounts(self, unreadable: Sequence[Entry]) -> Outcome:
+        """End the window for accounts (CATALOG-1). Those that the command could not read count as left out."""
+        progress = await self._require_begun()
+        await self._record_left_out(progress, unreadable, [Outcome("left")] * len(unreadable))
+        await self._set_flag(ACCOUNTS_DONE)
+        return Outcome("restored")
 
     async def _set_flag(self, flag: str) -> None:
-        await self._table.change_restored(
-            lambda current: (
-                current._replace(more=(current.more or {}) | {flag: True}) if current else _not_begun_error()
-            )
-        )
+        def with_flag(current: Restored | None) -> Restored | Conflict:
+            if current is None:
+                return _not_begun_error()
+            return current._replace(more=(current.more or {}) | {flag: True})
+
+        await self._table.change_restored(with_flag)
 
     async def _restore_accounts(self, step: Step) -> list[Outcome]:
         progress = None if step.dry else await self._require_begun()
@@ -130,7 +149,10 @@ class CatalogRestore:
 
     async def _prepare_buckets(self, step: Step) -> list[Outcome]:
         note = step.note
+        # `claimed_us` is the time up to which the backup is complete. A bucket that an earlier run has completed with the
+        # same time can be skipped, as long as that full restore is unfinished and the backup has not changed under it.
         progress = await self._table.restored() if note.claimed_us and note.everything else None
+        may_skip_completed = progress is not None and progress.skips_completed
         prepare = partial(
             self._bucket_restore.prepare,
             into=note.into,
@@ -138,7 +160,7 @@ class CatalogRestore:
             dry=step.dry,
             is_full_restore=note.everything,
             close=note.close,
-            claimed_us=note.claimed_us if progress and progress.skips_completed else 0,
+            claimed_us=note.claimed_us if may_skip_completed else 0,
             tenant=note.tenant,
         )
         outcomes = await _for_each_entry(step.entries, prepare)
@@ -149,10 +171,8 @@ class CatalogRestore:
     async def _finish_buckets(self, step: Step) -> list[Outcome]:
         note = step.note
         progress = await self._table.restored() if note.backup else None
-        is_same_state = progress is not None and (progress.backup_id, progress.at_us) == (
-            note.backup,
-            note.at_us,
-        )
+        # The restore of a single bucket can stand in for the full restore if it has the same backup and time.
+        is_same_state = progress is not None and _identity(progress) == (note.backup, note.at_us)
         finish = partial(
             self._bucket_restore.finish,
             matches_full_restore=note.everything or is_same_state,
@@ -166,6 +186,7 @@ class CatalogRestore:
         return await _for_each_entry(step.entries, finish)
 
     async def _find_readers(self, step: Step) -> Outcome:
+        """List who can read the destination, so that the command can ask the user before it exposes files to new readers."""
         if not step.entries:
             raise invalid_argument("the step names no bucket")
         bucket, *links = step.entries
@@ -178,6 +199,7 @@ class CatalogRestore:
         return Outcome("there", readers=readers, destination=destination_of(destination.bucket))
 
     async def _find_ended_shares(self, step: Step) -> Outcome:
+        """List the share links that died when the bucket was removed, so that the user can create them again."""
         if not step.entries or not isinstance(created_us := step.entries[0].state.get("created_us"), int):
             raise invalid_argument("the step names no bucket")
         name, current = step.entries[0].key, None
@@ -195,38 +217,46 @@ class CatalogRestore:
         decision = decide_begin(state, note.at_us, is_empty=not content)
         if decision is BeginAction.REFUSE:  # reported first, because fixing the other errors would not help
             raise _not_empty_error(content, previous)
-        need(self._replica.epoch, GIVEN_LEVEL)
+        need(self._replica.epoch, GIVEN_LEVEL)  # raises if the cluster's storage format is too old
         await self._bucket_restore.check_can_encrypt(note.encrypted)
         if decision is BeginAction.START:
             return Outcome("missing") if dry else await self._start(note, salt, previous)
-        if not dry and (snapshot := note.snapshot):
-            # Record whether the backup has changed since the earlier run.
-            await self._table.change_restored(
-                lambda current: (
-                    current
-                    and current.with_snapshot(
-                        snapshot, is_behind=invalidates_progress(current.state, snapshot)
-                    )
-                )
-            )
+        if not dry and note.snapshot:
+            await self._renew_snapshot(note.snapshot)
         if decision is BeginAction.RESUME:
             return Outcome("there")
         return Outcome("there", "this restore has ended before; accounts stay as they are now")
 
+    async def _renew_snapshot(self, snapshot: Snapshot) -> None:
+        """Store the snapshot, a fingerprint of the backup's files at the start of this run.
+
+        If the backup has changed since an earlier run, the restore is marked as behind: what it has completed no longer
+        counts, until a run with this snapshot reaches `end`."""
+
+        def renewed(current: Restored | None) -> Restored | None:
+            if current is None:
+                return None
+            return current.with_snapshot(snapshot, is_behind=invalidates_progress(current.state, snapshot))
+
+        await self._table.change_restored(renewed)
+
     async def _start(self, note: Note, salt: bytes, previous: Restored | None) -> Outcome:
-        row = Restored(note.backup, note.at_us, seal(self._sealer, note.backup, Secrets(None, salt)))
-        row = row.with_snapshot(note.snapshot, is_behind=False)
+        # The salt keys the hashes in the backup's file names. This cluster needs it to continue the backup later.
+        sealed_salt = seal(self._sealer, note.backup, Secrets(credentials=None, salt=salt))
+        row = Restored(note.backup, note.at_us, sealed_salt).with_snapshot(note.snapshot, is_behind=False)
         conflict = Conflict(
             "another restore has begun meanwhile; let it end", code="ClusterNotEmpty", status=409
         )
 
         def start_unless_raced(current: Restored | None) -> Restored | Conflict:
-            # The first two fields, the backup's id and the restored time, identify a restore.
-            return row if current is None or current == previous or current[:2] == row[:2] else conflict
+            if current is None or current == previous or _identity(current) == _identity(row):
+                return row
+            return conflict
 
         await self._table.change_restored(start_unless_raced)
-        if self._replica.epoch.format_level >= CLOSED_LEVEL:
-            await self._table.set_heartbeat(0, runs=True)
+        can_close_buckets = self._replica.epoch.format_level >= CLOSED_LEVEL
+        if can_close_buckets:  # the status explains closed buckets by the heartbeat
+            await self._table.set_heartbeat(percent=0, runs=True)
         return Outcome("restored")
 
     async def _describe_restore(self, backup_id: str) -> Outcome:
@@ -239,12 +269,16 @@ class CatalogRestore:
         return progress
 
     async def _restore_account(self, key: str, state: CatalogState, progress: Restored | None) -> Outcome:
-        """`progress` is None in a dry run. Once the accounts are done, only those left out are written (CATALOG-1)."""
-        dry = progress is None or (
-            progress.has_accounts and (key not in progress.unrestored_accounts or not _has_one_row(state))
-        )
-        outcome = await self._account_restore.restore(key.encode(), state, dry=dry)
-        if outcome.outcome == "missing" and progress is not None:
+        """Restore one account if CATALOG-1 allows it. `progress` is None in a dry step."""
+        restore = partial(self._account_restore.restore, key.encode(), state)
+        if progress is None:
+            return await restore(dry=True)
+        is_window_open = not progress.has_accounts
+        if is_window_open or (key in progress.unrestored_accounts and _is_safe_to_retry(state)):
+            return await restore(dry=False)
+        # It is too late to write the account. Only look whether it exists; if not, someone has deleted it.
+        outcome = await restore(dry=True)
+        if outcome.outcome == "missing":
             milestone = "had ended" if progress.complete else "had brought the accounts"
             return Outcome("left", f"it was removed after this restore {milestone}")
         return outcome
@@ -253,24 +287,23 @@ class CatalogRestore:
         self, progress: Restored, entries: Sequence[Entry], outcomes: Sequence[Outcome]
     ) -> None:
         """Update the list of accounts that a later run may still restore. Once the accounts are done, it only shrinks."""
+        is_window_open, listed = not progress.has_accounts, set(progress.unrestored_accounts)
         left_out = {
             entry.key
             for entry, result in zip(entries, outcomes, strict=True)
             if result.outcome == "left"
-            and _has_one_row(entry.state)
-            and (not progress.has_accounts or entry.key in progress.unrestored_accounts)
+            and _is_safe_to_retry(entry.state)
+            and (is_window_open or entry.key in listed)
         }
         handled = {entry.key for entry in entries} - left_out
 
         def update(current: Restored | None) -> Restored | None:
-            if current is None or current[:2] != progress[:2]:  # another restore has begun
+            if current is None or _identity(current) != _identity(progress):  # another restore has begun
                 return current
             keys = sorted({*current.unrestored_accounts, *left_out} - handled)[:MAX_LEFT_OUT]
             return current._replace(more=(current.more or {}) | {UNRESTORED_ACCOUNTS: keys})
 
-        if left_out.difference(progress.unrestored_accounts) or handled.intersection(
-            progress.unrestored_accounts
-        ):
+        if left_out - listed or handled & listed:
             await self._table.change_restored(update)
 
     async def _end(self, note: Note) -> Outcome:
@@ -287,8 +320,9 @@ class CatalogRestore:
             if current is None or current.backup_id != note.backup:
                 return _not_begun_error()
             if note.snapshot == current.state.snapshot:
-                # This run has restored the recorded snapshot (TAKEOVER-1).
+                # This run has restored the backup as it was last seen, so the cluster is not behind it (TAKEOVER-1).
                 current = current.with_snapshot(note.snapshot, is_behind=False)
+            # `used` means that the cluster has taken the backup over since the last `end`.
             return current._replace(complete=True, used=False)
 
         await self._table.change_restored(mark_complete)
@@ -325,8 +359,16 @@ async def _for_each_entry(
     return outcomes
 
 
-def _has_one_row(state: CatalogState) -> bool:
-    """Only such a state is safe to retry. Of several rows, some may have been restored and then deleted on purpose."""
+def _identity(restore: Restored) -> tuple[str, int]:
+    """Runs belong to the same full restore if they restore the same backup to the same time."""
+    return restore.backup_id, restore.at_us
+
+
+def _is_safe_to_retry(state: CatalogState) -> bool:
+    """Whether an account that was left out has certainly never existed here.
+
+    That holds if it has a single table row, or could not be read at all. Of several rows, some may have been restored and
+    then deleted on purpose."""
     rows = state.get("rows")
     return not isinstance(rows, dict) or len(rows) == 1
 

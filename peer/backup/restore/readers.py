@@ -1,7 +1,8 @@
 """Lists who can read the destination of a restore, and marks as new those who could not read the source.
 
-Access can come from the bucket's tenant, its policy and ACL, share links, or a user's own policies and grants. Conditions
-are compared rather than evaluated, so the result errs towards "new". The restore command asks before it admits new readers.
+Access can come from the bucket's tenant, its policy and ACL, share links, or a user's own policies and grants (the buckets
+and prefixes to which an access key is limited). The `Condition` blocks of policies are only compared for equality, not
+evaluated, so the result errs towards "new". The restore command asks before it admits new readers.
 
 CATALOG-3  A restore does not widen read access without asking. A reader is new unless it could read the source at the
     restored time and, if that bucket still exists, can read it now. Another user's tenant receives objects only if the
@@ -53,7 +54,17 @@ class AccessView(NamedTuple):
             return [rule for rule in rules if rule.effect == DENY]
         if obeys_acls(self.rights) and CANNED[acl := self.rights.get(ACL, "private")]:
             # A public bucket ACL lets everybody list the keys.
-            rules.append(Rule(ALLOW, frozenset([EVERYBODY]), False, LISTING[0], ALL, False, (acl,)))
+            rules.append(
+                Rule(
+                    effect=ALLOW,
+                    who=frozenset([EVERYBODY]),
+                    others=False,
+                    action=LISTING[0],
+                    keys=ALL,
+                    excepts=False,
+                    conditions=(acl,),
+                )
+            )
         return rules
 
 
@@ -94,22 +105,24 @@ class ReaderFinder:
     def _readers_by_policy_or_acl(self) -> Iterator[Reader]:
         destination, rules = self._destination, self._destination.rules
         names_by_id = {id: name for name, id in json.loads(destination.rights.get(PRINCIPALS, "{}")).items()}
+        # `lacking(effect, a, b)` returns the rules of `a` with this effect that `b` does not include.
         new_allows = {rule for source in self._sources for rule in lacking(ALLOW, rules, source.rules)}
         for rule in (rule for rule in rules if rule.effect == ALLOW):
-            is_public = rule.others or EVERYBODY in rule.who
+            is_public = rule.others or EVERYBODY in rule.who  # `others` is NotPrincipal: everybody but `who`
             who = "the public" if is_public else ", ".join(sorted(names_by_id.get(id, id) for id in rule.who))
-            yield Reader(who if rule.action in READING else f"{who} (the names)", rule in new_allows)
+            can_only_list = rule.action not in READING
+            yield Reader(f"{who} (the names)" if can_only_list else who, is_new=rule in new_allows)
         if any(lacking(DENY, source.rules, rules) for source in self._sources):
             yield Reader(
-                f"those whom a Deny in the bucket's policy kept from {self._latest_source.place}", True
+                f"those whom a Deny in the bucket's policy kept from {self._latest_source.place}", is_new=True
             )
         saved = self._sources[0]
-        if saved.place == destination.place and obeys_acls(destination.rights) > obeys_acls(saved.rights):
-            yield Reader("the public, if objects have ACLs, which the bucket ignored then", True)
+        acls_now_apply = obeys_acls(destination.rights) and not obeys_acls(saved.rights)
+        if saved.place == destination.place and acls_now_apply:
+            yield Reader("the public, if objects have ACLs, which the bucket ignored then", is_new=True)
 
     async def _readers_by_link(self) -> AsyncIterator[Reader]:
-        """A share has a recipient (`link.to`), and a link works for anybody who has it. Its reader is new unless a link
-        for the same audience exposes the same keys at the source, and already did at the restored time."""
+        """Yield a reader for each link into the destination: its recipient (`link.to`), or else anybody who has the link."""
         source_links: dict[object, list[tuple[Link, KeyRange]]] = {}
         for link, keys in await self._links_into(self._latest_source):
             source_links.setdefault(link.to or link.id, []).append((link, keys))
@@ -121,15 +134,20 @@ class ReaderFinder:
                 who = f"{'user' if link.to.user else 'group'} {name} (by the share of {path})"
             else:  # the recipient was deleted
                 continue
-            for source_link, source_keys in source_links.get(link.to or link.id, ()):
-                if _includes(source_keys, keys) and (source_link.id == link.id or source_link.moving is None):
-                    backup_key = LINKS.prefix.decode() + (source_link.user + source_link.id).hex()
-                    yield Reader(
-                        who, not _is_unchanged(source_link, self._saved_links.get(backup_key)), backup_key
-                    )
-                    break
-            else:
-                yield Reader(who, True)
+            yield self._link_reader(who, link, keys, source_links.get(link.to or link.id, []))
+
+    def _link_reader(
+        self, who: str, link: Link, keys: KeyRange, source_links: Sequence[tuple[Link, KeyRange]]
+    ) -> Reader:
+        """The reader is new unless one of its `source_links` exposes the same keys, and already did at the restored time."""
+        for source_link, source_keys in source_links:
+            # Another link whose files are being moved or deleted may be about to lose this access.
+            is_reliable = source_link.id == link.id or source_link.moving is None
+            if is_reliable and _includes(source_keys, keys):
+                backup_key = LINKS.prefix.decode() + (source_link.user + source_link.id).hex()
+                is_unchanged = _is_unchanged(source_link, self._saved_links.get(backup_key))
+                return Reader(who, is_new=not is_unchanged, link=backup_key)
+        return Reader(who, is_new=True)
 
     async def _links_into(self, view: AccessView) -> list[tuple[Link, KeyRange]]:
         """Return the links and shares that may expose keys at this place, each with those keys."""
@@ -150,9 +168,9 @@ class ReaderFinder:
     async def _restricted_readers(self, user: User) -> list[Reader]:
         """Return the user, or else those of its access keys, that can read more at the destination than at the source."""
         credentials = self._accounts.credentials
-        principal = await credentials.without_session(user.id, ())
+        principal = await credentials.without_session(user.id, grants=())
         if principal and self._gains_access(replace(principal, grants=None)):
-            return [Reader(f"user {user.name} (by a policy)", True)]
+            return [Reader(f"user {user.name} (by a policy)", is_new=True)]
         readers = []
         for key in await self._accounts.keys.of(user.id):
             is_restricted = key.grants is not None or has_policies(key)
@@ -161,11 +179,14 @@ class ReaderFinder:
                 and (holder := await credentials.of_key(key.id))
                 and self._gains_access(holder.principal)
             ):
-                readers.append(Reader(f"access key {key.id} of {user.name}", True))
+                readers.append(Reader(f"access key {key.id} of {user.name}", is_new=True))
         return readers
 
     def _gains_access(self, principal: Principal) -> bool:
-        """An action needs the consent of every layer of policies, and of the grants. Any of them can add access."""
+        """Whether a user or access key may be able to read something at the destination, but not at the source.
+
+        Several sets of policies (layers) can limit it, and so can its grants. It gains an action if all of these permit it
+        at the destination, and at least one of them permits less at the source."""
         source, destination = self._latest_source.place, self._destination.place
         allowed_actions, gained_actions = {*READING, *LISTING}, set[str]()
         for statements in layers_of(principal).statements if principal.limits else ():
