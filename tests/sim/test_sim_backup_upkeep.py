@@ -68,7 +68,7 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
         stack.enter_context(patch("peer.backup.target.marks.DAY_US", 4_000_000))
         stack.enter_context(patch.object(Backups, "_check_same_disk", AsyncMock()))
         if "reserve" in kind:
-            stack.enter_context(patch("peer.backup.leader.comparison.ensure_reserve", AsyncMock()))
+            stack.enter_context(patch("peer.backup.leader.pruner.ensure_reserve", AsyncMock()))
         run(schedule, keep_s=KEEP_S, compare_s=1000.0 if "bucket" in kind else 4.0, max_retry_s=1.0)
 
 

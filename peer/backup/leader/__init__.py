@@ -22,7 +22,8 @@ target_monitor      writes claims to the target, and detects a missing or rolled
 interruptions       records at the target when the backup was interrupted or behind
 register            stores the progress in the cluster, for the next leader
 failures            tracks why the backup is not advancing, for status
-comparison          compares cluster and target in full, prunes old files, and verifies files
+comparison          compares cluster and target in full, and verifies files
+pruner              deletes old files from the target during a comparison
 inventory_writer    writes the list of the files that the target should have
 listing_check       checks that the target lists the files that it has accepted
 """

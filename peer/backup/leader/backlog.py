@@ -45,8 +45,13 @@ POLL_S: Final = 5.0
 MAX_UNANSWERED_POLLS: Final = 3
 """After this many, a peer's jobs move to other peers."""
 MAX_NOTED_ROWS: Final = 1000
-"""Limits the rows of `Job.noted` that are sent with one order. A key with more is synced several times."""
+"""A key's metadata can span many database rows. An order names at most this many changed ones; the rest need another run."""
 MAX_DISTRUSTED: Final = 32
+PERSISTENT_AFTER_FAILURES: Final = 3
+"""After this many failures, a key that is itself at fault is not expected to succeed soon."""
+SLOW_RETRY_FACTOR: Final = 5
+MAX_OUTRUN_RETRY_FACTOR: Final = 15
+"""These two multiply the usual longest delay before a retry."""
 
 Watcher = Callable[[bool | None], None]
 """Called once, with whether the job wrote anything, or with None if this particular key keeps failing."""
@@ -73,7 +78,7 @@ class Job:
     sent_watchers: int = 0
     """How many of the watchers were added before the current run began. The others wait for the next run."""
     first_change_us: int = 0
-    """When the earliest uncopied change was made; 0 if unknown."""
+    """When the earliest uncopied change was made. It is 0 if the time of any is unknown, as that one may be the earliest."""
 
     def distrust(self, names: Sequence[str]) -> None:
         """Keep the worker from relying on these files at the target, which are damaged or may still be in transit."""
@@ -89,8 +94,7 @@ class Failure:
     writes_seen: int = 0
     """How many jobs had written something when this failure last occurred."""
     is_key_specific: bool = True
-    """Whether the key is at fault rather than the target. The cause shows that, or the fact that other keys were copied
-    between two failures."""
+    """Whether the key is at fault, rather than the whole target."""
 
 
 class _PeerJobs:
@@ -104,6 +108,9 @@ class _PeerJobs:
         self.task: asyncio.Task[None] | None = None
         self.pause_s = self.resume_s = 0.0
         """While the target fails for this peer: the length and the end of the current backoff."""
+
+    def has_jobs(self) -> bool:
+        return bool(self.running) or any(urgent or others for urgent, others in self.queues)
 
 
 class Backlog:
@@ -121,11 +128,12 @@ class Backlog:
     ) -> None:
         """The callbacks are:
 
-        - `peers_for(partition)` returns the peers that can copy keys of the partition, the best first.
+        - `peers_for(partition)` returns the peers that can copy keys of the partition, the best first. For None, any key.
         - `limit_and_claim()` returns each busy peer's limit in bytes per second, and the time up to which the backup
           was last declared complete. Both are sent with every poll.
         - `batch_size(lane)` returns how many extra jobs a peer gets in order to write them as a batch.
-        - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run.
+        - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run. The
+          witness files are some that the target must now have, by which the leader would notice a rollback.
         """
         self._replica = replica
         self._env = replica.env
@@ -254,7 +262,8 @@ class Backlog:
             candidates[0],
         )
         peer = self._peers.get(member) or self._peers.setdefault(member, _PeerJobs(len(self._options.lanes)))
-        peer.queues[job.order.lane][not job.is_urgent].append(job)
+        urgent, others = peer.queues[job.order.lane]
+        (urgent if job.is_urgent else others).append(job)
         if peer.task is None:
             peer.task = self._env.spawn(self._poll_peer(member, peer), "backup jobs")
 
@@ -262,11 +271,12 @@ class Backlog:
         """Send a peer its jobs and poll for their outcomes, until none is left or the peer stops answering."""
         unanswered = 0
         try:
-            while (peer.running or any(map(any, peer.queues))) and unanswered < MAX_UNANSWERED_POLLS:
+            while peer.has_jobs() and unanswered < MAX_UNANSWERED_POLLS:
                 new_orders = self._start_jobs(peer)
                 if not peer.running:  # the peer is backing off
                     await self._env.sleep(min(POLL_S, max(0.0, peer.resume_s - self._env.now())))
-                    unanswered = MAX_UNANSWERED_POLLS if member not in self._peers_for(None) else unanswered
+                    if member not in self._peers_for(None):
+                        break  # it can no longer copy anything
                     continue
                 tickets = tuple(peer.running)
                 message = messages.BackupSync(
@@ -298,8 +308,8 @@ class Backlog:
         rows = 0
         running_by_lane = Counter(job.order.lane for job in peer.running.values())
         for lane, (urgent, others) in enumerate(peer.queues):
-            limit = self._options.lanes[lane][1] * (2 if lane == 0 else 1) + self._batch_size(lane)
-            limit = 1 if peer.pause_s else limit  # one job is enough to probe a failing target
+            # One job is enough to probe a failing target.
+            limit = 1 if peer.pause_s else self._max_running(lane)
             while running_by_lane[lane] < limit and rows < MAX_NOTED_ROWS and (urgent or others):
                 # Every eighth job is a non-urgent one, so that a stream of changes cannot starve a full comparison.
                 job = (urgent if urgent and (self._last_ticket % 8 or not others) else others).popleft()
@@ -312,8 +322,18 @@ class Backlog:
                 new_orders.append((self._last_ticket, *job.order, ballots))
         return new_orders
 
+    def _max_running(self, lane: int) -> int:
+        _, concurrency = self._options.lanes[lane]
+        if lane == 0:
+            concurrency *= (
+                2  # the smallest keys are copied quickly, so the peer gets a supply until the next poll
+            )
+        return concurrency + self._batch_size(lane)
+
     def _ballots_to_send(self, job: Job) -> Sequence[tuple[bytes, bytes]]:
-        """The worker must read each row at this ballot or later: a journal may report a value before it is chosen."""
+        """Return (row, ballot) for the changed rows, which the worker must read at that ballot or a later one.
+
+        A plain read could miss the change, because a journal may report a value before consensus has chosen it."""
         job.sent_rows = list(job.noted.items())[:MAX_NOTED_ROWS]
         if len(job.sent_rows) < len(job.noted):
             job.rerun_round = job.round
@@ -370,7 +390,8 @@ class Backlog:
                 self._enqueue(self._jobs[key])
 
         options = self._options
-        cooldown_s = min(options.max_rest_s, file_count / options.rest_files)
+        files_per_cooldown_s, max_cooldown_s = options.rest_files, options.max_rest_s
+        cooldown_s = min(max_cooldown_s, file_count / files_per_cooldown_s)
         if cooldown_s > options.round_s and len(self._cooling_down) < options.backlog:
             self._cooling_down.add(key)
             self._env.call_later(cooldown_s, end_cooldown)
@@ -385,7 +406,9 @@ class Backlog:
             for row, ballot in job.sent_rows:
                 if job.noted[row] == ballot:
                     del job.noted[row]
-            order = job.order._replace(lane=0, distrusted=job.order.distrusted if job.watchers else ())
+            # This run has dealt with the distrusted files, unless a comparison, whose watcher remains, added some since.
+            distrusted = job.order.distrusted if job.watchers else ()
+            order = job.order._replace(lane=0, distrusted=distrusted)  # the key's new size is unknown
             rerun = Job(
                 order, job.partition, job.rerun_round, job.noted, is_urgent=True, watchers=job.watchers
             )
@@ -399,7 +422,7 @@ class Backlog:
         self._on_done(wrote, witnesses)
 
     def _record_failure(self, job: Job, cause: str, message: str) -> None:
-        """Record the failure, and schedule a retry."""
+        """Record the failure, and schedule a retry. GLOBAL_CAUSES are those that normally concern the whole target."""
         previous = self._failures.get(job)
         # Even a cause that points at the target is blamed on the key if it repeats while other keys are being written.
         is_key_specific = cause not in GLOBAL_CAUSES or (
@@ -412,15 +435,19 @@ class Backlog:
         job.peer_offset += 1
         job.failures += 1
         max_delay_s = self._options.max_retry_s
-        if is_key_specific and job.failures >= 3:  # the job stays, but its watchers stop waiting for it
-            max_delay_s *= 1 if cause in GLOBAL_CAUSES else 5
+        if is_key_specific and job.failures >= PERSISTENT_AFTER_FAILURES:
+            if cause not in GLOBAL_CAUSES:
+                max_delay_s *= SLOW_RETRY_FACTOR
+            # The job stays, but its watchers stop waiting for it.
             watchers, job.watchers = job.watchers, []
             for watcher in watchers:
                 watcher(None)
         delay_s = Backoff(self._options.retry_s, max_delay_s).pause_s(job.failures - 1)
         if cause == "outrun":
             # The object is replaced faster than it is copied, and each try uploads for minutes.
-            delay_s = self._options.max_retry_s * min(5 * job.failures, 15)
+            delay_s = self._options.max_retry_s * min(
+                SLOW_RETRY_FACTOR * job.failures, MAX_OUTRUN_RETRY_FACTOR
+            )
         timer = self._env.call_later(delay_s, partial(self._retry, job))
         if cause in GLOBAL_CAUSES:
             self._retry_timers[job] = timer

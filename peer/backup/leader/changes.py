@@ -28,6 +28,17 @@ class KeyChange(NamedTuple):
     order: Order
     row: bytes
     ballot: bytes
+    """The consensus version of the row."""
+
+
+class _Entry(NamedTuple):
+    """A journal entry whose key is known. An object's entry has a `bucket_id`, and any other has an `area`."""
+
+    row: bytes
+    ballot: bytes
+    key: bytes
+    bucket_id: bytes | None = None
+    area: str | None = None
 
 
 class ChangeResolver:
@@ -43,36 +54,53 @@ class ChangeResolver:
         self._listing_lock = asyncio.Lock()
 
     async def resolve(self, entries: Sequence[bytes]) -> tuple[list[KeyChange], Areas | None]:
-        """Return the changed keys, and the areas, if any, with further changes whose keys cannot be determined."""
-        # (location, key, row, ballot), where the location is the name of an area or the id of a bucket
-        touched: list[tuple[str | bytes, bytes, bytes, bytes]] = []
-        for row, ballot in map(split_entry, entries):
-            if row[0] != SYSTEM:
-                touched += [(*id_and_key, row, ballot)] if (id_and_key := objects.key_of_row(row)) else []
-            elif (catalog_row := areas.key_of_row(row)) and (key := await self._catalog.key_of(*catalog_row)):
-                touched.append((catalog_row[0], key, row, ballot))
-        bucket_ids = {location for location, *_ in touched if isinstance(location, bytes)}
-        unknown_ids = bucket_ids - self._buckets.keys() - self._deleted_buckets.keys()
-        changed_buckets = {
-            key.decode(errors="replace") for location, key, *_ in touched if location == BUCKETS
-        }
-        missed = None
-        if unknown_ids or changed_buckets:
-            any_deleted = await self.list_buckets()
-            if any_deleted or changed_buckets - {bucket.name for bucket in self._buckets.values()}:
-                # Share links into a deleted bucket end without a journal entry.
-                missed = frozenset([ACCOUNTS])
-        for bucket_id in sorted(unknown_ids - self._buckets.keys()):
-            self._deleted_buckets[bucket_id] = None
-            missed = EVERYTHING  # the bucket's name is unknown
-        named = ((self._area_of(location), key, row, ballot) for location, key, row, ballot in touched)
-        return [KeyChange(Order(area, key), row, ballot) for area, key, row, ballot in named if area], missed
+        """Return the changed keys, and the missed areas: those in which unknown keys have changed too, or None."""
+        decoded = [entry for raw in entries if (entry := await self._decode(raw))]
+        missed_areas = await self._update_buckets(decoded)
+        changes = [
+            KeyChange(Order(area, entry.key), entry.row, entry.ballot)
+            for entry in decoded
+            if (area := self._area_of(entry))
+        ]
+        return changes, missed_areas
 
-    def _area_of(self, location: str | bytes) -> str | None:
-        """Return None for a bucket that is unknown, or is not backed up."""
-        if isinstance(location, str):
-            return location
-        bucket = self._buckets.get(location) or self._deleted_buckets.get(location)
+    async def _decode(self, raw_entry: bytes) -> _Entry | None:
+        """Return None for a row that is not backed up."""
+        row, ballot = split_entry(raw_entry)
+        table = row[0]
+        if table != SYSTEM:
+            if object_key := objects.key_of_row(row):
+                bucket_id, key = object_key
+                return _Entry(row, ballot, key, bucket_id=bucket_id)
+        elif catalog_row := areas.key_of_row(row):  # an account, or a bucket's settings
+            area = catalog_row[0]
+            if catalog_key := await self._catalog.key_of(*catalog_row):
+                return _Entry(row, ballot, catalog_key, area=area)
+        return None
+
+    async def _update_buckets(self, entries: Sequence[_Entry]) -> Areas | None:
+        """List the buckets again if the entries suggest that they have changed. Return the missed areas, or None."""
+        bucket_ids = {entry.bucket_id for entry in entries if entry.bucket_id is not None}
+        unknown_ids = bucket_ids - self._buckets.keys() - self._deleted_buckets.keys()
+        changed_names = {entry.key.decode(errors="replace") for entry in entries if entry.area == BUCKETS}
+        if not unknown_ids and not changed_names:
+            return None
+        was_any_deleted = await self.list_buckets()
+        if nameless_ids := unknown_ids - self._buckets.keys():
+            # These buckets came and went between two listings, so their areas are unknown.
+            self._deleted_buckets.update(dict.fromkeys(sorted(nameless_ids)))
+            return EVERYTHING
+        deleted_names = changed_names - {bucket.name for bucket in self._buckets.values()}
+        if was_any_deleted or deleted_names:
+            # Share links, which are backed up among the accounts, end with their bucket, without a journal entry.
+            return frozenset([ACCOUNTS])
+        return None
+
+    def _area_of(self, entry: _Entry) -> str | None:
+        """Return None for an object in a bucket that is unknown, or is not backed up."""
+        if entry.bucket_id is None:
+            return entry.area
+        bucket = self._buckets.get(entry.bucket_id) or self._deleted_buckets.get(entry.bucket_id)
         return bucket.name if bucket is not None and self._catalog.covers(bucket) else None
 
     async def list_buckets(self) -> bool:

@@ -1,8 +1,15 @@
 """Decides how often a backup's leader saves its claim, the statement that the backup is complete up to a time.
 
 Every round of the leader, a pass over the peers' journals of changes, can yield a new claim. Saving each would be wasteful.
-A claim is **written** to the target, where restores read it, and **stored** in the cluster, for the next leader. This
-module does no I/O, and affects only cost: an older claim remains true.
+A claim is **written** to the target (the backup's storage), where restores read it, and **stored** in the cluster, for the
+next leader. Skipping either is safe, because an older claim remains true. This module does no I/O.
+
+A claim is normally written once a minute while files are copied, and sooner once the changes stop. It is written at once:
+
+- if a user is waiting for the backup.
+- after a change to the **catalog**, the accounts and bucket settings. Each claim carries a second time, the **covered**
+  time, up to which restores trust the backup to be consistent. A restore withholds permissions that were granted after the
+  claim or the covered time. So the claim is written as soon as either has passed the change.
 """
 
 from __future__ import annotations
@@ -23,49 +30,63 @@ MAX_EARLY_CLAIMS: Final = 5
 
 
 class ClaimSchedule:
-    """The leader updates the public attributes directly, not through events of its state machine."""
-
     def __init__(self, options: Options, stored: Progress) -> None:
-        self.changed_round = 0
-        """The last round in which a journal had an entry, or a file was copied."""
-        self.copied_round = 0
-        """The last round in which a file was copied. It starts above `written_round`, because the previous leader may
-        have copied files after its last write."""
-        self.written_us = 0
-        """The last claim that this leader has written."""
-        self.catalog_changed_us = 1
-        """When an account or a bucket's settings last changed. A restore withholds new permissions until both the
-        claim and `covered_us` have passed that time, so a claim that achieves either is written at once."""
-        self.covered_us = self._written_covered_us = 0
-        """Up to when deletions are known not to be halves of unfinished renames: now, and as last written."""
+        self.covered_us = 0
+        """The current covered time. The leader keeps it up to date."""
         self._idle_interval_s = options.compare_s
-        self._stored_round, self._stored_journals = 0, _journal_identities(stored._asdict())
-        self.written_round = self._requested_round = self._required_round = -1
+        """While nothing changes, a claim is still written this often: by default once a day."""
+
+        # The last write of this leader.
+        self.written_round = -1
+        self.written_us = 0
+        """The time that it claimed."""
+        self._written_covered_us = 0
         self._written_s = -math.inf
         self._early_s = 0.0
-        """A leaky bucket: by how much, in total, the recent writes were ahead of one per CLAIM_INTERVAL_S."""
+        """Limits early writes. Each write adds CLAIM_INTERVAL_S, and the sum drains as time passes."""
+
+        # Reasons for another write. The previous leader may have left some behind, so the first copy and the first change
+        # of the catalog are taken to have happened already: in round 0, and at time 1.
+        self.copied_round = 0
+        """The last round in which a file was copied."""
+        self._catalog_changed_us = 1
+        self._changed_round = 0
+        """The last round in which a journal had an entry, or a file was copied."""
+        self._requested_round = self._required_round = -1
+
+        self._stored_round = 0
+        self._stored_journals = _journal_identities(stored._asdict())
+
+    def record_change(self, round_number: int) -> None:
+        self._changed_round = round_number
+
+    def record_copy(self, round_number: int) -> None:
+        self.copied_round = self._changed_round = round_number
+
+    def record_catalog_change(self, changed_us: int) -> None:
+        self._catalog_changed_us = max(self._catalog_changed_us, changed_us)
 
     @property
     def is_requested(self) -> bool:
         return self.written_round < self._requested_round
 
-    def request(self, round: int) -> None:
+    def request(self, round_number: int) -> None:
         """Have this round written without delay, even if nothing changes. An earlier open request takes precedence."""
         if not self.is_requested:
-            self._requested_round = round
+            self._requested_round = round_number
 
-    def require_eventually(self, round: int) -> None:
+    def require_eventually(self, round_number: int) -> None:
         """Have this round or a later one written at the usual interval, as if a file had been copied in it."""
-        self._required_round = max(self._required_round, round)
+        self._required_round = max(self._required_round, round_number)
 
     def is_write_due(self, round: Round, now_s: float) -> bool:
         fulfils_request = self.written_round < self._requested_round <= round.number
-        claims_catalog_change = self.written_us < self.catalog_changed_us <= round.time_us
-        covers_catalog_change = self._written_covered_us < self.catalog_changed_us <= self.covered_us
+        claims_catalog_change = self.written_us < self._catalog_changed_us <= round.time_us
+        covers_catalog_change = self._written_covered_us < self._catalog_changed_us <= self.covered_us
         if fulfils_request or claims_catalog_change or covers_catalog_change:
             return True
         has_news = self.written_round < max(self.copied_round, self._required_round)
-        is_quiet = round.number > self.changed_round
+        is_quiet = round.number > self._changed_round
         may_be_early = is_quiet and self._early_s < (MAX_EARLY_CLAIMS - 1) * CLAIM_INTERVAL_S
         interval_s = QUIET_CLAIM_INTERVAL_S if may_be_early else CLAIM_INTERVAL_S
         age_s = now_s - self._written_s
@@ -78,14 +99,16 @@ class ClaimSchedule:
         self._written_covered_us = self.covered_us
 
     def is_store_due(self, round: Round) -> bool:
-        return self._stored_round < self.changed_round or self._stored_journals != _journal_identities(
-            round.journals
-        )
+        has_changes = self._stored_round < self._changed_round
+        return has_changes or self._stored_journals != _journal_identities(round.journals)
 
     def record_store(self, round: Round) -> None:
         self._stored_round, self._stored_journals = round.number, _journal_identities(round.journals)
 
 
-def _journal_identities(progress_fields: dict[str, Any]) -> Any:
-    """Return the ring's epoch and each (member, journal id). The next leader needs these even if no key has changed."""
-    return progress_fields["tag"], [tuple(cursor[:2]) for cursor in progress_fields["cursors"]]
+def _journal_identities(journals: dict[str, Any]) -> Any:
+    """Return the ring's version and which journals are being read, without the positions in them.
+
+    `journals` has the fields of `Progress`, the stored record. The next leader needs these even if no key has changed."""
+    ring_version = journals["tag"]
+    return ring_version, [(member, journal_id) for member, journal_id, _position in journals["cursors"]]

@@ -11,8 +11,11 @@ CLAIM-2  The keys of this round and of all earlier rounds are copied, including 
     reports this with KeysCopied.
 CLAIM-3  No file has been found missing at the target since the round was counted.
 
-CLAIM-4  A claim is first written to the target (LINEAGE-1), then stored in the cluster, and only then shown to users.
-    `ClaimSchedule` may skip the first two steps, except for the first claim and the first one after a withdrawal.
+If the target disappears or loses files, the claim is **withdrawn**.
+
+CLAIM-4  A claim is first **written** to the target (LINEAGE-1), then **stored** in the cluster, and only then **announced**
+    to users. To save requests, `ClaimSchedule` may skip the write, or both the write and the store. But it cannot do so
+    while there is no claim, that is, at first and after a withdrawal.
 CLAIM-5  After the clock has been set back, earlier claims are not reported to users who wait for the backup. Their
     times would seem to include newer changes.
 
@@ -50,8 +53,8 @@ class ClaimTracker:
     def __init__(self, options: Options, stored: Progress, reported_us: int) -> None:
         """Continue from the previous leader. Its last claim, `reported_us`, may be later than the one that it stored."""
         self.phase = ClaimPhase.IDLE
-        self.complete_us = stored.complete_us and max(stored.complete_us, reported_us)
-        """The current claim, or 0."""
+        self.complete_us = max(stored.complete_us, reported_us) if stored.complete_us else 0
+        """The current claim, or 0. If none is stored, `reported_us` is ignored, as it may have been withdrawn."""
         self.was_complete_us = stored.was_complete_us
         """The claim that was withdrawn only because the target was unavailable, or 0."""
         self.damaged = stored.damaged
@@ -62,7 +65,8 @@ class ClaimTracker:
         """The last claim, even if it was withdrawn."""
         self.round = 0
         self.gap: Areas | None = None if stored.cursors else EVERYTHING
-        """The areas with missed changes for which no comparison has begun yet. Note that EVERYTHING is the empty set."""
+        """The areas (buckets, bucket settings, accounts) with missed changes for which no comparison has begun yet: None,
+        some names, or EVERYTHING. Without stored journal positions (`cursors`), any change may have been missed."""
         self.journals = Continuity(stored)
         self.schedule = ClaimSchedule(options, stored)
         self._max_wait_s = options.absent_s
@@ -110,15 +114,16 @@ class ClaimTracker:
                 if self.phase is ClaimPhase.STORING:
                     self._announce(round)
             case events.TargetGone():
-                return self._widen_gap(EVERYTHING) + self._withdraw(self.complete_us or self.was_complete_us)
+                last_claim_us = self.complete_us or self.was_complete_us
+                return self._widen_gap(EVERYTHING) + self._withdraw(was_complete_us=last_claim_us)
             case events.TargetRolledBack():
                 self.is_repairing = True
-                return self._widen_gap(EVERYTHING) + self._withdraw(0)
+                return self._widen_gap(EVERYTHING) + self._withdraw(was_complete_us=0)
             case events.FileLost(folder, damaged):
                 self.is_repairing = True
                 if damaged and len(self.damaged) < MAX_DAMAGED_FOLDERS:
                     self.damaged += ([folder, list(damaged)],)
-                return self._withdraw(0)
+                return self._withdraw(was_complete_us=0)
             case _:
                 assert_never(event)
         return []
@@ -131,25 +136,26 @@ class ClaimTracker:
         if unobserved_partitions(epoch, ended.answered):  # too few peers have answered
             return []
         is_continuous = journals.has_all_changes(epoch, ended.answered & journals.trusted())
+        actions: list[Action] = []
         if is_continuous:
             self._waiting_since_s = None
-        actions = [] if is_continuous or self._may_wait_for_journals(ended) else self._widen_gap(EVERYTHING)
-        starts_comparison = (
-            self.gap is not None
-            and not self._is_filling_gap
-            and (is_continuous or self._can_start_over(ended))
-        )
-        if is_continuous or starts_comparison:
+        elif not self._may_wait_for_journals(ended):
+            actions += self._widen_gap(EVERYTHING)
+        gap = self.gap
+
+        if gap is not None and not self._is_filling_gap and (is_continuous or self._can_start_over(ended)):
+            # A comparison starts now, and will find what was missed.
             journals.advance(epoch, ended.began_s)
-            actions.append(events.CaughtUp())
-        if self.gap is None and is_continuous:
             self._count_round(ended)
-            actions.append(events.CompareIfDue(ended.time_us))
-        elif self.gap is not None and starts_comparison:
-            self._count_round(ended)
-            actions.append(events.FillGap(self.gap))
             self.gap, self._is_filling_gap, self._waiting_since_s = None, True, None
-        return actions
+            return [*actions, events.CaughtUp(), events.FillGap(gap)]
+        if not is_continuous:
+            return actions
+        journals.advance(epoch, ended.began_s)
+        if gap is not None:  # this gap must wait until the running comparison has ended
+            return [events.CaughtUp()]
+        self._count_round(ended)
+        return [events.CaughtUp(), events.CompareIfDue(ended.time_us)]
 
     def _may_wait_for_journals(self, ended: events.RoundEnded) -> bool:
         """Whether to keep waiting for silent peers, because their journals would make a comparison unnecessary."""
@@ -160,11 +166,16 @@ class ClaimTracker:
 
     def _can_start_over(self, ended: events.RoundEnded) -> bool:
         """Whether a full comparison will find all changes up to now, and the journals all later ones (JOURNAL-2)."""
-        old_enough = ended.answered & self.journals.old_enough(ended.began_s)
-        return self.gap == EVERYTHING and not unobserved_partitions(ended.epoch, old_enough)
+        trustworthy = ended.answered & self.journals.trustworthy_from(ended.began_s)
+        return self.gap == EVERYTHING and not unobserved_partitions(ended.epoch, trustworthy)
 
     def _widen_gap(self, areas: Areas) -> list[Action]:
-        self.gap = EVERYTHING if EVERYTHING in (areas, self.gap) else areas.union(self.gap or ())
+        if self.gap is None:
+            self.gap = areas
+        elif EVERYTHING in (self.gap, areas):  # it is the empty set, so a union would lose it
+            self.gap = EVERYTHING
+        else:
+            self.gap |= areas
         return [events.ExpectDifferences(areas)]
 
     def _count_round(self, ended: events.RoundEnded) -> None:
@@ -174,16 +185,20 @@ class ClaimTracker:
 
     # --- CLAIM-2 and CLAIM-4: writing, storing and announcing a claim
 
-    def claimable(self, open_round: int | None) -> list[Round]:
-        """Return the counted rounds before `open_round`, the first one with uncopied keys. For None, return all."""
+    def unclaimed_rounds(self) -> list[Round]:
+        return list(self._counted)
+
+    def finished_rounds(self, open_round: int | None) -> list[Round]:
+        """Return the unclaimed rounds before `open_round`, the first round with uncopied keys (None if there is none)."""
         return [round for round in self._counted if open_round is None or round.number < open_round]
 
     def _begin_claim(self, copied: events.KeysCopied) -> list[Action]:
         self.phase = ClaimPhase.IDLE
-        finished = self.claimable(copied.open_round)
+        finished = self.finished_rounds(copied.open_round)
         if not finished:
             return []
         latest = finished[-1]
+        # After a failure, a write shows whether the target works again.
         if not self.complete_us or copied.is_failing or self.schedule.is_write_due(latest, copied.now_s):
             self.phase = ClaimPhase.WRITING
             return [events.WriteClaim(latest)]

@@ -6,9 +6,9 @@ reads all journals in rounds, and needs an expensive full comparison only if the
 JOURNAL-1  An acknowledged change was committed by a majority of the owners of its row. So nothing is missed if the
     journals that were read without a break overlap every majority. That must hold for every partition, in every epoch
     (version of the ring) since the last round that missed nothing.
-JOURNAL-2  A new journal lacks what its peer committed just before, and such a change may be acknowledged up to one
-    consensus round later. So a new journal is **trusted** only from a moment that is at least that much later, and at
-    which nothing was missing.
+JOURNAL-2  After a break, the new journal lacks what its peer committed just before. Such a change may still be acknowledged
+    to the client up to TRUST_AFTER_S after the break. So the new journal is **trusted** only from a round that begins at
+    least that long after the break, and in which nothing is missing.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from peer.replication.registers.coordinator import ROUND_S
 from ring.epoch import Epoch
 
 TRUST_AFTER_S: Final = ROUND_S + 0.5
+"""The longest that one exchange of the consensus protocol can take, plus a margin."""
 
 
 def unobserved_partitions(epoch: Epoch, members: Collection[str]) -> list[int]:
@@ -45,9 +46,9 @@ def unobserved_partitions(epoch: Epoch, members: Collection[str]) -> list[int]:
 def may_be_far_apart(
     members: Collection[str], answered: Collection[str], round_trip_s: Callable[[str], float]
 ) -> bool:
-    """Whether the round trip between some two members may exceed FAR_S.
+    """Whether two members may be so distant (a round trip above FAR_S) that JOURNAL-2 needs more time than TRUST_AFTER_S.
 
-    It cannot if all are within half of that from this peer. For a member that has not answered, the distance is unknown."""
+    None are if all are within half of FAR_S from this peer. For a member that has not answered, the distance is unknown."""
     return any(member not in answered or round_trip_s(member) > FAR_S / 2 for member in members)
 
 
@@ -59,7 +60,7 @@ class Continuity:
         self._untrusted_since_s: dict[str, float] = {}
         self._epoch_tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
         self._epoch: Epoch | None = None
-        """None until the first `advance`: the previous leader has stored only the summary above."""
+        """None until the first `advance`: of the previous leader's epoch, only number, replicas and members are stored."""
 
     def record_break(self, member: str, cursor: Cursor, now_s: float) -> None:
         self.cursors[member] = cursor
@@ -68,13 +69,12 @@ class Continuity:
     def trusted(self) -> set[str]:
         return self.cursors.keys() - self._untrusted_since_s.keys()
 
-    def old_enough(self, began_s: float) -> set[str]:
+    def trustworthy_from(self, began_s: float) -> set[str]:
         """Return the members whose journals are trusted, or can be trusted from a round that began at `began_s`."""
-        return {
-            member
-            for member in self.cursors
-            if self._untrusted_since_s.get(member, began_s - TRUST_AFTER_S) + TRUST_AFTER_S <= began_s
+        too_new = {
+            member for member, broke_s in self._untrusted_since_s.items() if broke_s + TRUST_AFTER_S > began_s
         }
+        return self.cursors.keys() - too_new
 
     def has_all_changes(self, epoch: Epoch, members: Collection[str]) -> bool:
         """Whether these members' journals have every change that was acknowledged since the last `advance` (JOURNAL-1)."""
@@ -85,14 +85,15 @@ class Continuity:
             return True
         if epochs_passed == 1 and self._epoch is not None:
             return not unobserved_partitions(self._epoch, members)
-        # The owners in the earlier epochs are unknown. But within two epochs, every member belongs to the first or the
-        # last one. So it is enough that the absent members of those two cannot form a majority.
+        # The owners in the earlier epochs are unknown. But if at most two epochs have passed, every owner was a member of
+        # the first or the last: none can both join and leave in that time. So it is enough that the absent members of those
+        # two epochs cannot form a majority.
         absent = {*self._members, *(member.id for member in epoch.everybody)}.difference(members)
         return 0 < epochs_passed <= 2 and 2 * len(absent) <= min(self._replicas, _replica_count(epoch))
 
     def advance(self, epoch: Epoch, began_s: float) -> None:
         """Record that no change before `began_s` is missing, or that a comparison is starting that will find it."""
-        for member in self.old_enough(began_s):
+        for member in self.trustworthy_from(began_s):
             self._untrusted_since_s.pop(member, None)
         self._epoch, self._epoch_tag, self._replicas = epoch, tag_of(epoch), _replica_count(epoch)
         self._members = tuple(member.id for member in epoch.everybody)

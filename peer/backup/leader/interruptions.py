@@ -3,6 +3,8 @@
 A claim, the statement that the backup is complete up to time T, promises each key as it was at T or later. It promises
 nothing about earlier times. So before a claim skips over an interruption, the leader writes a marker file for that span.
 A restore to a time within the span then warns that changes may be missing.
+
+The leader works in rounds. Each reads the latest changes and has them copied, and its time can then be claimed.
 """
 
 from __future__ import annotations
@@ -21,32 +23,49 @@ MAX_NORMAL_LAG_US: Final = 120 * SECOND_US
 
 class InterruptionRecorder:
     def __init__(self, target: BackupInstance, claims: ClaimTracker, guard_s: float) -> None:
+        """The marker is written only if `target` was confirmed to be ours within the last `guard_s`."""
         self.was_interrupted = False
         """The leader sets this while the backup fails, is paused, or waits for an operator's confirmation."""
         self._target = target
         self._claims = claims
         self._guard_s = guard_s
         self._recorded_until_us = 0
+        """The end of the last span that this leader has dealt with."""
         self._last_claimed_round = 1
 
     async def record_before_claim(self, open_round: int | None) -> None:
-        """Write a marker if the time since the last claim needs one.
-
-        `open_round` is the first of the leader's rounds (passes over the changes) that still has uncopied keys."""
-        claims, store = self._claims, self._target.store
-        if not (finished := claims.claimable(open_round)):
+        """Write a marker if the time since the last claim needs one. `open_round` is the first round with uncopied keys."""
+        claims = self._claims
+        finished = claims.finished_rounds(open_round)
+        if not finished:  # no claim will follow
             return
-        end_us = claims.claimable(None)[-1].time_us  # the newest round, finished or not
-        # A target that has lost files may have lost claims and markers too. Then only the claim read below counts.
-        start_us = 0 if claims.is_repairing else max(claims.announced_us, self._recorded_until_us - 1)
-        # A long span is harmless if nothing was copied in it.
-        is_behind = (
-            end_us - start_us > MAX_NORMAL_LAG_US and claims.schedule.copied_round >= self._last_claimed_round
-        )
-        if self.was_interrupted or is_behind or not claims.complete_us:
-            await self._target.require_writable(self._guard_s)
-            start_us = max(start_us, await read_claimed_us(store, end_us))
-            if 0 < start_us < end_us - 1:  # the span excludes both ends; before the first claim there is none
-                await store.put(Interruption(start_us, end_us).name, b"")
+        # The span ends at the newest round, even an unfinished one: its changes are still waiting behind the old ones.
+        start_us, end_us = self._known_start_us(), claims.unclaimed_rounds()[-1].time_us
+        # A long span is harmless if nothing was copied in it. A copy is noted under the round that was current when it
+        # ended, so one in the last claimed round may have come after that claim.
+        has_copied = claims.schedule.copied_round >= self._last_claimed_round
+        is_behind = has_copied and end_us - start_us > MAX_NORMAL_LAG_US
+        # Without a valid claim, the backup is new, or its target has been absent or has lost files.
+        has_valid_claim = claims.complete_us != 0
+        if self.was_interrupted or is_behind or not has_valid_claim:
+            await self._write_marker(start_us, end_us)
             self._recorded_until_us, self.was_interrupted = end_us, False
         self._last_claimed_round = finished[-1].number
+
+    def _known_start_us(self) -> int:
+        """Return the time up to which this leader knows the backup to have a claim or a marker, or 0."""
+        if self._claims.is_repairing:
+            return 0  # the target has lost files, perhaps including claims and markers
+        last_claim_us = self._claims.announced_us
+        # A span excludes both its ends, so it must begin 1 µs before the previous one ends, to leave no hole.
+        return max(last_claim_us, self._recorded_until_us - 1)
+
+    async def _write_marker(self, known_start_us: int, end_us: int) -> None:
+        store = self._target.store
+        await self._target.require_writable(self._guard_s)
+        last_claim_at_target_us = await read_claimed_us(store, end_us)
+        start_us = max(known_start_us, last_claim_at_target_us)
+        is_new_backup = start_us == 0  # it has no past that could be interrupted
+        is_empty_span = end_us - start_us <= 1
+        if not is_new_backup and not is_empty_span:
+            await store.put(Interruption(after_us=start_us, before_us=end_us).name, b"")

@@ -1,12 +1,15 @@
 """Writes a new inventory to a backup's target (its storage): the list of files by which a restore notices lost ones.
 
-The new inventory has a line for each file that the target lists now. It also carries over, marked as lost, the lines of the
-previous inventory whose files are missing. Each line says for which time span its file is the state of an object version.
+A `Line` of an inventory stands for one file, which holds one state of an object version. The line's **span** is the time
+during which that state was the latest: from `time_us` to `until_us`. The span is **open**, with an `until_us` of 0, if it
+still is. The new inventory has a line for each file that the target lists now. It also carries over, marked as lost, the
+lines of the previous inventory whose files are missing.
 
-INVENTORY-3  A lost file stays in the inventories until its span is older than the retention period, or the same state is at
-    the target again. If the span is still open, it ends when the cluster is found not to have that version any more.
-INVENTORY-4  Pruning past an inventory's time makes it stale: lost files can no longer be told from pruned ones. So the
-    inventory is renewed before such a pruning, and an interrupted comparison hides no loss.
+INVENTORY-3  A lost file stays in the inventories until its span is older than the retention period, or a new copy of the
+    same state has replaced it. An open span of a lost file ends when the cluster is found not to have that version any more.
+INVENTORY-4  Pruning, the deletion of old files, makes an inventory **stale** if it reaches past the inventory's time: a
+    missing file may then be lost or pruned. So the inventory is renewed before such a pruning. Renewing it afterwards would
+    be too late to notice earlier losses.
 """
 
 from __future__ import annotations
@@ -43,32 +46,41 @@ class InventoryWriter:
         self._env = env
         self._options = options
         self._target = target
+        """Gives access to both sides: `store` is the target, and `area(name)` reads a bucket or the like in the cluster."""
         self._pause = pause
         self._report_loss = report_loss
         self._clock_offset_us = 0
         """Added to the monotonic clock, it gives the time by the clock that dated the inventory."""
 
     async def renew_before_pruning(self, horizon: Horizon) -> None:
-        """Apply INVENTORY-4. An inventory that is dated in the future is renewed too: it would never appear stale."""
-        for newest in (await inventory.list_inventories(self._target.store))[:1]:
-            if not max(horizon) < newest.time_us <= await self._target.store.now_us():
-                await self.write()
+        """Write a new inventory if pruning up to `horizon` would make the newest one stale (INVENTORY-4)."""
+        inventories = await inventory.list_inventories(self._target.store)
+        if not inventories:
+            return
+        newest_us = inventories[0].time_us
+        horizon_us = max(horizon.named_us, horizon.listed_us)  # by the cluster's clock and by the target's
+        # An inventory that is dated in the future is renewed too, because it would never appear stale.
+        if newest_us <= horizon_us or newest_us > await self._target.store.now_us():
+            await self.write()
 
     async def write(self) -> None:
-        """A full target is no error, so that pruning can go on and free space. It keeps its previous inventory."""
+        """Compare the target's files with the previous inventory, report losses, and write the new inventory.
+
+        A full target keeps its previous inventory. That is no error, so that pruning can go on and free space."""
         store = self._target.store
         if self._target.held:  # the backup waits for an operator's confirmation
             return
         time_us = min(self._env.wall_us(), await store.now_us())
         self._clock_offset_us = time_us - round(self._env.now() * SECOND_US)
+        # The check reads the previous inventory and lists the target. With `renews`, its results are fit for a new one.
         check = InventoryCheck(store, pause=self._pause, renews=True, lister=self._target.copier.lister)
         await check.open()
         for error in check.unreadable:
             if error.cause == "damaged":
                 self._report_loss("", str(error))
-        # Since this time, every inventory has been checked against its predecessor.
+        # The header says since when losses would have been noticed. Without a usable previous inventory, that is now.
         since_us = time_us if check.inventory is None or check.is_stale else check.since_us
-        await self._target.require_writable(self._options.guard_s)
+        await self._require_own_target()
         try:
             nonce = self._env.rng.getrandbits(64)
             await inventory.write(store, check.number + 1, time_us, nonce, since_us, self._new_lines(check))
@@ -77,29 +89,41 @@ class InventoryWriter:
                 raise
             log.warning("backup %s: its target gets no new inventory: %s", self._target.backup.name, error)
             return
-        await self._target.require_writable(self._options.guard_s)
+        await self._require_own_target()
         await inventory.delete_old(store, check.inventory)
 
+    async def _require_own_target(self) -> None:
+        """Raise if the target is gone, or another cluster now writes to it."""
+        await self._target.require_writable(self._options.guard_s)
+
     async def delete_previous(self) -> None:
-        """Free space at a full target. The previous inventory stays if the newest one is unreadable."""
-        await (check := InventoryCheck(self._target.store, pause=self._pause)).open()
+        """Free space at a full target by deleting the inventories before the newest readable one."""
+        check = InventoryCheck(self._target.store, pause=self._pause)
+        await check.open()
         await inventory.delete_old(self._target.store, check.inventory)
 
     async def _new_lines(self, check: InventoryCheck) -> AsyncIterator[Line]:
         async for result in check.run():
-            for line in (
-                result.lines if isinstance(result, ListedFolder) else [await self._line_for_loss(result)]
-            ):
-                yield line
+            if isinstance(result, ListedFolder):
+                for line in result.lines:
+                    yield line
+            else:
+                yield await self._line_for_loss(result)
 
     async def _line_for_loss(self, loss: Loss) -> Line:
-        """Apply INVENTORY-3. An `until_us` of 0 means that the span is open."""
-        line, until_us = loss.line, loss.until_us
-        if not until_us and loss.vacant and not await self._is_in_cluster(line):
-            # Neither side has the version.
-            until_us = max(self._clock_offset_us + round(self._env.now() * SECOND_US), line.time_us + 1)
-        # A closed span is lost for good, unless the same state was copied again. Report it only the first time.
-        if until_us and not loss.repeated and not (line.lost and line.until_us):
+        """Return the new line for a lost file (INVENTORY-3). Report the loss once copying can no longer repair it."""
+        line = loss.line  # as the previous inventory has it
+        until_us = loss.until_us  # the end of the span by the files that the target has now, or 0
+        target_lacks_version = loss.vacant  # not even an older state of it is left
+        if not until_us and target_lacks_version and not await self._is_in_cluster(line):
+            # The version was deleted, so no later file will ever end the span. End it now.
+            now_us = self._clock_offset_us + round(self._env.now() * SECOND_US)
+            until_us = max(now_us, line.time_us + 1)
+        # While the span is open, the cluster can still supply the state.
+        was_copied_again = loss.repeated
+        is_lost_for_good = until_us != 0 and not was_copied_again
+        was_reported = line.lost and line.until_us != 0
+        if is_lost_for_good and not was_reported:
             description = (
                 f"the target has lost its state of {iso_time(line.time_us)}, which cannot be copied again"
             )
@@ -120,6 +144,7 @@ class InventoryWriter:
                 return False
             key = matches.pop()
         try:
+            # A slot is a version's id, or "null" for a version that was written without versioning.
             return any({slot_of(item.version, item.null) == line.slot async for item in items_of(area, key)})
         except BucketNotCovered:  # the bucket is no longer backed up
             return False

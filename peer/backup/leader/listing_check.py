@@ -1,7 +1,8 @@
 """Detects keys whose files the backup's target (its storage) accepts, but then omits from listings.
 
 Some S3 stores hide certain names. A restore finds files only by listing a whole area, such as a bucket, so it would miss
-those keys. After a comparison has had keys copied, this check lists their areas again and looks for each key's folder.
+those keys. This check is the last step when the leader compares the cluster with the target and copies the differing keys:
+it lists their areas again, and looks for each key's folder of files. A key is identified by the `Order` that copied it.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from peer.backup.target.store import TargetError
 from peer.backup.worker import Order
 
 MAX_TRACKED_KEYS: Final = 50_000
-"""An unlisted key beyond this limit is copied again by the next comparison, which has fewer keys to track."""
+"""A hidden key beyond this limit still differs in the next comparison, when most others do not, and is checked then."""
 
 
 class UnlistedKeys(TargetError):
@@ -31,8 +32,8 @@ class UnlistedKeys(TargetError):
 
 
 class ListingCheck:
-    def __init__(self, target: BackupInstance, began_us: int) -> None:
-        self._target = target
+    def __init__(self, backup: BackupInstance, began_us: int) -> None:
+        self._backup = backup
         self._began_us = began_us
         self._orders_by_folder: dict[str, Order] = {}
 
@@ -42,7 +43,9 @@ class ListingCheck:
             self._orders_by_folder[order.folders()[0]] = order
 
     async def find_unlisted(self, list_area: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
-        """Keys that have changed since the comparison began are ignored, because their copy may be in progress."""
+        """Return the tracked keys that `list_area` does not show in full.
+
+        Keys that have changed since the comparison began are ignored, because their copy may be in progress."""
         for area in sorted({order.area for order in self._orders_by_folder.values()}):
             async for folder in list_area(area):
                 if folder.name in self._orders_by_folder and await _is_fully_listed(folder):
@@ -52,14 +55,20 @@ class ListingCheck:
     async def _is_unchanged(self, order: Order) -> bool:
         """Whether the key exists in the cluster, and all its versions are older than the comparison."""
         with suppress(BucketNotCovered):
-            items = items_of(self._target.area(order.area), order.key)
-            are_older = {max(item.modified_us, item.restored_us) < self._began_us async for item in items}
-            return are_older == {True}
+            exists, has_changed = False, False
+            async for version in items_of(self._backup.area(order.area), order.key):
+                exists = True
+                if max(version.modified_us, version.restored_us) >= self._began_us:
+                    has_changed = True
+            return exists and not has_changed
         return False
 
 
 async def _is_fully_listed(listing: Listing) -> bool:
     """Whether the listing shows at least one version, and all files of each version that it shows."""
-    return {window.is_intact(record) async for window in listing.windows() for record in window.at()} == {
-        True
-    }
+    has_version, all_intact = False, True
+    async for window in listing.windows():  # a large folder is read in parts
+        for latest_record in window.at(time_us=None):
+            has_version = True
+            all_intact = all_intact and window.is_intact(latest_record)
+    return has_version and all_intact

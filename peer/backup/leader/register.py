@@ -1,7 +1,11 @@
 """Stores a backup's `Progress` in a consensus register of the cluster, so that the next leader can continue from it.
 
 Each new leader writes a random term into the record. A store with another term has no effect, which fences off the previous
-leader. The record's main field is the claim, the time up to which the backup is complete.
+leader. The record's main field is the claim, the time up to which the backup is complete (`complete_us`). With it
+go the positions in the peers' journals of changes (`cursors`). Without those, the next leader compares all keys.
+
+Other peers change the record only to pass on a user's request for a check of the backup: `asked_us` is its time, and
+`asked_all` says whether all files are to be verified.
 """
 
 from __future__ import annotations
@@ -21,20 +25,23 @@ class LeadershipLost(Unavailable):
     pass
 
 
-async def begin_term(host: LeaderHost, target: BackupInstance) -> Progress:
+async def begin_term(host: LeaderHost, instance: BackupInstance) -> Progress:
     """Store a new term, and discard any progress that does not apply to the backup as it is configured now."""
-    scope, term = target.scope, host.replica.env.rng.getrandbits(62)
+    # The scope is what a claim is valid for: this backup, with its current set of buckets.
+    scope, term = instance.scope, host.replica.env.rng.getrandbits(62)
 
     def with_new_term(stored: Progress) -> Progress:
-        if not stored.is_same_backup(scope):  # it belongs to an earlier backup with the same name
-            keeps_check_request = stored.asked_us >= target.backup.created_us
+        if not stored.is_same_backup(scope):  # the record belongs to an earlier backup with the same name
+            keeps_check_request = stored.asked_us >= instance.backup.created_us
             stored = (
                 Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
                 if keeps_check_request
                 else Progress()
             )
-        if stored.scope != scope:  # for example, the list of buckets has changed
-            stored = stored._replace(scope=scope, complete_us=0, cursors=(), more=stored.more_with(0))
+        if stored.scope != scope:  # for example, the set of buckets has changed
+            # Forget the claim, and also one that was only suspended while the backup's storage was absent.
+            more = stored.more_with(was_complete_us=0)
+            stored = stored._replace(scope=scope, complete_us=0, cursors=(), more=more)
         return stored._replace(term=term)
 
     return await host.change_progress(with_new_term)
@@ -55,8 +62,11 @@ class ProgressRegister:
         """Detect a new leader, or a user's request for a check. `stored` must have been read after `begin_term`."""
         if stored.term != self.progress.term:
             self.leadership_lost.set()
-        if stored.asked_us > self.progress.asked_us:
-            self.progress = self.progress._replace(asked_us=stored.asked_us, asked_all=stored.asked_all)
+        self._adopt_check_request(stored)
+
+    def _adopt_check_request(self, other: Progress) -> None:
+        if other.asked_us > self.progress.asked_us:
+            self.progress = self.progress._replace(asked_us=other.asked_us, asked_all=other.asked_all)
             self._on_check_requested()
 
     async def store(self, **fields: Any) -> None:
@@ -68,12 +78,14 @@ class ProgressRegister:
             self.leadership_lost.set()
             raise LeadershipLost("another peer leads the backup")
         previous, self.progress, self._is_last_store_uncertain = self.progress, result, False
-        self.observe(previous)  # keep a request for a check that was observed during the store
+        # A request that was observed during the store may be newer than the one in `result`.
+        self._adopt_check_request(previous)
 
     def lacks_withdrawal(self, claims: ClaimTracker) -> bool:
         """Whether the leader has withdrawn its claim, and the stored record may not reflect that yet."""
         stored = self.progress
-        differs = (stored.damaged, stored.was_complete_us) != (claims.damaged, claims.was_complete_us)
-        return not claims.complete_us and bool(
-            stored.complete_us or stored.cursors or differs or self._is_last_store_uncertain
-        )
+        # A withdrawal erases the claim and the journal positions, and records the damage or the suspended claim.
+        is_erased = not stored.complete_us and not stored.cursors
+        is_recorded = (stored.damaged, stored.was_complete_us) == (claims.damaged, claims.was_complete_us)
+        is_stored = is_erased and is_recorded and not self._is_last_store_uncertain
+        return not claims.complete_us and not is_stored

@@ -1,6 +1,6 @@
 """Performs a round for a backup's leader: reads every peer's journal of changes, and queues the changed keys for copying.
 
-This module only reports what it has read, as events. `ClaimTracker` decides from them up to when the backup is complete.
+What it has read is reported to `ClaimTracker`, which decides from that up to when the backup is complete.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class JournalReader:
         self.responsive_members = [host.replica.me]
 
     async def read_round(self) -> events.RoundEnded | None:
-        """Return None if the ring changed during the round."""
+        """Read the journals of all live members in parallel. Return None if the ring changed during the round."""
         replica, env = self._replica, self._env
         await self._dispatch(events.RoundBegan())
         began_s, time_us, epoch = env.now(), env.wall_us(), replica.epoch
@@ -81,7 +81,8 @@ class JournalReader:
         if may_be_far_apart(
             [member.id for member in epoch.everybody], answered, replica.preference.round_trip_s
         ):
-            # Distant peers may acknowledge a write this much later, so a new journal is trusted later (JOURNAL-2).
+            # A restarted peer's journal is relied on only in rounds that begin long enough after the restart (JOURNAL-2).
+            # Distant peers acknowledge writes more slowly, so they need longer. Backdating the round has that effect.
             began_s -= MAX_GRACE_S
         return events.RoundEnded(epoch, set(answered), began_s, time_us)
 
@@ -114,12 +115,12 @@ class JournalReader:
     async def _enqueue_entries(self, entries: Sequence[bytes]) -> None:
         changes, missed_areas = await self._changes.resolve(entries)
         if entries:
-            self._claims.schedule.changed_round = self._claims.round
-        if missed_areas is not None:
+            self._claims.schedule.record_change(self._claims.round)
+        if missed_areas is not None:  # unknown keys have changed in these parts of the backup
             await self._dispatch(events.ChangesMissed(missed_areas))
         for change in changes:
             if not self._enqueue(change):
-                await self._dispatch(events.ChangesMissed())
+                await self._dispatch(events.ChangesMissed(events.EVERYTHING))
 
 
 def describe_missing_peers(ended: events.RoundEnded) -> str:

@@ -2,6 +2,9 @@
 
 A claim is the statement that the backup is complete up to a time. A rollback, such as a restored disk snapshot, would make
 it false. So the leader keeps a sample of recently written files, the witnesses, and checks that they exist (WITNESS-1).
+
+The reverse can happen too: the cluster is started from an old snapshot, and is older than its backup. To reveal that, the
+leader keeps writing numbered files to the target (`lineage.advance`). An older cluster does not know the latest (LINEAGE-1).
 """
 
 from __future__ import annotations
@@ -24,8 +27,14 @@ from peer.replication.replica import Replica
 log = logging.getLogger("peer.backup.leader.watch")  # the name appears in logs, so it must not change
 
 IDLE_POLLS_PER_WITNESS_CHECK: Final = 3
-_TARGET_GONE_CAUSES: Final = ("marker", "writer", "newer", "no-bucket")
-"""The backup's marker file is missing or foreign, another cluster writes the target, or its S3 bucket does not exist."""
+OVERDUE_CLAIM_S: Final = 1.25 * CLAIM_INTERVAL_S
+CHECK_CONCURRENCY: Final = 8
+_TARGET_GONE_CAUSES: Final = (
+    "marker",  # the file that identifies the backup is missing, or is that of another backup
+    "writer",  # another cluster writes the target
+    "newer",  # a newer copy of this cluster has written it
+    "no-bucket",  # its S3 bucket does not exist
+)
 
 
 class TargetMonitor:
@@ -42,10 +51,12 @@ class TargetMonitor:
         self._target = target
         self._dispatch = dispatch
         self.witnesses = WitnessSet(witnesses)
-        self._last_check_s, self._first_unchecked_s = -math.inf, math.inf
-        """When the witnesses were last checked, and when the first one since then was added."""
+        self._last_check_s = -math.inf
+        self._first_unchecked_s = math.inf
+        """When the oldest unchecked witness was added; infinite if there is none."""
 
     def add_witnesses(self, names: Sequence[str]) -> None:
+        """Add files that have just been copied."""
         for name in names:
             self.witnesses.add(name, self._env.now())
             self._first_unchecked_s = min(self._first_unchecked_s, self._env.now())
@@ -53,13 +64,15 @@ class TargetMonitor:
     async def write_claim(
         self, time_us: int, left_out: Sequence[str], cover: marks.Cover | None = None
     ) -> bool:
-        """Return False if the target was rolled back. Otherwise the claim's file replaces the earlier witnesses."""
+        """Write a claim between two checks of the witnesses. Return False if the target was rolled back.
+
+        `left_out` and `cover` are further contents of the claim's file, which then replaces the earlier witnesses."""
         target = self._target
-        await target.require_writable(self._options.guard_s)
+        await target.require_writable(max_age_s=self._options.guard_s)
         if not await self.check_witnesses():
             return False
         earlier_witnesses = self.witnesses.names()
-        await target.lineage.advance(time_us)  # writes the claim's serial number (LINEAGE-1)
+        await target.lineage.advance(time_us)
         claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.check_witnesses():
             # Rolled back just now, and the claim may have arrived after that.
@@ -79,13 +92,13 @@ class TargetMonitor:
         )
         # The next claim will check new witnesses anyway, so they are checked here only if it is overdue.
         due_s = min(
-            self._first_unchecked_s + 1.25 * CLAIM_INTERVAL_S,
+            self._first_unchecked_s + OVERDUE_CLAIM_S,
             self._last_check_s + IDLE_POLLS_PER_WITNESS_CHECK * options.marker_poll_s,
         )
         if self._env.now() >= due_s:
             has_copied = self._first_unchecked_s < math.inf
             await self.check_witnesses()
-            if has_copied:  # a new serial number lets an older clone of this cluster notice these files
+            if has_copied:  # the target is newer than its last numbered file shows
                 await self._target.lineage.advance()
 
     async def _check_ownership(self, max_age_s: float) -> None:
@@ -107,20 +120,22 @@ class TargetMonitor:
                 missing.append(name)
 
         try:
-            await self._replica.throttle.each(names, check, NEWEST_KEPT, rests=False)
+            # Unlike other background work, this takes no rests while clients keep the peer busy.
+            await self._replica.throttle.each(names, check, CHECK_CONCURRENCY, rests=False)
             if missing:
-                await self._check_ownership(0)  # the disk may only be unplugged
+                await self._check_ownership(max_age_s=0)  # the disk may only be unplugged
         except AtollError:
             self._first_unchecked_s = min(self._first_unchecked_s, first_unchecked_s)
             raise
         self._last_check_s = self._env.now()
-        # After a successful check, the newest witnesses vouch for the older ones.
-        self.witnesses.forget(self.witnesses.names() if missing else names[:-NEWEST_KEPT])
-        if missing:
-            log.warning(
-                "backup %s: its target has lost %r, and may have gone back to an earlier state",
-                self._target.backup.name,
-                min(missing),
-            )
-            await self._dispatch(events.TargetRolledBack())
-        return not missing
+        if not missing:
+            self.witnesses.forget(names[:-NEWEST_KEPT])  # from now on, the newest vouch for the older ones
+            return True
+        self.witnesses.forget(self.witnesses.names())  # so that this rollback is reported only once
+        log.warning(
+            "backup %s: its target has lost %r, and may have gone back to an earlier state",
+            self._target.backup.name,
+            min(missing),
+        )
+        await self._dispatch(events.TargetRolledBack())
+        return False

@@ -77,7 +77,7 @@ class World:
                 self.tell(events.JournalBroke(peer, Cursor(journal, len(entries)), self.now))
                 continue
             if new := set(entries[cursor.number :]):
-                self.claims.schedule.changed_round = self.claims.round
+                self.claims.schedule.record_change(self.claims.round)
                 if room:
                     self.jobs.append((self.claims.round, new, False))
                 else:
@@ -89,7 +89,7 @@ class World:
         if self.jobs:
             _, changes, fills = self.jobs.pop(which % len(self.jobs))
             self.target |= changes
-            self.claims.schedule.copied_round = self.claims.schedule.changed_round = self.claims.round
+            self.claims.schedule.record_copy(self.claims.round)
             if fills:
                 self.tell(events.GapFilled())
 

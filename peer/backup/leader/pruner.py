@@ -1,0 +1,151 @@
+"""Prunes a backup: deletes from the target (its storage) the files superseded longer ago than the retention period.
+
+Pruning is part of a comparison, the leader's listing of cluster and target, so that the target is listed only once. The
+comparison calls `begin`, then `prune` for the folders (one for each key) that have old files, then `restore_reserve` and
+`finish`. The state of one such run is a `Pruning`. Its `horizon` is the time by which a file must have been superseded.
+
+Before it deletes anything, a run writes a mark to the target, so that pruned files are not taken for lost. That must work
+at a full target too. So the target has a **reserve**, a filler file that can be deleted to make room for the mark.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, Protocol
+
+from peer.backup.instance import BackupInstance
+from peer.backup.leader.backlog import Backlog, Failure
+from peer.backup.leader.inventory_writer import InventoryWriter
+from peer.backup.options import Options
+from peer.backup.target.interruptions import prune_interruptions
+from peer.backup.target.listings import Listing
+from peer.backup.target.marks import RESERVE, Cover, Marks, Pruning, delete_all, ensure_reserve, thin_claims
+from peer.backup.worker import Order
+from peer.base.times import SECOND_US
+
+RUN_TIMES_KEY: Final = "ran_us"
+"""The name under which the leader remembers the times of earlier runs."""
+RUN_TIMES_PER_RETENTION: Final = 8
+MAX_RUN_TIMES: Final = 2 * RUN_TIMES_PER_RETENTION
+
+
+class PruningLeader(Protocol):
+    """What pruning needs from the backup's leader."""
+
+    backlog: Backlog
+    """The queue of keys to copy."""
+
+    async def cover(self) -> Cover:
+        """Return the time up to which deletions in the backup can be trusted, as `covered_us`."""
+
+    def witnesses(self) -> list[str]:
+        """Return the files that must stay, because the leader would take their absence for a rollback of the target."""
+
+    async def remember(self, entries: Mapping[str, list[int]]) -> None:
+        """Store these entries in the cluster. Later comparisons receive them as `remembered`."""
+
+
+class Pruner:
+    def __init__(
+        self,
+        options: Options,
+        instance: BackupInstance,
+        leader: PruningLeader,
+        inventory: InventoryWriter,
+        remembered: Mapping[str, Any],
+        display_name: Callable[[Order], str],
+    ) -> None:
+        self._options = options
+        self._instance = instance
+        self._leader = leader
+        self._inventory = inventory
+        self._run_times_us: list[int] = list(remembered.get(RUN_TIMES_KEY, ()))
+        self._display_name = display_name
+        self.refusal = ""
+        """Explains to the user why some old files were not pruned."""
+
+    async def begin(self, marks: Marks, now_us: int) -> Pruning:
+        """Compute the horizon from `marks`, the target's control files, and prepare a run."""
+        store, backup = self._instance.store, self._instance.backup
+        # An S3 store has its own clock, which confirms ours. A local folder does not, so a jump of our clock could make
+        # all files look old. There, only time in which the backup is known to have run counts in full.
+        is_local_folder = bool(backup.machine)
+        pruning = await marks.begin_pruning(
+            store, now_us, backup.keep_s, shares_clock=is_local_folder, ran_us=self._run_times_us
+        )
+        if is_local_folder:
+            await self._remember_run_time(now_us)
+        pruning.spared = self._leader.witnesses
+        # If the target is too full for the mark, these are called in turn.
+        pruning.room_makers = (
+            partial(delete_all, store, [RESERVE]),
+            partial(self._delete_old_claims, marks),
+            self._inventory.delete_previous,
+        )
+        await self._spare_possible_renames(pruning)
+        await self._inventory.renew_before_pruning(pruning.horizon)
+        return pruning
+
+    async def _remember_run_time(self, now_us: int) -> None:
+        min_interval_us = self._instance.backup.keep_s * SECOND_US // RUN_TIMES_PER_RETENTION
+        if not self._run_times_us or abs(now_us - self._run_times_us[-1]) >= min_interval_us:
+            self._run_times_us = [*self._run_times_us, now_us][-MAX_RUN_TIMES:]
+            await self._leader.remember({RUN_TIMES_KEY: self._run_times_us})
+
+    async def _spare_possible_renames(self, pruning: Pruning) -> None:
+        """Move the horizon back to the last time up to which deletions can be trusted (BACKUP-7).
+
+        A file that was deleted after that may only have been renamed, to a key that is not copied yet."""
+        covered_us = (await self._leader.cover()).covered_us
+        if covered_us < pruning.horizon.named_us:  # `named_us` is the horizon by the cluster's clocks
+            pruning.horizon = pruning.horizon._replace(named_us=covered_us)
+            if order := self._leader.backlog.oldest_order():
+                self.refusal = f"deleted files may only have been renamed, and {self._display_name(order)} is not copied yet"
+
+    async def prune(self, folder: Listing, pruning: Pruning) -> Listing:
+        """Delete a folder's old files. Return its most recent listing, which may still show deleted files."""
+        copier = self._instance.copier
+        await self._instance.require_writable(self._options.guard_s)
+        deleted_count = await copier.prune(folder, pruning)
+        if deleted_count and await folder.has_unused():
+            # The folder has a content file to which no metadata file refers. Such a file is kept as long as the folder
+            # records a deletion. That record may have been pruned just now, so list the folder and try again.
+            folder = await copier.lister.read(folder.name)
+            await copier.prune(folder, pruning)
+        return folder
+
+    async def restore_reserve(self, pruning: Pruning | None) -> None:
+        """Recreate the reserve if it is missing. `pruning` is None if the comparison has not pruned.
+
+        If keys are waiting for space, they get it instead, unless this run has shown that the reserve is needed."""
+        was_needed = pruning is not None and pruning.has_made_room
+        if was_needed or not target_full_failure(self._leader.backlog):
+            await self._instance.require_writable(self._options.guard_s)
+            await ensure_reserve(self._instance.store)
+
+    async def finish(self, marks: Marks, pruning: Pruning) -> None:
+        """Delete the old control files, and report deletions that the target has refused."""
+        await self._delete_old_claims(marks)
+        await prune_interruptions(self._instance.store, marks.pruned_us)
+        if pruning.refused:
+            self.refusal = f"the target refused to delete {pruning.refused:,} old files"
+
+    async def _delete_old_claims(self, marks: Marks) -> None:
+        """Delete most of the old files that state up to when the backup was complete."""
+        await thin_claims(self._instance.store, marks.pruned_us, spared=self._leader.witnesses)
+
+
+async def has_prunable_files(folder: Listing, pruning: Pruning) -> bool:
+    if not pruning.can_continue:
+        return False
+    superseded_count = await folder.total(lambda files: len(files.prunable(pruning.horizon)))
+    return bool(superseded_count or await folder.orphans(pruning.horizon))
+
+
+def target_full_failure(backlog: Backlog) -> Failure | None:
+    """Return the oldest failure to copy a key, if its cause is that the target is full."""
+    if not (failing := backlog.oldest_failure()):
+        return None
+    _, failure = failing
+    return failure if failure.cause == "full" else None
