@@ -6,8 +6,8 @@ server.
 ADDRESS-1  The advertised address changes only when the machine has lost it, or has its configured address again. A host
     name is never replaced, nor is an address that the machine never had, such as that of a NAT.
 ADDRESS-2  The new address is on the same interface as the old one. Failing that, it is one that has since appeared on
-    another interface, if neither interface is a VPN or a bridge for containers. The disks remember a VPN's interface,
-    because the VPN may come up after Atoll.
+    another interface, if neither interface is a VPN or a bridge for containers. If the old address was a VPN's, the
+    name of its interface is stored in the data directories, because at the next start the VPN may not be up yet.
 """
 
 from __future__ import annotations
@@ -31,13 +31,14 @@ class AdvertisedAddress:
     """`configured` is the address in the machine's options. `present` is the one to advertise now."""
 
     def __init__(self, options: PeerConfig, disks: Collection[DiskScan], *, guessed: bool) -> None:
-        """`guessed` means that Atoll chose the configured address, and not the operator."""
+        """`disks` has what each data directory has stored. `guessed` means that the operator has given no address."""
         self.configured = self.present = options.advertised_host
         self._may_change = is_wildcard(options.host) and (guessed or not is_loopback(self.configured))
         self._ever_had_configured = any(disk.own_address == self.configured for disk in disks)
         seeds = (*options.join, *(seed for disk in disks for seed in disk.known.seeds))
         self._other_machines = [host for host, _ in seeds if host != self.configured and is_address(host)]
         self._interface = next((disk.own_vpn for disk in disks if disk.own_address == self.configured), "")
+        """The interface of the advertised address; "" while it is unknown."""
         self._logged_problem = ""
         self._old_addresses: Collection[str] = ()
         """The machine's addresses when it last had `present`."""
@@ -46,7 +47,10 @@ class AdvertisedAddress:
         self._switch_to(self._last_choice)
 
     def poll(self, now_s: float, bound_address: str) -> None:
-        """Update `present` once two polls in a row agree. `bound_address` is "" while the ports are closed."""
+        """Update `present` once two polls in a row agree.
+
+        `bound_address` is the address on which the ports for clients listen; "" while they are closed.
+        """
         if now_s < self._next_poll_s:
             return
         self._next_poll_s = now_s + POLL_INTERVAL_S
@@ -97,10 +101,10 @@ class AdvertisedAddress:
 
     def _find_successor(self, interface_of: Mapping[str, str]) -> str:
         """Choose a replacement for the lost address (ADDRESS-2)."""
-        # Right after a start, its interface is known only if that is a VPN. Otherwise assume the one that leads to the
-        # other machines.
         interfaces: list[str | None] = [self._interface]
-        if not self._interface:
+        if (
+            not self._interface
+        ):  # the address was lost before this start: try the interfaces towards the other machines
             interfaces = [interface_of.get(source_towards(ip)) for ip in self._other_machines]
         candidates = [ip for name in interfaces for ip in interface_of if interface_of[ip] == name]
         if not is_virtual(self._interface):

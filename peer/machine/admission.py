@@ -1,8 +1,9 @@
 """Gets a machine's new disks admitted to the ring, all in one change.
 
 `bootstrap` finds the cluster, or creates it with these disks as members. If the cluster exists without them, this module
-asks a seed (a member that answered) to admit them. Each disk is an `Arrival`: the new `member`, and in `instead` the name
-or id of a dead member that it replaces. Clock and network are passed in, so a simulator can run this code.
+asks a seed (a member that answered) to admit them. Each disk is an `Arrival`. Its field `member` is the new member, and its
+field `instead` is the name or id of a dead member that it replaces, or "". A member's *zone* is the name of its machine.
+Clock and network are passed in, so a simulator can run this code.
 """
 
 from __future__ import annotations
@@ -38,11 +39,10 @@ async def wait_for_admission(
     """Wait, without a deadline, for a ring that has some of these disks. Raises StartupError if a seed refuses them.
 
     has_no_members   No disk of this machine is a member, so it has no record of former disks and guesses which it replaces.
-    has_unique_zone  No other machine is known to have this machine's zone and name.
-    mount_warning    Why the directories may be the mount points of unmounted disks, with the remedy. If it is given, the
-                     machine waits instead of guessing, for as long as the ring has members on this machine.
-    must_replace     The value of `--replace`. It is an error if that member is still alive. Any other member that is alive
-                     has moved to another machine, so the disk joins without replacing it.
+    has_unique_zone  No other machine is known to use this zone and the same peer names, so a name identifies a disk.
+    mount_warning    A message that the new disks may be just the empty mount points of the former ones. If it is given
+                     and the ring has members on this machine, the machine reports it and waits, instead of guessing.
+    must_replace     The member that the operator has named with `--replace`. It is an error if that one is still alive.
     """
     guess_replacements, pauses = has_no_members, RETRY.pauses()
     while True:

@@ -6,6 +6,8 @@ first epoch that they have accepted, if any. If all offers agree, the machine wi
 random number) from each machine, and then proposes the first epoch to all. This resembles the two phases of Paxos, but
 needs every machine. Clock, network and disk are passed in, so a simulator can run this code.
 
+Names and messages call the creation of a cluster its *founding*. These rules make it safe:
+
 FOUND-3  A first epoch is decided only when every machine of the list has accepted it.
 FOUND-4  All of them have the same options for the new cluster, and the same list. Lists are compared by the machines that
     answer at their entries, not by their spelling.
@@ -16,8 +18,8 @@ FOUND-7  A machine accepts a proposal only with the ticket that it issued last. 
     died cannot split the machines between two epochs.
 FOUND-8  A machine that knows an epoch, or shows signs of having been a member, makes no offer and accepts nothing.
 
-So a second cluster can arise only if, between the last ticket and the first acceptance, no machine of the list held
-anything of the first cluster.
+So a second cluster can arise only if no machine of the list holds any trace of the first. What counts is the time between
+the last ticket and the first acceptance.
 """
 
 from __future__ import annotations
@@ -56,12 +58,13 @@ class Offer(NamedTuple):
     """What a machine without a cluster reports about itself."""
 
     members: Annotated[tuple[Member, ...], f.many(f.member, 1)]
+    """Its new disks, each as a future member of the ring."""
     listed: Annotated[tuple[str, ...], f.many(f.text)]
     """Its `--join` list, as it is spelled there."""
     heard: Annotated[tuple[str, ...], f.many(f.text)]
     """The `address` of each machine of that list. Empty until all of them have answered."""
     terms: Annotated[tuple[tuple[str, str], ...], f.many(f.row(f.text, f.text))]
-    """Its `Candidate.terms`, as pairs of option and value."""
+    """The options in which all machines must agree, as pairs of option and value."""
     accepted: Annotated[bytes | None, f.epoch_or_none]
     ticket: f.Count
 
@@ -71,7 +74,7 @@ class Offer(NamedTuple):
         return address_text(self.members[0].host, self.members[0].peer_port)
 
 
-_decode_offer = f.Decoder("an offer", Offer, grows=True)
+_decode_offer = f.Decoder("an offer", Offer, grows=True)  # ignores the fields that newer versions add
 
 
 class Cluster(NamedTuple):
@@ -129,7 +132,7 @@ class Bootstrap:
             )
         if message.epoch is not None:
             return self._on_proposal(message.ticket, Epoch.decode(message.epoch), reply)
-        if message.ticket:
+        if message.ticket:  # it asks for a new ticket
             self._ticket = 1 + self._env.rng.getrandbits(62)
         return reply(FoundingOk(None, self._offer()))
 
@@ -223,6 +226,7 @@ class Bootstrap:
         calls = [self._env.spawn(self._ask_one(*request), "founding") for request in requests.items()]
         answers = dict(zip(requests, await asyncio.gather(*calls), strict=True))
         if clusters := [answer for answer in answers.values() if isinstance(answer, Cluster)]:
+            # Prefer the entries that show their epoch, and of those the newest.
             clusters = [cluster for cluster in clusters if cluster.epoch is not None] or clusters
             clusters.sort(key=lambda cluster: cluster.epoch.order if cluster.epoch else (0, 0), reverse=True)
             return Cluster(clusters[0].epoch, tuple(seed for cluster in clusters for seed in cluster.seeds))
@@ -315,7 +319,7 @@ def _parse_reply(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | Wai
         case Failed(code="AccessDenied"):
             # A member with version 0.8.0 refuses every message from a non-member, except a request to join.
             return Cluster(None, (entry,))
-        case Failed() as failed if len(failed) == 3 and isinstance(failed.text, str):
+        case Failed() as failed if len(failed) == 3 and isinstance(failed.text, str):  # status, code and text
             return failed.text
     raise ProtocolError("its answer is malformed")
 

@@ -48,10 +48,10 @@ class DiskScan:
     is_read_only: bool = False
     """The `damage` is that a member's disk refuses writes. It can still be copied."""
     in_use: str = ""
-    """Set if a peer is running there."""
     record: DiskRecord | None = None
+    """DIR/machine.json: a copy of the roster (the machine's list of its disks), and this disk's place in it."""
     approved: bool = False
-    """The operator has created DIR/use-this-disk."""
+    """The operator has created DIR/use-this-disk, to have the directory used despite signs of trouble."""
 
     # Only for the directory of a member:
     member: str = ""
@@ -59,7 +59,7 @@ class DiskScan:
     options: Mapping[str, Any] = field(default_factory=dict)
     """The options that DIR/peer.json remembers."""
     own_address: str = ""
-    """The last advertised address that the machine really had."""
+    """The last advertised address that was on one of the machine's interfaces, unlike that of a NAT."""
     own_vpn: str = ""
     """The interface of that address, if it is a VPN's."""
     known: Known = _NO_CLUSTER
@@ -76,10 +76,11 @@ class DiskScan:
     rows: Location | None = None
     """Where its database is or would be, if that is outside the directory."""
     mirrored_rows: bool = False
-    """The operator has created the file `mirrored` in the directory of `--rows`. Not checked for a member."""
+    """The operator has declared that `--rows` is on mirrored disks, so peers may share it. Not checked for a member."""
 
     @property
     def known_location(self) -> Location:
+        """`location`, for callers that know that it could be read."""
         assert self.location is not None
         return self.location
 
@@ -90,6 +91,7 @@ class DiskScan:
 
     @property
     def pending_join(self) -> PendingJoin | None:
+        """The name and port with which this disk has begun to join the cluster."""
         return self.record.claim if self.record else None
 
     @property
@@ -112,6 +114,7 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
             return replace(
                 scan, refusal=f"{nearest} is a file; give a directory, such as the mount point of a disk"
             )
+        # A read-only file system is no matter of permissions, and is reported below.
         if not (os.access(nearest, os.W_OK | os.X_OK) or _is_read_only(nearest)):
             scan = replace(scan, refusal=_permission_message(path, "written", create=not scan.exists))
         if scan.exists:
@@ -135,7 +138,7 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
 
 
 def _permission_message(path: Path, participle: str, *, create: bool) -> str:
-    """This is common, because a new file system belongs to root."""
+    """Say how to get access. Operators often need this, because a new file system belongs to root."""
     command = f"{'install -d -o' if create else 'chown -R'} {os.getuid()} {shlex.quote(str(path))}"
     remedy = f"run Atoll as its owner, or have root give it to this one: `{command}`"
     return f"{path} cannot be {participle} by this user: Permission denied; {remedy}"
@@ -179,7 +182,7 @@ def _scan_member(scan: DiskScan, path: Path) -> DiskScan:
         scan,
         member=member,
         options=options,
-        known=replace(known, book=None),
+        known=replace(known, book=None),  # planning does not need the addresses of the other peers
         own_address=stored.get(OWN, ""),
         own_vpn=stored.get(OWN_VPN, ""),
         key_digests=_key_digests(path / datadir.KEY_FILE),
@@ -206,6 +209,7 @@ def _key_mismatch(scan: DiskScan, path: Path, machine: MachineConfig) -> str:
 
 
 def _is_marked_failed(scan: DiskScan, path: Path) -> bool:
+    """DIR/failed identifies the mount on which the error happened. It no longer counts once the disk is mounted again."""
     try:
         return not scan.known_location.stamp.is_remount_of(
             msgspec.json.decode((path / datadir.FAILED_FILE).read_bytes(), type=MountStamp)
@@ -230,6 +234,7 @@ def _scan_non_member(scan: DiskScan, path: Path, machine: MachineConfig) -> Disk
     if scan.exists and exists(path / datadir.CLUSTER_FILE) and not scan.pending_join:
         remedy = _remedy_for_lost_peer_file(path, scan.record)
         return replace(scan, damage=f"a peer has run in {path}, but {datadir.PEER_FILE} is missing; {remedy}")
+    # A missing `--rows` is created later, but not with `--join`, where it more likely means that a disk is not mounted.
     if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):
         return replace(scan, refusal=f"--rows {machine.rows} is no directory; mount its disk, or create it")
     is_mirrored = machine.rows is not None and exists(machine.rows / datadir.MIRRORED_FILE)

@@ -37,7 +37,7 @@ class DiskSharing:
             self._record(path, _disks(scan.location), _disks(scan.rows))
 
     def members_at_risk(self, served: Collection[Path]) -> dict[Path, Path]:
-        """Map each served member that should not share its disk to the first member on that disk."""
+        """Among the members that get a peer (`served`), map each that wrongly shares a disk to the first on that disk."""
         if not (self._separates_fragments or self._separates_copies):
             return {}
         first_on: dict[str, Path] = {}
@@ -45,6 +45,7 @@ class DiskSharing:
         for path in sorted(self._members.keys() & served):
             for disk in _disks(self._members[path].location):
                 if (first := first_on.setdefault(disk, path)) != path:
+                    # A directory can span several disks, so `first` may itself share one with an earlier member.
                     shares[path] = shares.get(first, first)
         return shares
 

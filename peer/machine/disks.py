@@ -1,7 +1,8 @@
 """Plans what `atoll serve` does with each of its directories (`make_plan`), and prepares one for its peer (`prepare`).
 
 The plan is made from a scan of each directory and from the roster, the machine's list of its disks. Every disk holds a
-copy of the roster in DIR/machine.json, and the machine's state directory holds another.
+copy of the roster in DIR/machine.json, and the machine's state directory holds another. A directory is *served* if it gets
+a peer process. The operator *approves* a doubtful one by creating DIR/use-this-disk (USE_FILE).
 
 DISK-1  A member is identified by what its directory holds. Its name and port depend neither on its path nor on the order
     of the paths.
@@ -56,6 +57,7 @@ class DiskPlan(NamedTuple):
     path: Path
     state: Literal["member", "new"] | ExcludedState
     peer: PeerConfig | None = None
+    """The options of its peer, if it gets one."""
     member: str = ""
     """The id of the member that is or was at this path."""
     problem: str = ""
@@ -93,12 +95,12 @@ class MachinePlan(NamedTuple):
     peer: PeerConfig
     """The options that all peers share."""
     outdated: tuple[DiskPlan, ...]
-    """The disks that need `prepare` although no peer is started there now."""
+    """The running or failed disks that need `prepare`. For a peer that is about to start, it is called in any case."""
     warnings: tuple[str, ...]
     machine: MachineConfig
     roster: Roster
     mount_warning: str = ""
-    """For a machine that remembers no disk: why its directories may be bare mount points, with the remedy."""
+    """A message if the machine seems new, but its empty directories may be the mount points of unmounted disks."""
 
 
 def make_plan(
@@ -111,11 +113,11 @@ def make_plan(
 ) -> MachinePlan:
     """Make the plan without reading a data disk.
 
-    A scan is None if it timed out. The scans of `running` paths may be older than the `previous` plan. For each peer that
-    met an I/O error, `failed` has the scan from which it was started.
+    A scan is None if it timed out. For each peer that met an I/O error, `failed` has the scan from which it was started.
+    The `previous` plan supplies the latest roster, which the scans of the `running` paths may be too old to have.
 
-    While no peer runs, this raises for bad input at a path that has not served before, and if every disk needs the
-    operator. The error is StartupError if the cause may pass by itself, and otherwise Invalid.
+    Unless a peer is running, this raises if the machine should not start: a new path is bad input, or every disk needs a
+    decision by the operator. The error is StartupError if the cause may pass by itself, and otherwise Invalid.
     """
     for path, count in Counter(machine.paths).items():
         if count > 1:
@@ -204,7 +206,7 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
         if disk.record is None:
             return
         if disk.state == "new":
-            # Create this first, so that what a crash leaves does not count as foreign files.
+            # This subdirectory marks the directory as Atoll's, so the files below do not look foreign after a crash.
             _make_directories(path / "segments")
         if disk.state == "new" or exists(path / USE_FILE):
             _link_rows(disk, plan.machine.rows)
@@ -243,7 +245,7 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
     link = disk.path / "rows"
     if exists(link):
         return
-    link.unlink(missing_ok=True)
+    link.unlink(missing_ok=True)  # there may be a link whose target is lost
     if rows is not None and disk.peer is not None:
         _make_directories(rows)
         # A random suffix: a replacement has the name of the dead disk, and must not get its database.

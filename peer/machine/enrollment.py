@@ -2,7 +2,7 @@
 
 This runs in a child of the supervisor, before the disks have peers. It obtains an epoch (one version of the ring) that has
 the disks as members, and stores that epoch and the cluster key on each. `bootstrap` and `admission` hold the protocols;
-this module connects them to real sockets and directories.
+this module connects them to real sockets and directories. `machine.code` is the erasure code that the operator asks for.
 """
 
 from __future__ import annotations
@@ -60,12 +60,14 @@ async def enroll(
     """Create a cluster with the `new` disks, or have them admitted to one. It is safe to repeat this after any crash.
 
     `members` are the machine's disks that are in the cluster already. There is no deadline; `report` receives what the
-    call is waiting for. `mount_warning` says why the new directories may be bare mount points. If it is given, they
-    replace no former member until the operator approves.
+    call is waiting for.
 
-    On return at least one of `new` is a member. Others may need another call: disks that were added after the machines
-    agreed on the first epoch, and all but one if the cluster runs version 0.8.0 or older. The process exits at once if a
-    disk is mounted at one of the paths during the wait, or if the operator approves one.
+    A new disk may replace a dead member of this machine. `mount_warning` is a message that the new directories may be just
+    the mount points of unmounted disks. If it is given, they replace nobody until the operator creates DIR/use-this-disk.
+    If that file appears, or a disk is mounted at one of the paths, the process exits, and the supervisor plans again.
+
+    On return at least one of `new` is a member. The supervisor calls again for the rest. These are disks that were added
+    after the first epoch was agreed, or disks that a cluster of version 0.8.0 or older admits only one at a time.
     """
     for config in new:
         masterkeys.check(config)
@@ -148,7 +150,7 @@ def cluster_keys(
     If there are none, return [] for a machine that creates a cluster alone, and raise StartupError for any other.
     """
     given_file = new[0].cluster_key_file
-    # Read all members, because one may have missed a key rotation. The longest list has the new key in its right place.
+    # Keys are listed newest first. A member that has missed a key rotation lacks the newest, so start with the longest list.
     key_lists = sorted(
         (read_cluster_keys(config.data / KEY_FILE) for config in members), key=len, reverse=True
     )
@@ -223,6 +225,7 @@ async def _join_or_bootstrap(
     hello = Hello(known_cluster(members[0].data).cluster_id if members else "", "", 0, WIRE_LEVEL, 0)
 
     def answer(sender: str, message: list[Any], reply: Reply[Record]) -> None:
+        """Handle a call from another machine. `bootstrap` is created below, before the listener starts."""
         try:
             record = messages.decode(message)
         except ProtocolError as error:
@@ -255,6 +258,7 @@ async def _join_or_bootstrap(
             peers,
             arrivals,
             has_no_members=not members,
+            # Several machines may be given the same `--zone`. Their peers then have the same names, unless `--name` differs.
             has_unique_zone="zone" not in machine.given or "name" in machine.given,
             mount_warning=mount_warning,
             must_replace=machine.given.get("replace", ""),
@@ -285,9 +289,12 @@ def _port_count_at(machine: MachineConfig, entry: HostPort) -> int:
 
 
 async def _install(disks: Sequence[NewDisk], keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
-    """Store the epoch on those disks that are its members."""
+    """Store the epoch on those disks that are its members.
+
+    `encrypts` says that the machine has a master key. If it creates the cluster, new buckets will then be encrypted.
+    """
     admitted = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
-    is_first_epoch = epoch.order == (0, 1)
+    is_first_epoch = epoch.order == (0, 1)  # (generation, number)
     for disk in admitted:
         await disk.install(keys, disk.epoch or epoch, encrypts=encrypts and is_first_epoch)
     log.info(

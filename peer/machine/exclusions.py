@@ -20,6 +20,7 @@ ExcludedState = Literal["not_mounted", "failed", "waiting", "left"]
 """A disk is "waiting" for the operator. It has "left" if it was replaced, or removed on request."""
 
 _CHECK_DISK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
+# The standard sentence on restoring from a backup. `otherwise` is the condition under which it applies.
 _RESTORE = advice(step("restore", otherwise="all disks of the cluster are lost for good"))["remedy"]
 
 
@@ -30,6 +31,8 @@ class Exclusion(NamedTuple):
     problem: str
     remedy: str
     fault: DiskFault = {}  # noqa: RUF012
+    """Facts from which `atoll status` chooses its advice: whether the disk is `broken` or still `readable`, where it
+    should be mounted (`mount_point`), and the command that accepts it as it is (`approval`)."""
 
 
 def with_path(path: Path, problem: str) -> str:
@@ -50,10 +53,11 @@ def with_last_resort(exclusion: Exclusion) -> Exclusion:
 def approval_command(path: Path, *, create: bool = False, key_from: Path | None = None) -> str:
     """Return the command by which the operator accepts a directory as it is.
 
-    It can first create the directory, or copy the cluster key of another disk into it.
+    The command can first create the directory, or add the cluster keys of the disk at `key_from` to its key file.
     """
     preparation = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
     if key_from is not None:
+        # This command of GNU sed inserts the other file before line 1, because the newest key must come first.
         script = f"1e cat {shlex.quote(str(key_from / KEY_FILE))}"
         preparation += f"{shlex.join(['sed', '-i', script, str(path / KEY_FILE)])} && "
     return f"{preparation}touch {shlex.quote(str(path / USE_FILE))}"
@@ -188,7 +192,8 @@ def no_cluster_to_join(state_file: Path | None) -> Exclusion:
     return Exclusion("waiting", problem, remedy)
 
 
-# --- empty directories that may be bare mount points. A `suspicion` is one of the first three texts.
+# --- empty directories that may be the mount points of unmounted disks
+# HOLDS_OTHER_FILES, `shares_file_system` and `too_small` each give a `suspicion`: a sign that a directory is no new disk.
 
 HOLDS_OTHER_FILES = "its file system holds other files"
 
@@ -198,6 +203,7 @@ def shares_file_system(other: Path) -> str:
 
 
 def too_small(size_bytes: int, dead_bytes: int) -> str:
+    """`dead_bytes` is the size of the dead disk that the directory would replace."""
     return f"has only {size_bytes * 100 // dead_bytes} % of that disk's size"
 
 

@@ -16,10 +16,11 @@ from peer.base.system import boot_id, exists
 from peer.machine import hardware
 from peer.storage.datadir import HARMLESS
 
-# The most that a file system without files uses. XFS counts a fraction of its size as used; btrfs counts no inodes.
+# Even a new, empty file system uses some inodes and bytes. These are the limits up to which one counts as empty.
 MAX_EMPTY_INODES = 64
 MAX_EMPTY_BYTES = 64 << 20
 MAX_EMPTY_FRACTION = 0.03
+"""An empty XFS also reports up to this fraction of its size as used."""
 
 _AT_FDCWD, _STATX_MNT_ID, _STATX_MNT_ID_UNIQUE, _STX_MNT_ID_OFFSET = -100, 0x1000, 0x4000, 0x90
 MOUNTINFO = Path("/proc/self/mountinfo")
@@ -152,7 +153,7 @@ def mount_of(real: Path, mounts: list[Mount], number: int = 0) -> Mount | None:
 
 
 def has_own_file_system(location: Location) -> bool:
-    """Whether the file system holds nothing but this directory."""
+    """Whether an empty directory is all that its file system holds, as on a new disk."""
     try:
         folder = location.real
         while folder != location.mount:

@@ -1,9 +1,12 @@
 """Finds this machine in the list of `--join`, and chooses the addresses that it listens on and advertises.
 
-All machines of a cluster may be given the same list. An entry is this machine if it has the machine's first peer port, and
-its host is the one that `--advertise` or `--host` gives. Without these options, the host must resolve to an address of the
-machine, or be the machine's host name. Nothing is sent to other machines. A wrong result cannot create a second cluster,
-because `bootstrap` calls the machine's own entry like any other.
+A machine runs one peer for each disk, on consecutive ports. The list names each machine by its host and its *first* peer
+port, and all machines may be given the same list. An entry is this machine if it has its first port, and the host that
+`--advertise` or `--host` gives. Without these options, the host must resolve to an address of the machine, or be the
+machine's host name.
+
+Nothing is sent to other machines. A wrong result does no harm to data: before the machine creates a cluster, it calls
+every entry over the network, and checks that one of the answers is its own.
 """
 
 from __future__ import annotations
@@ -181,7 +184,7 @@ def source_towards(address: str) -> str:
 
 
 def _is_own(address: str) -> bool:
-    """Trying to bind would not show this: with `ip_nonlocal_bind` that succeeds for any address."""
+    """Whether the machine has this address. Binding is no test: with `ip_nonlocal_bind` it succeeds for any address."""
     if is_loopback(address):
         return True
     source = source_towards(address)

@@ -78,9 +78,10 @@ class NewDisk:
                 await durable(self._env, partial(store, self._rows, epoch, writes))
             cluster_file.note_cluster(self.directory, self.member.id, epoch)
             identity_files.write_root_key(self.directory, epoch)
-            name = (epoch.member(self.member.id) or self.member).name  # it was changed if it was taken
+            # The ring has another name for the member if the requested one was taken.
+            name = (epoch.member(self.member.id) or self.member).name
             config = self.config if name == self.member.name else replace(self.config, name=name)
-            identity_files.write_options(self.directory, config, self.member.id)
+            identity_files.write_options(self.directory, config, self.member.id)  # DIR/peer.json
         except (OSError, Full) as error:
             raise StartupError(
                 f"{self.config.data} cannot store the ring ({error}); the cluster counts it as a member already. Mend"

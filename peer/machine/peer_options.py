@@ -1,8 +1,11 @@
 """Chooses the name, zone, ports and other options of each peer of a machine. It writes nothing.
 
-The options come from the command line, from what each disk remembers, and from the roster (the machine's list of its
-disks). Members keep their names and ports, and a new disk inherits the options of the first member. All peers share one S3
-port and one API port, but each has its own peer port.
+A machine runs one peer for each data directory (one disk each). Its name is the *zone* of its peers, by which the ring
+keeps copies apart. All its peers share one S3 port and one API port, but each has its own peer port.
+
+The options come from the command line (`machine.given`), from what each disk has stored (`scan.options`), and from the
+roster, the machine's list of its disks. A disk that is a cluster member already keeps its name and port. A new disk
+inherits the options of the first member. `scan.known` is what a member last knew of the ring.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ SHARED = (
 )  # fmt: skip
 """The options that must be the same for all peers, because they serve clients on the same ports."""
 _PORT_OPTIONS = ("s3_port", "api_port", "peer_port")
+"""Their defaults are DEFAULT_PORT and the next two ports."""
 _NOT_INHERITED = ("name", "capacity_bytes")
 _SUFFIX_BYTES = len("-disk999-0000")
 
@@ -51,7 +55,18 @@ class OwnPortsConfig(Readdressed):
 
 
 class PeerOptions:
-    """The options for the paths in `served`, which get a peer. `replaces` maps a new disk to the dead one it replaces."""
+    """The options of a machine's peers.
+
+    `served` are the directories that get a peer. `replaces` maps a new disk to the dead one that it replaces. `check` is
+    the comparison of the directories with the roster:
+
+    check.scans     every directory that the operator has given, served or not
+    check.running   those whose peer is running
+    check.present   those that hold a member, each with its entry in the roster
+    check.absent    the roster's other disks
+    check.active    the entries, present or absent, that are not *retired* (replaced or removed)
+    check.previous  the roster as it was stored
+    """
 
     def __init__(
         self,
@@ -112,11 +127,12 @@ class PeerOptions:
         options["zone"] = scan.zone or self.zone
         peer_count = self._peers_on_file_system(scan)
         if peer_count > 1 and (not scan.member or "capacity_bytes" in given):
+            # Peers on one file system divide its capacity equally.
             total_bytes = given.get("capacity_bytes") or scan.known_location.total_bytes
             options["capacity_bytes"] = max(total_bytes // peer_count, 1)
         own_ports = self._ports_to_remember(own)
         config = OwnPortsConfig(**options, own_ports=own_ports) if own_ports else PeerConfig(**options)
-        # The machine's other members are seeds: when its address changes, all its peers move at once.
+        # Let it join through the machine's other members, too. Their address is its own, so it knows when that changes.
         siblings = [other for other in self._served if other != path and self._served[other].member]
         seeds = (*config.join, *((config.advertised_host, self._peer_ports[other]) for other in siblings))
         return replace(config, join=tuple(dict.fromkeys(seeds)), replace=self._member_to_replace(path))
@@ -137,9 +153,9 @@ class PeerOptions:
         return merged(overrides | {"zone": self.zone, "join": self._machine.join, "replace": ""}, stored)
 
     def _member_to_replace(self, path: Path) -> str:
-        """Return a name, because a peer's id changes when it rejoins. `--replace` applies to the first new disk."""
+        """Return the name of the member that this disk replaces, or "". `--replace` applies to the first new disk."""
         if path in self._replaces:
-            return self._replaces[path].name
+            return self._replaces[path].name  # not its id, which changes when a peer rejoins
         new_paths = [
             other for other, scan in self._served.items() if not scan.member and other not in self._replaces
         ]

@@ -1,6 +1,10 @@
-"""Scans the disks of a machine, and keeps the supervisor's plan for them up to date.
+"""Keeps the plan of `atoll serve` up to date: which of the machine's data directories get a peer process, and why not.
 
-Every scan and every write runs in a child process, so a disk that hangs delays the others only until a deadline.
+Each disk has one directory. A *scan* reads what a directory holds (a cluster member, nothing yet, or something unusable),
+and the *plan* is computed from the scans of all directories. The supervisor, the machine's main process, carries it out.
+
+Every scan and every write is a *job* in a child process, so a disk that hangs delays the others only until a deadline.
+A job's `value` is its result, or None while it has none.
 """
 
 from __future__ import annotations
@@ -27,7 +31,10 @@ RESCAN_INTERVAL_S = 3.0
 
 
 class Planner:
-    """`wait_for_jobs` must return when the given children have ended, or at a deadline."""
+    """Holds the latest scans, and the plan made from them.
+
+    `wait_for_jobs` blocks until the given jobs have ended, or until a deadline.
+    """
 
     plan: MachinePlan
 
@@ -40,12 +47,14 @@ class Planner:
     ) -> None:
         self.identity = identity
         self.scans: dict[Path, DiskScan | None] = {}
+        """None for a directory whose scan did not end in time."""
         self.failed: dict[Path, DiskScan] = {}
-        """For each peer that ended with an I/O error, the scan from which it was started."""
+        """When a peer ends with an I/O error, the supervisor stores here the scan from which it was started. The plan
+        then gives that directory no peer until its disk is mounted again, or the operator approves."""
         self._children, self._wait_for_jobs = children, wait_for_jobs
         self._scan_jobs: dict[Path, Child] = {}
         self._write_jobs: dict[Path, Child] = {}
-        self._previous_plan: MachinePlan | None = None
+        self._previous_plan: MachinePlan | None = None  # the same as `plan`, but None until the first is made
         self._overdue_jobs: set[Child] = set()
         self._last_scan_s = 0.0
         self._logged_warnings: set[str] = set()
@@ -54,12 +63,14 @@ class Planner:
     def replan(self, config: MachineConfig, running: Collection[Path], opening: Collection[Path]) -> None:
         """Scan the directories, and make a new plan. If that raises, the old plan stays.
 
-        Directories that a child is `opening` are not scanned, because a scan takes their lock for a moment.
+        `running` are the directories that have a peer process. `starting` are those that a starting peer, or the process
+        that adds new disks, is about to lock. They are not scanned, because a scan takes the same lock for a moment.
         """
         if len(config.paths) > SLOTS:
             raise Invalid(f"{len(config.paths)} directories are given; a machine can have {SLOTS}")
         paths = [path for path in config.paths if path not in opening]
         self._start_scans(config, paths)
+        # A scan that missed the previous deadline is not waited for again.
         jobs = [self._scan_jobs[path] for path in paths if self._scan_jobs[path] not in self._overdue_jobs]
         self._wait_for_jobs(jobs)
         self._overdue_jobs = {job for job in self._scan_jobs.values() if job.code is None}
@@ -74,7 +85,7 @@ class Planner:
             config, self.identity, self.scans, self.failed, in_use, self._previous_plan
         )
         for disk in self.plan.disks:
-            if disk.peer is not None:
+            if disk.peer is not None:  # it gets a peer again, so its I/O error is forgotten
                 self.failed.pop(disk.path, None)
 
     def _start_scans(self, config: MachineConfig, paths: Iterable[Path]) -> None:

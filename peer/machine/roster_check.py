@@ -1,7 +1,11 @@
-"""Compares the scans of a machine's directories with its roster, to find which disks are present and which are absent.
+"""Compares a machine's directories with its roster, to find which disks are present and which are absent.
 
-The roster is the machine's stored list of its disks. A disk is *retired* if it was replaced, or removed on request. This
-module also computes the next roster, and does no I/O.
+The *roster* is the machine's list of its disks. Every disk stores a copy (`scan.record.roster`), and the copy with the
+highest `serial` is the newest. A *scan* is what was read from one directory. `scan.member` is the id of the cluster member
+that the directory holds, or "" if it is empty. That id changes when a peer rejoins, so the roster identifies a disk by its
+*key*, the first id that it ever had. A disk is *retired* if another has replaced it, or the operator has had it removed.
+
+This module also computes the next roster. It does no I/O.
 """
 
 from __future__ import annotations
@@ -23,21 +27,24 @@ MIN_SIZE_RATIO = 0.9
 
 
 class RosterCheck:
-    """Use it in three steps: create it, call `record_present` with the accepted paths, then get the `updated_roster`."""
+    """Use it in three steps: create it, call `record_present`, and get the `updated_roster`."""
 
     def __init__(
         self, scans: Mapping[Path, DiskScan], running: Collection[Path], own_copies: Collection[Roster]
     ) -> None:
-        """`own_copies` are rosters that are surely this machine's: from the state directory, or from the previous plan."""
+        """`running` are the paths that have a peer process.
+
+        `own_copies` are rosters that surely belong to this machine, because they were not read from a data disk.
+        """
         self.running = running
         machine_id, self.is_machine_certain = _identify_machine(scans, own_copies)
         copies = (*own_copies, *(scan.record.roster for scan in scans.values() if scan.record))
         self.previous = roster.merge(copy for copy in copies if copy.machine == machine_id)
+        """The roster as it was before this check."""
         self.scans = dict(sorted(scans.items(), key=lambda item: self._priority(*item)))
         """In order of priority: if two paths conflict, the earlier one is served."""
         self.present: dict[Path, RosterEntry] = {}
-        self.absent: dict[str, RosterEntry] = {}
-        """By `RosterEntry.key`."""
+        self.absent: dict[str, RosterEntry] = {}  # by key
 
     def previous_entry(self, scan: DiskScan) -> RosterEntry | None:
         return next(
@@ -99,7 +106,7 @@ class RosterCheck:
 
     @property
     def active(self) -> list[RosterEntry]:
-        """The disks, present or absent, that may still be in the ring."""
+        """The disks, present or absent, that are not retired."""
         return [entry for entry in (*self.present.values(), *self.absent.values()) if not entry.retired]
 
     def missing_at(self, path: Path) -> RosterEntry | None:
@@ -127,24 +134,29 @@ class RosterCheck:
         )
 
     def updated_roster(self, zone: str, ports: tuple[int, int, int], rows: Path | None) -> Roster:
-        """Its serial rises only if something has changed. `rows` is the directory of `--rows`."""
+        """Return the next roster. Its serial rises only if something has changed.
+
+        `rows` is the directory on a separate disk that holds the peers' databases, if there is one. The roster remembers
+        its mount point like those of the data directories.
+        """
         previous = self.previous
         if not self.present:
             return previous
         absent = list(self.absent.values())[-roster.MAX_ABSENT :]
         entries = {entry.key: entry for entry in (*absent, *self.present.values())}
+        # Known disks keep their order, and new ones follow.
         ordered_keys = dict.fromkeys((*(entry.key for entry in previous.disks), *sorted(entries)))
         disks = tuple(entries[key] for key in ordered_keys if key in entries)
         mounts = dict(previous.mounts)
         for path in self.present:
             scan = self.scans[path]
             mounts[str(path)] = str(scan.known_location.mount)
-            if rows and scan.rows and not scan.lost_rows:
+            if rows and scan.rows and not scan.lost_rows:  # its database is there, so that disk is mounted
                 mounts[str(rows)] = str(scan.rows.mount)
         relevant_paths = {*(entry.path for entry in disks), *map(str, (*self.scans, rows))}
         cluster_ids = (self.scans[path].known.cluster_id for path in self.present)
         updated = Roster(
-            machine=previous.machine or min(entries),
+            machine=previous.machine or min(entries),  # a new machine uses the key of a disk as its id
             cluster=previous.cluster or next(filter(None, cluster_ids), ""),
             serial=previous.serial,
             zone=zone,
@@ -158,8 +170,8 @@ class RosterCheck:
 def _identify_machine(scans: Mapping[Path, DiskScan], own_copies: Collection[Roster]) -> tuple[str, bool]:
     """Return this machine's id, and whether that is certain.
 
-    A disk that was moved here carries the roster of its former machine. So without an own copy, the disks vote. A tie goes
-    to a roster that lists the path at which it was read.
+    A disk that was moved here carries the roster of its former machine. So without `own_copies`, the disks vote. A tie goes
+    to a roster that lists the path at which it was read. The result is certain if most members have voted for it.
     """
     if machine_id := next((copy.machine for copy in own_copies if copy.machine), ""):
         return machine_id, True

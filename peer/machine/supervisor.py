@@ -1,8 +1,8 @@
 """The main process of `atoll serve`. It runs one peer process for each disk of a machine, and restarts those that end.
 
-Its loop asks the `Planner` what to do with each directory, starts the peers of members, and starts one child that enrolls
-all new disks in the cluster. The peers share the two ports for clients, and a *board*: shared memory with a slot for each
-peer, on which the supervisor also posts the state of the disks.
+Its loop asks the `Planner` what to do with each directory. It starts a peer for each disk that is a cluster member, and one
+child that enrolls all new disks. The peers share the two ports for clients, and a *board*: shared memory with a slot for
+each peer, on which the supervisor also posts the state of the disks.
 
 The supervisor decides nothing about the ring, and all its knowledge comes from the disks, so it loses nothing if it is
 killed. It touches neither disks nor network, because either may hang. Such work runs as a *job*, in a child of its own.
@@ -115,7 +115,11 @@ class Launch(NamedTuple):
 
 
 class Machine:
-    """The supervisor's state: the latest plan for the disks, and the children that carry it out."""
+    """Holds the latest plan for the disks, and the children that carry it out.
+
+    A `Child` is one process. A `Task` is a duty, such as running one disk's peer, for which a child is started again and
+    again, with pauses after failures. Children report their status by the keys of systemd's notify protocol.
+    """
 
     _planner: Planner
 
@@ -137,8 +141,8 @@ class Machine:
         self._address: AdvertisedAddress | None = None
         self._peers: dict[Path, Task] = {}
         self._launches: dict[Path, Launch] = {}
-        self._resignations: dict[Path, bool] = {}  # whether the disk hung
-        """Why the last peer at a path resigned."""
+        self._resignations: dict[Path, bool] = {}
+        """For each path whose last peer resigned: True if the disk hung, False if it became read-only."""
         self._enrollment, self._apply_task = Task(), Task()
         self._serving: set[Child] = set()
         self._enrolling: list[Path] = []
@@ -147,7 +151,7 @@ class Machine:
         self._apply_started = apply is None
         self._notice = Notice(("starting", *self._wait_reasons_of_apply()), ())
         self._board.post(self._notice)
-        self._first_ready_s: float | None = None
+        self._first_ready_s: float | None = None  # when the first peer became ready
         self._is_ready = self._needs_reload = self._needs_replan = False
         self._last_wait_s = time.monotonic()
 
@@ -389,7 +393,7 @@ class Machine:
         return self._board.standing[self._launches[path].slot] == Standing.RESIGNED
 
     def _kill_stuck_peer(self, path: Path, child: Child) -> None:
-        """The process ends only when its disk answers. Then it is started again."""
+        """Kill a peer whose disk hangs. It ends only when the disk answers, and is then started again."""
         if not self._has_resigned(path):
             log.error("%s: %s. %s", path, _HANGS, _RESIGNED_REMEDY)
             child.send_signal(signal.SIGKILL)
@@ -542,8 +546,8 @@ class Machine:
             log.error("process %d has not stopped in time, and is killed", child.pid)
             child.send_signal(signal.SIGKILL)
         self._wait_for_all_children(TICK_S)
+        # As Python exits it removes its handlers, so a late signal would kill the process and change its exit code.
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            # As Python exits, it restores the default action of a signal that has a handler.
             signal.signal(number, signal.SIG_IGN)
 
     def _wait_for_all_children(self, timeout_s: float) -> None:
@@ -554,7 +558,8 @@ class Machine:
 
 
 def _is_stuck_in_disk(peer: Child) -> bool:
-    """Only for a peer that is starting, stopping or silent. One that serves notices a hanging disk by itself."""
+    """Whether a peer is blocked by its disk and cannot react. A peer that is serving notices a hanging disk by itself."""
+    # Decide before the watchdog does, which would kill a silent peer without blaming its disk.
     is_serving = peer.reported.get("SERVING") and peer.silent_s < WATCHDOG_S * 0.75
     return not is_serving and peer.blocked_s(time.monotonic()) > HANGS_S
 
@@ -586,7 +591,8 @@ def _peers_in_state(plan: MachinePlan, state: str) -> list[PeerConfig]:
 def _shortcut(options: PeerConfig, board: Board, host: str, port: int) -> str:
     """Return the host to dial, which is loopback for another peer of this machine (MACHINE-4).
 
-    A peer's own port is not redirected, because that is where the clone of a machine must find the original.
+    A peer's own port is not redirected. If this machine was copied from another one, a call to that address must reach
+    the original, so that the duplicate is noticed.
     """
     is_sibling = (
         host == options.advertised_host and port != options.peer_port and port in board.notice().ports

@@ -1,9 +1,15 @@
-"""Decides which directories of a machine get a peer. `exclusions` has the messages for those that do not.
+"""Decides which data directories of a machine get a peer. Each of the others gets an `Exclusion`: a problem and a remedy.
 
-The inputs are a scan of each directory, and the roster (the machine's list of its disks). The checks protect data: they
-exclude a directory if a peer there might write to a bare mount point, serve a stale copy, or put two copies on one disk.
-The operator overrides several of them by creating DIR/use-this-disk (`DiskScan.approved`). "Rows" are a peer's database,
-which may be on another disk. This module does no I/O. The rules DISK-1 to DISK-6 are in `disks`.
+The checks protect data. They exclude a directory if a peer there might write to a bare mount point (one whose disk is not
+mounted), serve a stale copy, or put two copies on one disk. This module does no I/O. It has two inputs:
+
+- A *scan* of each directory. `scan.member` is the id of the cluster member that it holds, or "" if it is empty.
+  `scan.known` is the ring as that member last saw it. `scan.approved` means that the operator has created the file
+  DIR/use-this-disk, which waives several checks. `scan.rows` is where the peer's database is, if on another disk.
+- The comparison of these scans with the *roster*, the machine's stored list of its disks. `check.previous` is that roster,
+  `check.present` has the members that were found, and `check.running` the paths whose peer is running.
+
+A ring has a *generation*. It rises each time that an operator forces a new ring because a majority was lost.
 """
 
 from __future__ import annotations
@@ -24,12 +30,18 @@ from peer.machine.settings import MachineConfig
 
 
 class Triage:
-    """All paths start in `served`, and each check of `decide` moves some to `excluded`."""
+    """All paths start in `served`, and each check of `decide` moves some to `excluded`.
+
+    To *refuse* a path is to exclude it as bad input from the operator, which can keep the whole machine from starting.
+    """
 
     def __init__(
         self, machine: MachineConfig, check: RosterCheck, is_listed: bool, state_file: Path | None
     ) -> None:
-        """`is_listed` means that `--join` names this machine. `state_file` is the roster in its state directory, if any."""
+        """`state_file` is the copy of the roster outside the data disks, if one exists.
+
+        `is_listed` says whether the list of machines in `--join` includes this one, which is needed to count the machines.
+        """
         self._machine, self._check, self._is_listed, self._state_file = machine, check, is_listed, state_file
         self.served = dict(check.scans)
         self.excluded: dict[Path, Exclusion] = {}
@@ -40,7 +52,7 @@ class Triage:
         self.may_bootstrap = False
         """Whether the machine may create a new cluster."""
         self.mount_warning = ""
-        """For a machine that remembers no disk: why its directories may be bare mount points, with the remedy."""
+        """A message if the machine seems new, but its empty directories may be bare mount points."""
         self._refused: set[Path] = set()
         self._unconfirmed_replacements: list[Path] = []
         self._fatal: list[Path] = []
@@ -64,7 +76,6 @@ class Triage:
                 self._check_member(path, scan, failed.get(path))
         self._exclude_split_brain()
         self._check_shared_disks()
-
         is_new_machine = self._state_file is None and not check.previous.disks and not check.present
         if is_new_machine:
             self.may_bootstrap = not self.excluded  # DISK-3
@@ -86,7 +97,8 @@ class Triage:
     def _refuse(self, path: Path, exclusion: Exclusion, *, always_fatal: bool = False) -> None:
         """Exclude a path as bad input, which keeps the machine from starting.
 
-        If the path has served before, a disk is the likelier cause, so the other disks start (DISK-5).
+        If the path has been served before, a faulty disk is likelier than a typing error. Then the other disks start, as
+        one disk must not stop the rest (DISK-5).
         """
         self._refused.add(path)
         if always_fatal or not self._check.was_used(path):
@@ -114,7 +126,7 @@ class Triage:
             foreign = [earlier for earlier in kept if _in_different_clusters(scan, kept[earlier])]
             originals = [earlier for earlier in kept if self._is_same_member(scan, kept[earlier])]
             if foreign:
-                # If it is unclear which of the two belongs here, neither may start.
+                # If the rosters on the disks do not show which of the two belongs to this machine, neither starts.
                 is_unclear = not self._check.is_machine_certain
                 self._refuse(path, exclusions.other_cluster_than_disk(foreign[0]), always_fatal=is_unclear)
             elif ours and theirs and ours != theirs:
@@ -125,7 +137,7 @@ class Triage:
                 kept[path] = scan
 
     def _is_same_member(self, first: DiskScan, second: DiskScan) -> bool:
-        if first.member == second.member or first.key == second.key:
+        if first.member == second.member or first.key == second.key:  # `key` is the first id that a disk had
             return True
         entry = self._check.previous_entry(first)
         return entry is not None and entry == self._check.previous_entry(second)
@@ -143,30 +155,34 @@ class Triage:
             return
         elif scan.lost_rows:
             self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks(scan)))
-        elif scan.marked_failed or has_failed:  # DISK-4
+        elif scan.marked_failed or has_failed:
+            # Until the disk is mounted again, the page cache may show data that the disk does not hold (DISK-4).
             self._exclude(path, exclusions.io_error(path, scan))
 
     def _rows_on_other_disks(self, scan: DiskScan) -> Literal["all", "some", "none"]:
-        """How much of a member's lost database the rest of the cluster surely has."""
+        """Return how many of the rows in a member's lost database the rest of the cluster surely has."""
         ring = scan.known
         without_rows = ring.members & {
             other.member for other in self._check.scans.values() if other.lost_rows
         }
         if without_rows and without_rows == ring.members:
             return "none"
+        # With fewer machines (zones) than copies, this machine has several copies of a row, and may have lost them all.
         if len(without_rows) > 1 and ring.zones < ring.replicas:
             return "some"
         return "all"
 
     def _why_retired(self, path: Path, scan: DiskScan) -> Exclusion:
+        """Explain why a disk is no longer a member: it has `left` on request, or another disk has replaced it."""
         if scan.known.left and not scan.approved:
             return exclusions.removed(path, scan.name, self._newer_key_source(scan))
-        if self._may_have_unique_writes(scan):  # DISK-6
+        if self._may_have_unique_writes(scan):
             return exclusions.diverged(path, scan)
         return exclusions.replaced(scan.name)
 
     def _newer_key_source(self, scan: DiskScan) -> Path | None:
         """If the scanned disk has missed a rotation of the cluster key, return a disk that has the current key."""
+        # The disk with the newest ring has the current key.
         newest = max(self.served, key=lambda path: self.served[path].known.order)
         current_keys = self.served[newest].key_digests
         return newest if current_keys and current_keys.isdisjoint(scan.key_digests) else None
@@ -186,7 +202,10 @@ class Triage:
         return bool(ring.generation) and any(ring.members.isdisjoint(other.members) for other in other_rings)
 
     def _exclude_split_brain(self) -> None:
-        """If two disks remember rings without a common member, serve only one side (DISK-6)."""
+        """If two disks remember rings without a common member, serve only one side (DISK-6).
+
+        Both sides may have accepted writes. The excluded one keeps its data for the operator.
+        """
         running = self._check.running
         rings = {path: scan.known for path, scan in self.served.items() if scan.member in scan.known.members}
         if not rings:
@@ -200,7 +219,7 @@ class Triage:
             max(rings, key=lambda path: (path in with_majority and path in running, rings[path].order))
         ]
         for path, ring in rings.items():
-            # Another ring is merely stale if it has no majority here, and there has never been an override.
+            # Another ring is merely stale if it has no majority here, and no ring was ever forced.
             may_diverge = path in with_majority or ring.generation or winner.generation
             if may_diverge and path not in running and ring.members.isdisjoint(winner.members):
                 self._exclude(path, exclusions.diverged(path, self._check.scans[path]))
@@ -208,13 +227,15 @@ class Triage:
     # --- empty directories
 
     def _check_empty(self, path: Path, scan: DiskScan) -> None:
+        """Exclude an empty directory unless it is a new disk. Note which dead disk it replaces, if any."""
         check, rows = self._check, self._machine.rows
-        dead = check.missing_at(path)
-        pending_join = scan.pending_join
+        dead = check.missing_at(path)  # the member that the roster expects here
+        pending_join = scan.pending_join  # a note that this directory has begun to join, and whom it replaces
         if pending_join and dead and not pending_join.replaces:
-            pending_join = None  # it ignores the dead disk, so it was written here while no disk was mounted
+            # A real replacement would name the dead disk. So this is an old note, in the bare mount point below that disk.
+            pending_join = None
         is_intended = scan.approved or pending_join is not None
-        if not is_intended and (mount_point := check.missing_mount(path, scan.location)):  # DISK-2
+        if not is_intended and (mount_point := check.missing_mount(path, scan.location)):
             self._exclude(path, exclusions.not_mounted(path, mount_point))
         elif scan.damage:
             self._exclude(path, exclusions.damaged(path, scan))
@@ -240,7 +261,7 @@ class Triage:
     def _why_not_a_new_disk(self, path: Path, scan: DiskScan, dead_bytes: int = 0) -> str:
         """Return a sign that an empty directory is not a new disk in place of a dead one, or "".
 
-        Being a mount point proves nothing, because in a container the directory always is one.
+        It is not enough that the directory is a mount point, because in a container it always is one.
         """
         location = scan.known_location
         for other_path, other in self._check.scans.items():
@@ -313,7 +334,7 @@ def _find_overlap(location: Location, others: Mapping[Path, Location]) -> Exclus
 
 
 def _in_different_clusters(first: DiskScan, second: DiskScan) -> bool:
-    """Keys are compared only if an id is missing, because a disk may have missed a key rotation."""
+    """Compare the cluster ids. Only if one is missing, compare the cluster keys, of which a disk may have an old one."""
     if first.known.cluster_id and second.known.cluster_id:
         return first.known.cluster_id != second.known.cluster_id
     return bool(first.key_digests and second.key_digests) and first.key_digests.isdisjoint(second.key_digests)

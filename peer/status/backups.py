@@ -1,8 +1,13 @@
 """Derives the health of each backup from the peers' reports: its state, a summary, and warnings with their remedies.
 
 A backup copies the cluster to a *target*: an S3 store, or a folder on one machine. One peer, the *leader*, does the copying.
-Progress is measured by the *claim*, the time up to which the backup is complete (`complete_us`; 0 if there is none). A
-backup is *held* when it waits for an operator's confirmation before it records deletions or, in one case, copies at all.
+Progress is measured by the *claim*, the time up to which the backup is complete (`complete_us`; 0 if there is none).
+
+A backup is *held* while it waits for an operator's confirmation, because it may have data that the cluster has lost. After
+a forced recovery (`atoll recover epoch`) it records no deletions. If it is newer than the cluster, it copies nothing at all.
+
+A remedy is a fixed sentence, or a list of *steps* that `advice` turns into sentences. In a step, `purpose` is a clause that
+is added to the action, and `otherwise` is the condition under which the step replaces all earlier ones.
 
 Unprivileged users see summaries and warnings, so these name no bucket, key or store. Only `BackupHealth.problem`, which is
 for operators, may.
@@ -86,7 +91,7 @@ CAUSES: Final = {
     ),
     "key": ("an object cannot be read", "`atoll backup status {name}` names it. If `atoll get` fails too, restore it."),
 }  # fmt: skip
-"""The cause in a report -> (what is wrong, the remedy). `BackupHealth._failure_steps` has priority as the remedy."""
+"""The cause in a report -> (what is wrong, the remedy). Where steps exist for a cause, they replace this remedy."""
 _FOLDER_DESCRIPTIONS: Final = {
     "no-bucket": "its disk is not mounted, or its folder is gone",
     "marker": "its disk is not mounted, or is another one, or was emptied",
@@ -256,7 +261,9 @@ class BackupHealth:
                 return or_add_backup(remount, "the disk is broken")
             case "machine":
                 return or_add_backup(step("start", machine=machine), "it will not return")
-            case "machine-gone" if self.report["held"]:
+            case "machine-gone" if self.report[
+                "held"
+            ]:  # "them" are the old backup's files, which the step mentions
                 return [step("add_backup", backup=name, purpose="restore from them what you miss")]
             case "machine-gone":
                 return [step("add_backup", backup=name)]
@@ -350,7 +357,10 @@ class BackupHealth:
         return warning
 
     def summary(self) -> BackupSummary:
-        """In the result, "told" is a sentence to show beside the state, and "message" is a line that includes the state."""
+        """Return the backup's entry in the API.
+
+        "look" is its severity, "told" a sentence to show beside the state, and "message" a line that includes the state.
+        """
         report = self.report
         description, message = self._describe_state()
         for caveat in self._caveats():
@@ -422,6 +432,7 @@ def evaluate_backups(
     """Merge the reports of the answering peers (`infos`) into one result for each backup, sorted by name."""
     by_name: dict[str, list[BackupHealth]] = {}
     for info in infos:
+        # `atoll setup` is what installs Atoll as a system service.
         by_setup = bool((machine := info.get("machine")) and machine.get("service"))
         for report in info.get("backups", ()):
             backup = BackupHealth(report, info["wall_us"], machines, unwritable, by_setup)

@@ -1,8 +1,11 @@
 """The cluster as one peer sees it: its health, members and ring. Answers /v1/cluster and most paths under it.
 
-`ClusterView` combines gossip with the reports that it polls from the other peers into a `Snapshot`, and passes that to the
-modules that compute each part of an answer. An *epoch* is one decided state of the ring, and the *verdict* is the overall
-health: healthy, degraded or unavailable.
+Gossip says which members are alive, and each member that is polled sends a *report* about itself. `ClusterView` combines
+both into a `Snapshot`, and passes that to the modules that compute each part of an answer.
+
+An *epoch* is one decided state of the ring. The ring divides all keys into *partitions*, each owned by a few members. A
+member is one disk, and its *zone* is the name of its machine. The *verdict* is the overall health: healthy, degraded or
+unavailable.
 """
 
 from __future__ import annotations
@@ -46,14 +49,16 @@ from ring.members import DRAINING, Member
 from ring.zones import Quorum
 
 PAUSE_FACTOR, MAX_PAUSE_S = 20, 30.0
-"""A loop that computes verdicts may spend 1/PAUSE_FACTOR of its time on them, but pauses at most MAX_PAUSE_S."""
+"""If computing a verdict takes T seconds, background loops compute one every PAUSE_FACTOR * T, or every MAX_PAUSE_S."""
 
 
 class ClusterView:
-    """Coroutines poll the other peers first, which takes a second if one is silent. Other methods use what is known.
+    """Answers questions about the cluster. Most methods raise Unavailable before this peer has joined a ring.
 
-    Most methods raise Unavailable before this peer has joined a ring. `members()` returns the gossip service, or None
-    before it has started. `info()` builds this peer's report about itself.
+    The async methods first poll the other peers, which takes a second if one is *silent*: alive in gossip, but not
+    answering. The other methods use what is known already.
+
+    `members()` returns the gossip service, or None before it has started. `info()` builds this peer's own report.
     """
 
     def __init__(
@@ -63,7 +68,6 @@ class ClusterView:
         info: Callable[[], Report],
         version: str,
     ) -> None:
-        """Also registers the handler for the other peers' polls."""
         self._replica = replica
         self._members = members
         self._own_report = info
@@ -76,7 +80,7 @@ class ClusterView:
         self._next_verdict_s = 0.0
         self.widened_deny_buckets: Callable[[], list[str]] = list
         """Returns the buckets in whose policy a Deny applies to more requests since this peer was upgraded."""
-        replica.serve(messages.Info, self.polls.on_info, votes=False)
+        replica.serve(messages.Info, self.polls.on_info, votes=False)  # answer the other peers' polls
 
     # --- members
 
@@ -105,9 +109,11 @@ class ClusterView:
         await self.polls.refresh(force)
 
     async def poll_counters(self) -> dict[str, Report]:
-        """Poll only the request counters. While a link is cut, full reports are polled, as only those can be relayed."""
+        """Return each answering member's counts of client requests, by id."""
         members = self._members()
-        if members and members.links.unreached():
+        if (
+            members and members.links.unreached()
+        ):  # a link is cut, and only full reports can be relayed around it
             return await self.poll_reports()
         return await self.polls.poll_counters()
 
@@ -405,6 +411,7 @@ class ClusterView:
             node["standing"]["space"] in (node_status.CAUTION, node_status.URGENT) for node in nodes
         )
         if is_filling and (steps := shortage.steps_for_room(snapshot)):
+            # The commands differ on machines where `atoll setup` has installed Atoll as a system service.
             free["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
         return free
 
@@ -447,13 +454,14 @@ class ClusterView:
         if counts["unavailable"]:
             return "all" if counts["unavailable"] == counts["total"] else "partitions"
         table, unable = snapshot.epoch.table, stuck | snapshot.non_voting
+        # A fallback must also store a hint, a note to pass the chunk on to its owner later.
         unable_as_fallback = unable | {
             member.id for member in snapshot.living if snapshot.healing(member.id).get("hints_full")
         }
         zone_of = {member.id: member.zone for member in snapshot.epoch.everybody}
         for partition in range(table.partitions):
             able = set(table.owners(partition)) - unable
-            if 2 * len(able) > table.width:
+            if 2 * len(able) > table.width:  # a majority of the owners
                 continue
             able |= set(self._replica.fallbacks(partition)) - unable_as_fallback
             if not Quorum.of(snapshot.epoch, partition, zone_of).is_possible(able):

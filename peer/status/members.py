@@ -4,8 +4,10 @@ A snapshot is made for one status answer, and offers the sets of members that he
 on. It is conservative: a member's copies do not count if it is dead or silent, or may lack some.
 
 An *epoch* is one decided state of the ring. `epoch.members` are its members; `epoch.everybody` also has those that a change
-under way is removing. With an erasure code, a *seat* is a member's duty to hold one fragment of each chunk of a partition,
-and data is *misplaced* until it has been moved or recoded to match the seats.
+under way is removing. A *hint* is a note that a member keeps of a write that another one has missed.
+
+With an erasure code, a *seat* is a member's duty to hold one fragment of each chunk of a partition, and data is *misplaced*
+until it has been moved or recoded to match the seats.
 """
 
 from __future__ import annotations
@@ -132,7 +134,7 @@ class Snapshot:
             "peer_address": address_text(location.host, location.peer_port),
         }
 
-    # --- which members
+    # --- which members. `lacking_copies` is the union of most faults; the later `lacking_` sets add to it.
 
     @cached_property
     def living(self) -> tuple[Member, ...]:
@@ -161,7 +163,10 @@ class Snapshot:
 
     @cached_property
     def rolled_back(self) -> frozenset[str]:
-        """Members that were started from an old copy of their data, and their replacements (same name) until these join."""
+        """Members that were started from an old copy of their data.
+
+        Such a member rejoins under a new id but the same name. While the ring is making that change, the new id counts.
+        """
         reported = {id for member in self.answering for id in self.info(member.id).get("rolled_back", ())}
         shared_names = {member.name for member in self.epoch.everybody if member.id in reported & self.dead}
         return frozenset(member.id for member in self.epoch.members if member.name in shared_names)
@@ -351,7 +356,6 @@ class Snapshot:
         return len(independent) == len(self.epoch.members) == 2 and self.epoch.kind == "final"
 
     def describe(self, ids: Collection[str]) -> str:
-        """The `display_names` of these members as one phrase."""
         return names(self.display_names(ids))
 
     def display_name(self, name: str) -> str:
@@ -384,7 +388,7 @@ class Snapshot:
 
     @cached_property
     def paused_workers(self) -> set[str]:
-        """The workers that an operator has paused on a member that answers. A drill pauses its webhooks by itself."""
+        """The workers that an operator has paused on a member that answers. A drill pauses "notifications" by itself."""
         workers = (
             worker for member in self.answering for worker in self.healing(member.id).get("workers", ())
         )

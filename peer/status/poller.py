@@ -1,7 +1,8 @@
 """Polls the other peers for their reports about themselves (the message INFO), and answers their polls.
 
 A poll also measures how far each peer's clock is from this one's. A peer behind a broken network link is asked through
-another peer that still reaches it.
+another peer that still reaches it. A request's first field names the sender's version of the ring. It is 0 here, because
+a report does not depend on that.
 """
 
 from __future__ import annotations
@@ -45,9 +46,10 @@ class ReportPoller:
         self._bases: dict[str, bytes] = {}
         self._encoder = deltas.Encoder()
         self.counters = own_report
-        """Builds only the part of this peer's report that counts requests."""
+        """Builds this peer's request counters. The full report has them, but a peer sets a cheaper function here."""
         self.is_watcher = False
-        """Set while this peer checks for alerts and has none to send. Polls carry it, so others need not check (ALERT-7)."""
+        """Set while this peer polls to detect faults, and finds no alert to send. Its polls carry this flag, so the other
+        peers know that someone is watching and that all is quiet, and can save their own polls (ALERT-7)."""
         self.on_watcher: Callable[[str], None] = lambda member: None
         """Called with the id of a member whose poll carries that flag."""
         self._last_poll_s = -1e9
@@ -115,6 +117,7 @@ class ReportPoller:
             return None
         running = self._running_poll = replica.env.future()
         try:
+            # `Poll` requires a message, but `_request_delta` ignores it and builds one for each member.
             poll = Poll(replica.env, self._request_delta, Info(0), others, DEADLINE_S)
             await poll.run()
             reports = {member: reply.report for member, reply in poll.oks}

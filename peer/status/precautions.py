@@ -17,6 +17,7 @@ def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
     if not snapshot.backups:
         message = "There is no backup. Add one on another disk or store: see `atoll backup add --help`."
         notes.append({"code": "no_backup", "message": message})
+    # A peer's zone is the name of its machine.
     with_alerts = {peer.zone for peer in snapshot.answering if snapshot.info(peer.id).get("alerts")}
     if without_alerts := sorted({peer.zone for peer in snapshot.answering} - with_alerts):
         option = (
@@ -34,7 +35,8 @@ def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
 
 def alert_summary(snapshot: Snapshot) -> AlertSummary | None:
     """None if no answering peer has a receiver of alerts."""
-    # A peer reports two notifier states for each receiver. Older versions lack the second, "later".
+    # A peer reports two states of delivery for each receiver. The second, under "later", is for reminders and for kinds of
+    # alerts that were added in later versions. Older peers lack it.
     states = [
         (receiver, state)
         for peer in snapshot.answering

@@ -36,7 +36,7 @@ class WorkersView:
     def __init__(
         self, replica: Replica, workers: Workers, cluster: ClusterView, rate_limit: RateLimit
     ) -> None:
-        """Register with `replica` as the handler of WORKERS messages. `workers` are this peer's own."""
+        """`workers` are this peer's own."""
         self._replica = replica
         self._workers = workers
         self._cluster = cluster

@@ -1,7 +1,8 @@
 """Builds the report that a peer gives about itself: its current figures and faults.
 
-Other peers poll this report, and all of cluster status is computed from it. `peer.reports.report.Report` explains each
-key; the keys are part of the protocol between peers. `Sources` holds the parts of the peer that the figures come from.
+Other peers poll this report, and all of cluster status is computed from it. `about` builds all of it, and `counters` and
+`watched` build parts that are also needed alone. Most values are just copied from the parts of the peer (`Sources`). The
+keys are part of the protocol between peers, and their type, `Report`, documents them. "Rows" are the metadata database.
 """
 
 from __future__ import annotations
@@ -33,13 +34,16 @@ from peer.status.verdict.service import UPLOAD_POOL
 
 
 def about(sources: Sources) -> Report:
-    """Build the full report. Raises Unavailable before this peer is in a ring."""
+    """Raises Unavailable before this peer is in a ring."""
     full = sources.files.full  # read first, because it measures the free space that `stats` shows
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     pending, suspected_or_dead = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     disks = sources.board.notice().disks if sources.board is not None else ()
-    database_bytes, database_path = rows.used_bytes, sources.directory.rows_apart
+    database_bytes, database_path = (
+        rows.used_bytes,
+        sources.directory.rows_apart,
+    )  # None unless on another disk
     return {
         **watched(sources),
         **_machine(sources),
@@ -72,17 +76,17 @@ def about(sources: Sources) -> Report:
         "round_trips_s": distances.to_report(
             replica.epoch.members, replica.preference.round_trip_s, suspected_or_dead
         ),
-        "forgetful": sorted(running.forgetful),
-        "rolled_back": sorted(replica.identity.old_copies),
-        "given_up": running.given_up,
-        "mirrors": running.mirrors,
-        "resigning": running.resigning,
-        "dispensable": running.dispensable,
+        "forgetful": sorted(running.forgetful),  # members that have lost their databases
+        "rolled_back": sorted(replica.identity.old_copies),  # members started from an old copy of their data
+        "given_up": running.given_up,  # members that an operator has declared lost
+        "mirrors": running.mirrors,  # in a cluster of two disks: this one could continue alone
+        "resigning": running.resigning,  # its disk has failed, and it will exit
+        "dispensable": running.dispensable,  # its disk has failed, and the others can do without it
         "arriving": ARRIVALS.expected(),
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),
-        "own_us": replica.env.own_us(),
-        "leap": replica.env.clocks.leap(),
+        "own_us": replica.env.own_us(),  # the machine's clock, uncorrected
+        "leap": replica.env.clocks.leap(),  # this key and the next describe jumps of that clock
         "setback": replica.env.clocks.setback(),
         "network": interface_of(replica.epoch.member(replica.me)),
         "encryption": running.keys.info() if running.keys is not None else None,
@@ -91,7 +95,7 @@ def about(sources: Sources) -> Report:
         "backups": running.backups(),
         "restore": running.restore(),
         "losses": running.losses(),
-        "old_seals": running.old_seals(),
+        "old_seals": running.old_seals(),  # a secret is still encrypted with a former cluster key
         "damage": running.damage,
         "damage_found_s": running.damage_found_s(),
         "failing": FAILURES.latest(),
@@ -119,7 +123,7 @@ def counters(sources: Sources) -> Report:
 
 
 def activity(sources: Sources) -> object:
-    """A cheap value that changes whenever nearly anything in `watched` does, so that an idle peer can skip that call."""
+    """Return a cheap value that stays equal while this peer is idle. An idle peer need not call `watched` again."""
     workers = [(worker.done, worker.last_error) for worker in sources.healing.workers.known.values()]
     return sources.rows.sequence, sources.requests.begun, sources.vitals.lag.count, workers
 
@@ -211,7 +215,7 @@ def _machine(sources: Sources) -> Report:
 
 
 def _is_drill() -> bool:
-    """Whether `atoll setup` made this machine to rehearse a restore. It stores its state beside the settings file."""
+    """Whether `atoll setup` made this machine to rehearse a restore. Setup notes that in setup.json."""
     try:
         state = json.loads(Path(os.environ["ATOLL_CONFIG"]).with_name("setup.json").read_bytes())
     except (KeyError, OSError, ValueError):

@@ -2,8 +2,8 @@
 
 The loop runs a timer, the **beat**, every BEAT_S seconds, and a thread watches the beats. When a beat is LATE_S overdue, the
 thread logs the stack of the loop's thread at that moment. The next beat logs how long the loop stood still. If the watching
-thread was late, too, the loop is not the cause: the whole process did not run (SIGSTOP, or a machine that was suspended or
-overloaded).
+thread was itself late by more than half as much, the loop is not the cause: the whole process did not run (SIGSTOP, or a
+machine that was suspended or overloaded).
 """
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ class Standstill:
 
 
 class LoopLag:
-    """Watches one loop from `start` to `stop`. Calls `on_standstill` on the loop after each standstill. `late` is a
-    histogram of the delays of all beats, `now()` a monotonic clock."""
+    """Watches one loop from `start` to `stop`, and calls `on_standstill` on that loop after each standstill."""
 
     def __init__(
         self,
@@ -70,13 +69,12 @@ class LoopLag:
         self._beat(loop)
 
     def stop(self) -> None:
-        """Cancel the beat, and signal the watching thread to exit. Does not wait for the thread."""
+        """Does not wait for the watching thread to exit."""
         self._stop_event.set()
         if self._timer is not None:
             self._timer.cancel()
 
     def recent(self) -> Standstill | None:
-        """The last standstill, if it ended less than TOLD_FOR_S ago."""
         last = self._last
         return last if last is not None and self._now() - last.ended_s < TOLD_FOR_S else None
 
@@ -121,7 +119,7 @@ class LoopLag:
         while not stop_event.wait(BEAT_S):
             try:
                 self.check()
-            except Exception as error:  # noqa: BLE001 - the loop must go on
+            except Exception as error:  # noqa: BLE001 - the thread must keep watching
                 caught("a look at the event loop failed", error)
 
     def check(self) -> bool:

@@ -1,7 +1,6 @@
-"""References to the parts of one peer, from which its status report (`about`) and its metrics read their figures.
+"""References to the parts of one peer, from which its status report and its metrics read their figures.
 
-The runtime fills these in when it assembles the peer. Where a field has no docstring, the key of the same name in
-`peer.reports.report.Report` explains it.
+The peer fills them in when it starts. This module has no logic.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ class ClientCounts(Protocol):
         """Body bytes received (`bytes_in`) and sent (`bytes_out`), not counting event streams."""
 
     def durations(self) -> dict[str, list[int]]:
-        """A histogram for each timed kind of request: a count for each limit in REQUEST_S, and one for the rest."""
+        """For each kind of request that is timed, the bucket counts of a histogram of its durations."""
 
 
 @dataclass(slots=True)
@@ -56,37 +55,49 @@ class Running:
     """The parts of a peer that are set or changed while it runs. Use them only on the event loop's thread."""
 
     membership: Membership | None = None
-    """Gossip; None until this peer is in a ring."""
+    """The gossip service, which knows who is alive; None until this peer is in a ring."""
     links_url: str = ""
-    """With TLS, the base URL of the links in mails."""
+    """The base URL of the links that Atoll mails to users. It is reported with the certificate, so is set only with TLS."""
     certificates: Certificates | None = None
     """The TLS certificates for clients; None without TLS, and until this peer is in a ring."""
     damage: str = ""
     """What is wrong with the structure of the metadata database; "" if nothing is known to be."""
     keys: BucketKeys | None = None
     """The keys of encrypted buckets."""
+
+    # Functions that return a part of the report. Their defaults return an empty value.
     notifications: Callable[[], dict[str, Backlog]] = dict
-    """Returns, for each webhook of bucket events, how many events are queued here and since when it refuses them."""
+    """For each webhook that receives bucket events: how many events are queued here, and since when it refuses them."""
     alerts: Callable[[], dict[str, AlertReport]] = dict
+    """For each receiver of alerts: what was last sent to it, and whether sending fails."""
     backups: Callable[[], list[BackupReport]] = list
     restore: Callable[[], RestoreReport | None] = lambda: None
+    """The progress of an unfinished restore from a backup."""
     losses: Callable[[], LossReport] = LossReport
+    """The damaged objects that no peer can repair."""
     damage_found_s: Callable[[], list[int]] = list
+    """The last times at which this peer found damage on its disk, in seconds since 1970."""
     growth: Callable[[], list[Sample]] = list
+    """Daily samples of the bytes in the cluster, from which status forecasts when the disks will be full."""
     sums: Callable[[], Sums | None] = lambda: None
-    """Returns the running totals of object sizes in this peer's database."""
+    """The running totals of object sizes in this peer's database."""
     old_seals: Callable[[], bool] = bool
-    """Returns whether some stored secret is still encrypted with a former cluster key."""
+    """Whether some stored secret is still encrypted ("sealed") with a former cluster key."""
+
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted again."""
     given_up: list[str] = field(default_factory=list)
-    """Former members that an operator has declared lost on this peer's disk."""
+    """The members that an operator declared lost when running `atoll recover epoch` on this peer's directory."""
     mirrors: bool | None = None
-    """In a ring of two disks on one machine, whether this one could continue alone; otherwise None."""
+    """Whether this peer mirrors all data, so that it could continue alone. None unless the whole cluster is two disks of
+    one machine."""
+
+    # These two matter only while this peer's disk is read-only or hangs.
     dispensable: bool = False
-    """While this peer's disk is read-only or hangs, whether the others have a majority and all its data."""
+    """Whether the other peers have a majority without this one, and all its data."""
     resigning: bool | None = None
-    """While this peer's disk is read-only or hangs, whether it will exit by itself; otherwise None."""
+    """Whether this peer will exit by itself. None while its disk works."""
+
     service: Service = field(default_factory=Service)
     """Detects that client requests keep failing."""
     started_s: float = field(default_factory=time.monotonic)
@@ -105,15 +116,22 @@ class Sources:
     """The most that this peer may hold (--capacity), or the size of its file system."""
     directory: DataDir
     rows: SqliteRows
+    """The metadata database."""
     files: ChunkFiles
+    """The files that hold the chunks (the pieces of objects) on this peer's disk."""
     pools: tuple[BufferPool, ...]
     vitals: Vitals
+    """Detects that the disk is slow, full or read-only, or that the event loop is blocked."""
     replica: Replica
+    """This peer's part in the replication of metadata. It also has the current ring."""
     chunks: Chunks
+    """Reads and writes chunks across the cluster."""
     healing: Healing
+    """The background workers that repair and move data."""
     address_of: Callable[[str], tuple[str, int] | None]
     """Where a member's peer port is; None if that is not known."""
     journal: Journal
+    """This peer's recent log of events for the operator."""
     requests: ClientCounts
     running: Running
     board: Board | None = None

@@ -23,7 +23,8 @@ STALE_DAYS = 7
 def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | None:
     directory, replica = sources.directory, sources.replica
     store, garbage = sources.chunks.store, sources.healing.garbage
-    # The database and the chunks may be on one file system or on two.
+    # The database and the chunks may be on one file system or on two. Peers that share one report it under the same id,
+    # so that it counts once. If its id is unknown, this peer's id serves as a unique one.
     paths = {
         file_system(path) or replica.me: path
         for path in (directory.rows_path.parent, directory.segments_path)
@@ -42,8 +43,10 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
         "waiting_fragments": garbage.fragment_orphans.waiting_bytes,
         "counted": garbage.has_counted and not sources.files.counting,
         "database": sources.rows.file_bytes,
-        "ballast": directory.ballast.size if directory.ballast.held else 0,
-        "floor": directory.floor_bytes,
+        "ballast": directory.ballast.size
+        if directory.ballast.held
+        else 0,  # a file that reserves space for emergencies
+        "floor": directory.floor_bytes,  # the space that is kept free
     }
 
 

@@ -26,7 +26,7 @@ log = logging.getLogger("peer.status.vitals")
 LOOK_S = 0.5
 """The interval of `Vitals.check`."""
 TRY_OUT_S = 2.0
-"""How often a slow or read-only disk gets a test write. No request may come that would show that it has recovered."""
+"""How often a slow or read-only disk gets a test write. Without one, an idle peer would not notice that it has recovered."""
 AWAKE_S = 0.25
 """An idle disk that still spins completes a test within this time."""
 
@@ -50,8 +50,7 @@ class _Disk:
         self._tested_s = float("-inf")
 
     def check(self) -> None:
-        """Update `slow` from the monitor, and log when it begins or ends. While the disk is slow, stalled or read-only,
-        start a test write in a thread, every TRY_OUT_S at most, without waiting for it."""
+        """Log when the disk becomes slow or recovers, and test a faulty one in a thread. Never waits for the disk."""
         before, self.slow = self.slow, self.monitor.slow()
         if self.slow is not None and before is None:
             log.warning("%s is slow: one %s took %.1f s", self.monitor, *self.slow)
@@ -102,7 +101,7 @@ class Vitals:
 
     @property
     def flags(self) -> frozenset[str]:
-        """The gossip flags that this peer has set now: faults such as FULL or READ_ONLY, and `members.TLS`."""
+        """The gossip flags that this peer has set now: faults such as FULL or READ_ONLY, and whether it uses TLS."""
         return self._flags
 
     @property
