@@ -28,12 +28,14 @@ POLL_INTERVAL_S = 3.0
 
 
 class AdvertisedAddress:
-    """`configured` is the address in the machine's options. `present` is the one to advertise now."""
+    """`configured` is the address in the machine's options. `current` is the one to advertise now."""
 
     def __init__(self, options: PeerConfig, disks: Collection[DiskScan], *, guessed: bool) -> None:
         """`disks` has what each data directory has stored. `guessed` means that the operator has given no address."""
-        self.configured = self.present = options.advertised_host
-        self._may_change = is_wildcard(options.host) and (guessed or not is_loopback(self.configured))
+        self.configured = self.current = options.advertised_host
+        # Loopback stays if the operator chose it. As a guess, it only means that the network was not up yet.
+        wants_loopback = is_loopback(self.configured) and not guessed
+        self._may_change = is_wildcard(options.host) and not wants_loopback
         self._ever_had_configured = any(disk.own_address == self.configured for disk in disks)
         seeds = (*options.join, *(seed for disk in disks for seed in disk.known.seeds))
         self._other_machines = [host for host, _ in seeds if host != self.configured and is_address(host)]
@@ -41,13 +43,13 @@ class AdvertisedAddress:
         """The interface of the advertised address; "" while it is unknown."""
         self._logged_problem = ""
         self._old_addresses: Collection[str] = ()
-        """The machine's addresses when it last had `present`."""
+        """The machine's addresses when it last had `current`."""
         self._next_poll_s = 0.0
         self._last_choice = self._choose()
         self._switch_to(self._last_choice)
 
     def poll(self, now_s: float, bound_address: str) -> None:
-        """Update `present` once two polls in a row agree.
+        """Update `current` once two polls in a row agree.
 
         `bound_address` is the address on which the ports for clients listen; "" while they are closed.
         """
@@ -66,7 +68,7 @@ class AdvertisedAddress:
             )
         elif not (previous_choice or self._last_choice):
             problem = (
-                f"this machine has no address in place of {self.present}, and waits for one. Check its cable, the"
+                f"this machine has no address in place of {self.current}, and waits for one. Check its cable, the"
                 " router and its VPN, or restart Atoll with another of its addresses as --advertise"
             )
         if problem and problem != self._logged_problem:
@@ -74,14 +76,14 @@ class AdvertisedAddress:
         self._logged_problem = problem
 
     def _switch_to(self, address: str) -> None:
-        if address and address != self.present:
+        if address and address != self.current:
             log.warning(
                 "this machine's address has changed from %s to %s. If other machines have new addresses, too, and stay"
                 " out of reach, restart Atoll with --join and the name or new address of one",
-                self.present,
+                self.current,
                 address,
             )
-            self.present = address
+            self.current = address
 
     def _choose(self) -> str:
         """Return the address to advertise, or "" if the machine has no suitable one."""
@@ -89,12 +91,12 @@ class AdvertisedAddress:
         if not (self._may_change and self._ever_had_configured):
             return self.configured
         interface_of = stable_addresses(ipv6=":" in self.configured)
-        for address in (self.configured, self.present):
+        for address in (self.configured, self.current):
             if is_own(address) and not is_loopback(address):  # ADDRESS-1
-                # A secondary address is not listed, but is reached from the first address of its interface.
-                self._interface = interface_of.get(address) or interface_of.get(
-                    source_towards(address), self._interface
-                )
+                # `interface_of` may list only the first address of an interface. The kernel's route to any further one
+                # starts at that first address.
+                first_address = address if address in interface_of else source_towards(address)
+                self._interface = interface_of.get(first_address, self._interface)
                 self._old_addresses = interface_of
                 return address
         return self._find_successor(interface_of)

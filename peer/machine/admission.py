@@ -67,14 +67,18 @@ async def wait_for_admission(
             if (epoch := await _ask_seeds(peers, seeds, arrivals, problems)) is not None:
                 return epoch
         except join.NotAdmitted as error:
-            # The member to replace is alive, or is no longer in the ring. Try again without replacing it.
-            if error.why == "StillAlive" and guess_replacements:
+            # Both of these refusals concern a member that a disk was meant to replace.
+            is_alive, is_unknown = error.why == "StillAlive", error.why == "NoSuchNode"
+            if is_alive and guess_replacements:  # the guess was wrong
                 guess_replacements = False
-            elif error.why == "StillAlive" and any(disk.instead not in ("", must_replace) for disk in disks):
+            elif is_alive and any(disk.instead not in ("", must_replace) for disk in disks):
+                # That member has moved to another machine. Keep only the replacement that the operator asked for.
                 disks = [disk if disk.instead == must_replace else Arrival(disk.member) for disk in disks]
-            elif error.why == "NoSuchNode" and ring is None:
-                disks = [Arrival(disks[0].member), *disks[1:]]
-            elif error.why != "NoSuchNode":  # otherwise it was removed just now, as the next ring will show
+            elif is_unknown:
+                # That member has been removed. The next attempt sees this in the ring, unless the seed shows none.
+                if ring is None:
+                    disks = [Arrival(disks[0].member), *disks[1:]]
+            else:
                 raise
         bootstrap.report_problems(problems)
         await env.sleep(next(pauses))
@@ -104,7 +108,8 @@ def plan_arrivals(
     """
     unreplaced = list(ring.members)
     arrivals = []
-    for new, name_or_id, _ in sorted(disks, key=lambda disk: not disk.instead):  # named replacements first
+    for disk in sorted(disks, key=lambda disk: not disk.instead):  # named replacements first
+        new, name_or_id = disk.member, disk.instead
         old = None
         if name_or_id:
             old = next((member for member in unreplaced if name_or_id in (member.id, member.name)), None)

@@ -50,8 +50,10 @@ HostPort = tuple[str, int]
 WaitReason = str
 """A sentence for the operator about what prevents progress."""
 
-# A message asks for an offer, asks for a new ticket (1), or proposes an epoch with a ticket.
-_QUESTION = messages.Founding(0, 0, None)
+# There are three requests: these two, and a proposal, which has an epoch and a ticket.
+# `tag` identifies the sender's epoch, and is 0 because there is none yet.
+_ASK_FOR_OFFER = messages.Founding(tag=0, ticket=0, epoch=None)
+_ASK_FOR_TICKET = messages.Founding(tag=0, ticket=1, epoch=None)
 
 
 class Offer(NamedTuple):
@@ -182,8 +184,8 @@ class Bootstrap:
 
     async def _attempt(self) -> Cluster | WaitReason:
         """Run the protocol once. The reason is "" if the obstacle will pass by itself."""
-        offers = await self._ask(dict.fromkeys(self._me.entries, _QUESTION))
-        if not isinstance(offers, dict):
+        offers = await self._ask(dict.fromkeys(self._me.entries, _ASK_FOR_OFFER))
+        if isinstance(offers, Cluster | WaitReason):
             return offers
         self._heard = tuple(sorted({offer.address for offer in offers.values()}))
         if self._cluster is not None or not self._me.may_bootstrap:
@@ -200,24 +202,25 @@ class Bootstrap:
 
     async def _propose(self, entry_by_address: Mapping[str, HostPort]) -> Cluster | WaitReason:
         """Get a ticket from each machine, and then have all accept the first epoch."""
-        offers = await self._ask(dict.fromkeys(entry_by_address.values(), messages.Founding(0, 1, None)))
-        if not isinstance(offers, dict):
+        offers = await self._ask(dict.fromkeys(entry_by_address.values(), _ASK_FOR_TICKET))
+        if isinstance(offers, Cluster | WaitReason):
             return offers
-        if [offer.address for offer in offers.values()] != list(entry_by_address) or self._disagreements(
-            offers
-        ):
-            return ""  # something has changed since the question
+        are_same_machines = [offer.address for offer in offers.values()] == list(entry_by_address)
+        if not are_same_machines or self._disagreements(offers):
+            return ""  # something has changed since the first offers
         accepted = next((offer.accepted for offer in offers.values() if offer.accepted), None)
         if accepted is not None:
             epoch = Epoch.decode(accepted)
         else:
             epoch = self._me.first_epoch([member for offer in offers.values() for member in offer.members])
         proposals = {
-            entry: messages.Founding(0, offer.ticket, epoch.encode()) for entry, offer in offers.items()
+            entry: messages.Founding(tag=0, ticket=offer.ticket, epoch=epoch.encode())
+            for entry, offer in offers.items()
         }
-        if not isinstance(result := await self._ask(proposals), dict):
-            return result
-        return Cluster(epoch, ())
+        acceptances = await self._ask(proposals)
+        if isinstance(acceptances, Cluster | WaitReason):
+            return acceptances
+        return Cluster(epoch, seeds=())
 
     async def _ask(
         self, requests: Mapping[HostPort, messages.Founding]
@@ -262,12 +265,10 @@ class Bootstrap:
                 problems[entry] = problem
         if problems:
             return _waiting_for(problems)
-        code_problem = (
-            ""
-            if accepted
-            else self._me.code_problem(sum(len(offer.members) for offer in by_address.values()))
-        )
-        return code_problem and f"waiting: {code_problem}"
+        if accepted:  # its erasure code is settled
+            return ""
+        code_problem = self._me.code_problem(sum(len(offer.members) for offer in by_address.values()))
+        return f"waiting: {code_problem}" if code_problem else ""
 
     def _terms_mismatch(self, offer: Offer) -> str:
         theirs = dict(offer.terms)
@@ -292,7 +293,7 @@ class Bootstrap:
 async def cluster_at(peers: Caller, entry: HostPort) -> Cluster | None:
     """Return the cluster of the member at this address, or None if no member answers there."""
     try:
-        answer = _parse_reply(await peers.call_address(*entry, _QUESTION, CALL_TIMEOUT_S), entry)
+        answer = _parse_reply(await peers.call_address(*entry, _ASK_FOR_OFFER, CALL_TIMEOUT_S), entry)
     except AtollError:
         return None
     return answer if isinstance(answer, Cluster) else None
@@ -308,7 +309,9 @@ def _offers_of_all(
 
 
 def _parse_reply(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | WaitReason:
-    match messages.Founding.reply_in(reply) if len(reply) > 1 else None:
+    """A reply is a status followed by its fields. Their number is checked here, because decoding does not check it."""
+    has_fields = len(reply) > 1
+    match messages.Founding.reply_in(reply) if has_fields else None:
         case FoundingOk(epoch=bytes() as epoch):
             try:
                 return Cluster(Epoch.decode(epoch), (entry,))

@@ -86,8 +86,10 @@ class DiskScan:
 
     @property
     def key(self) -> str:
-        """The member's key in the roster, the machine's list of its disks."""
-        return (self.record.key if self.record and self.member else "") or self.member
+        """The disk's identifier in the roster: its first member id, which stays when it rejoins under a new one."""
+        if self.member and self.record and self.record.key:
+            return self.record.key
+        return self.member
 
     @property
     def pending_join(self) -> PendingJoin | None:

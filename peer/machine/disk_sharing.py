@@ -22,15 +22,19 @@ class DiskSharing:
     """Tracks which directory uses which disk. It starts with the `members`, and new directories are added one by one."""
 
     def __init__(self, machine: MachineConfig, members: Mapping[Path, DiskScan], *, is_listed: bool) -> None:
-        """`is_listed` means that `--join` names this machine."""
+        """`members` are the directories that are in the cluster already.
+
+        `is_listed` says whether the list of machines in `--join` includes this one.
+        """
         self._members, self._rows = members, machine.rows
+        # Use both the command line (`machine.given`) and the ring as each member last saw it (`scan.known`).
         rings = [scan.known for scan in members.values()]
         self._replicas = max([machine.given.get("replicas", 3), *(ring.replicas for ring in rings)])
-        machine_count = len(set(machine.join)) + (not is_listed)
+        machine_count = len(set(machine.join)) + (0 if is_listed else 1)
         zones = max([machine_count, *(ring.zones for ring in rings)])
         codes = [ring.code for ring in rings] or [machine.code]
-        self._separates_fragments = not machine.trial and any(code not in ("", OFF) for code in codes)
-        self._separates_copies = not machine.trial and zones < self._replicas
+        self._must_separate_fragments = not machine.trial and any(code not in ("", OFF) for code in codes)
+        self._must_separate_copies = not machine.trial and zones < self._replicas
         self._data_on: dict[str, Path] = {}
         self._data_or_rows_on: dict[str, Path] = {}
         for path, scan in members.items():
@@ -38,7 +42,7 @@ class DiskSharing:
 
     def members_at_risk(self, served: Collection[Path]) -> dict[Path, Path]:
         """Among the members that get a peer (`served`), map each that wrongly shares a disk to the first on that disk."""
-        if not (self._separates_fragments or self._separates_copies):
+        if not (self._must_separate_fragments or self._must_separate_copies):
             return {}
         first_on: dict[str, Path] = {}
         shares: dict[Path, Path] = {}
@@ -53,9 +57,9 @@ class DiskSharing:
         """Add a new directory, or return why it must not be used."""
         data_disks = _disks(scan.location)
         rows_disks = [] if scan.mirrored_rows else _disks(scan.rows)
-        if self._separates_fragments and (other := _first_user(data_disks, self._data_on)):
+        if self._must_separate_fragments and (other := _first_user(data_disks, self._data_on)):
             return exclusions.fragments_share_disk(other)
-        if self._separates_copies:
+        if self._must_separate_copies:
             if other := _first_user(data_disks, self._data_or_rows_on):
                 return exclusions.copies_share_disk(other, self._replicas)
             if other := _first_user(rows_disks, self._data_or_rows_on):

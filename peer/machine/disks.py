@@ -127,13 +127,16 @@ def make_plan(
     }
     state_copy = roster.read_state_copy(machine.state)
     state_file = machine.state / roster.NOTE_FILE if machine.state and state_copy else None
-    own_rosters = [copy for copy in (previous and previous.roster, state_copy) if copy]
+    own_rosters = [copy for copy in (previous.roster if previous else None, state_copy) if copy]
+    # Find out which disks are present, then which directories are served, and then with which options.
     check = RosterCheck(all_scans, running, own_rosters)
-    triage = Triage(machine, check, identity.listed, state_file)
+    triage = Triage(machine, check, is_listed=identity.listed, state_file=state_file)
     triage.decide(failed)
     options = PeerOptions(machine, identity, check, triage.served, triage.replaces)
     peers = {path: options.for_peer(path) for path in triage.served}
-    for path in peers.keys() & check.present.keys():
+    for path in (
+        peers.keys() & check.present.keys()
+    ):  # the new roster must have the ports that were just chosen
         check.present[path] = msgspec.structs.replace(check.present[path], peer_port=peers[path].peer_port)
     new_roster = check.updated_roster(options.zone, options.ports, machine.rows)
     disks = tuple(

@@ -83,7 +83,8 @@ async def enroll(
         master_fingerprints = masterkeys.masters_of(new[0]).fingerprints
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)  # from an interrupted call
         if epoch is None and (machine.join or members):
-            terms = _bootstrap_terms(new[0], machine.code, keys[-1], master_fingerprints)
+            oldest_key = keys[-1]
+            terms = _bootstrap_terms(new[0], machine.code, oldest_key, master_fingerprints)
             candidate = _make_candidate(machine, disks, members, terms, may_bootstrap)
             joining = asyncio.ensure_future(
                 _join_or_bootstrap(env, machine, candidate, keys, disks, members, report, mount_warning)
@@ -222,7 +223,7 @@ async def _join_or_bootstrap(
     mount_warning: str,
 ) -> Epoch:
     """Talk to the other machines until an epoch has some of the disks as members."""
-    hello = Hello(known_cluster(members[0].data).cluster_id if members else "", "", 0, WIRE_LEVEL, 0)
+    hello = _non_member_hello(known_cluster(members[0].data).cluster_id if members else "")
 
     def answer(sender: str, message: list[Any], reply: Reply[Record]) -> None:
         """Handle a call from another machine. `bootstrap` is created below, before the listener starts."""
@@ -234,7 +235,7 @@ async def _join_or_bootstrap(
             return bootstrap.on_message(record, reply)
         return reply(Failed("ServiceUnavailable", "this machine has not entered a cluster yet"))
 
-    peers = Peers(lambda: hello, lambda: keys, answer, lambda _: None)
+    peers = Peers(hello=lambda: hello, keys=lambda: keys, handle=answer, address_of=lambda _: None)
     listener = Listener(lambda: hello, lambda: keys, {"calls": peers})
     state_file = machine.state / NOTE_FILE if machine.state else None
     if not (members or candidate.may_bootstrap) and state_file and exists(state_file):
@@ -269,9 +270,15 @@ async def _join_or_bootstrap(
         await peers.close()
 
 
+def _non_member_hello(cluster_id: str) -> Hello:
+    """Return the greeting with which a process that is not a member yet opens a connection."""
+    return Hello(cluster_id, member_id="", boot=0, wire_level=WIRE_LEVEL, partition_power=0)
+
+
 async def newest_ring_at(addresses: Sequence[HostPort], keys: Sequence[bytes]) -> Epoch | None:
     """Return the newest ring among the members that answer at these addresses and accept one of the keys."""
-    peers = Peers(lambda: Hello("", "", 0, WIRE_LEVEL, 0), lambda: keys, lambda *_: None, lambda _: None)
+    hello = _non_member_hello(cluster_id="")
+    peers = Peers(hello=lambda: hello, keys=lambda: keys, handle=lambda *_: None, address_of=lambda _: None)
     try:
         clusters = await asyncio.gather(*(cluster_at(peers, address) for address in addresses))
     finally:

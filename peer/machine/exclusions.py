@@ -132,7 +132,10 @@ def replaced(peer_name: str) -> Exclusion:
 
 
 def diverged(path: Path, scan: DiskScan) -> Exclusion:
-    return Exclusion("waiting", *left_behind(path, alone=scan.known.members == {scan.member}))
+    """The cluster has continued without this disk, which may hold writes of its own. The remedy is to export them."""
+    was_only_member = scan.known.members == {scan.member}
+    problem, remedy = left_behind(path, alone=was_only_member)
+    return Exclusion("waiting", problem, remedy)
 
 
 def io_error(path: Path, scan: DiskScan) -> Exclusion:

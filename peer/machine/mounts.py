@@ -164,7 +164,8 @@ def has_own_file_system(location: Location) -> bool:
     except PermissionError:
         return False
     # A bind mount shows only a part of the file system, so check its usage, too.
-    reserved_blocks = space.f_blocks * MAX_EMPTY_FRACTION if space.f_files else 0
+    counts_inodes = space.f_files > 0  # btrfs does not, so there only the bytes can reveal other files
+    reserved_blocks = space.f_blocks * MAX_EMPTY_FRACTION if counts_inodes else 0
     used_bytes = (space.f_blocks - space.f_bfree - reserved_blocks) * space.f_frsize
     return space.f_files - space.f_ffree <= MAX_EMPTY_INODES and used_bytes <= MAX_EMPTY_BYTES
 

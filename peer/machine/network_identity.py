@@ -49,12 +49,15 @@ class NetworkIdentity(NamedTuple):
     def option_overrides(self, stored: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
         """Return the values of `host` and `advertise` that replace those `stored` on a disk."""
         overrides = {"host": self.host, "advertise": self.advertise}
-        # For an unlisted machine the values are guesses. They replace only a loopback host and an advertised IP address.
-        if not self.listed:
+        if (
+            not self.listed
+        ):  # the values are only guesses, so they must not replace an earlier choice of the operator
             stored_host, stored_advertise = stored.get("host", "localhost"), stored.get("advertise", "")
-            if not given.get("host") and not is_loopback(stored_host):
+            keeps_stored_host = not given.get("host") and not is_loopback(stored_host)
+            if keeps_stored_host:
                 return {}
-            if not given.get("advertise") and stored_advertise and not is_address(stored_advertise):
+            has_stored_host_name = stored_advertise and not is_address(stored_advertise)
+            if has_stored_host_name and not given.get("advertise"):
                 del overrides["advertise"]
         return {name: value for name, value in overrides.items() if value}
 
@@ -76,14 +79,18 @@ def find_identity(machine: MachineConfig) -> NetworkIdentity:
     all_loopback = all(is_loopback(_normalize(listed_host)) for listed_host in listed_hosts)
     _warn_if_unreachable(host, addresses)
     if entry is not None:
-        host = host or (entry[0] if all_loopback else _wildcard(addresses))
-        advertise = advertise or ("" if host == given_address else entry[0])
-        return NetworkIdentity(host, advertise or host, _machine_name(entry, machine.join), True)
+        own_host, _ = entry
+        host = host or (own_host if all_loopback else _wildcard(addresses))
+        if (
+            not advertise
+        ):  # use `--host` if that is a specific address, and otherwise the spelling of the list
+            advertise = host if host == given_address else own_host
+        return NetworkIdentity(host, advertise, _machine_name(entry, machine.join), listed=True)
     if not all_loopback:
         host = host or _wildcard(addresses)
     if is_wildcard(host) and not advertise:
         advertise = _guess_own_address(host, addresses)
-    return NetworkIdentity(host, advertise, "", False)
+    return NetworkIdentity(host, advertise, name="", listed=False)
 
 
 def _warn_if_unreachable(host: str, addresses: AddressesByHost) -> None:
@@ -106,10 +113,12 @@ def _own_entry(machine: MachineConfig, given_address: str, addresses: AddressesB
         matches = [host for host in hosts if _normalize(host) == _normalize(given_address)]
         matches = matches or [host for host in hosts if set(addresses[host]) & set(addresses[given_address])]
     else:
-        matches = [host for host in hosts if any(map(_is_own, addresses[host]))] or _match_host_name(
-            hosts, addresses
-        )
-        if len({ip for host in matches if is_loopback(_normalize(host)) for ip in addresses[host][:1]}) > 1:
+        matches = [host for host in hosts if any(map(_is_own, addresses[host]))]
+        matches = matches or _match_host_name(hosts, addresses)
+        # Every loopback address is this machine's, so a list with 127.0.0.1 and 127.0.0.2 is ambiguous.
+        loopback_hosts = [host for host in matches if is_loopback(_normalize(host))]
+        loopback_ips = {addresses[host][0] for host in loopback_hosts if addresses[host]}
+        if len(loopback_ips) > 1:
             names = " and ".join(address_text(host, first_port(machine)) for host in matches)
             raise Invalid(f"--join: {names} could each be this machine; say which one with --host")
     if not matches:
@@ -127,10 +136,14 @@ def _match_host_name(hosts: Collection[str], addresses: AddressesByHost) -> list
     if not similar:
         return []
     fqdn = _normalize(socket.getfqdn(name))
-    exact = [
+    # "a" and "a.b" are short forms of "a.b.c".
+    short_forms = [
         host for host in similar if any(f"{own}.".startswith(f"{_normalize(host)}.") for own in (name, fqdn))
     ]
-    return exact or (similar if len(similar) == 1 and not addresses[similar[0]] else [])
+    if short_forms:
+        return short_forms
+    is_only_and_unresolved = len(similar) == 1 and not addresses[similar[0]]
+    return similar if is_only_and_unresolved else []
 
 
 def _machine_name(entry: HostPort, entries: Sequence[HostPort]) -> str:

@@ -68,10 +68,14 @@ class NewDisk:
 
     async def install(self, keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
         """Make the disk a member of `epoch`. With `encrypts`, its peer will first turn on encryption for new buckets."""
-        if error := incompatibility(None, epoch):
+        if error := incompatibility(current=None, epoch=epoch):  # its format may be too new for this version
             raise StartupError(f"{self.config.data} cannot enter the cluster: {error}")
-        writes = [meta.write(MERGED_KEY, epoch.generation.to_bytes(8, "big")), meta.remove(ACCEPTED_KEY)]
-        writes += [meta.write(FOUNDER_KEY, b"")] if encrypts else []
+        # A peer merges the others' data after each forced recovery (a new generation). A new disk has none to catch up on.
+        has_nothing_to_merge = meta.write(MERGED_KEY, epoch.generation.to_bytes(8, "big"))
+        writes = [has_nothing_to_merge, meta.remove(ACCEPTED_KEY)]
+        if encrypts:
+            must_turn_on_encryption = meta.write(FOUNDER_KEY, b"")
+            writes.append(must_turn_on_encryption)
         try:
             self.directory.write_cluster_keys(keys)
             if self.epoch is None:

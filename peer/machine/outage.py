@@ -34,29 +34,43 @@ class Outage:
 
     def __init__(self, children: Children, times: AlertTimes = TIMES) -> None:
         self._children = children
-        self._notifier = Notifier("", SentRecord(), time.monotonic(), times)
+        # The notifier decides when a message is due. It can share that work with other peers, and use the wall clock to
+        # span restarts. The supervisor needs neither, so it passes no id, no `others`, and a `wall_us` of 0.
+        self._notifier = Notifier(me="", last_sent=SentRecord(), now_s=time.monotonic(), times=times)
         self._sending: tuple[Child, Notification] | None = None
 
     def follow(self, options: PeerConfig, problems: Sequence[str], *, serving: bool) -> None:
-        """Call this at every tick, with the disks' `problems` (none while a peer runs).
+        """Send a message if one is due. Call this at every tick, with the disks' `problems` (none while a peer runs).
 
         An outage ends only when a peer is `serving`, and not as soon as one is started.
         """
         now_s, notifier = time.monotonic(), self._notifier
-        if self._sending is not None and self._sending[0].code is not None:
-            (job, sent), self._sending = self._sending, None
-            if job.value:
-                notifier.on_sent(sent, now_s)
-            else:
-                notifier.on_failed()
-        faults: Sequence[str] = notifier.state.last_sent.faults
+        self._collect_finished_job(now_s)
+        reported_faults = notifier.state.last_sent.faults
+        faults: Sequence[str]
         if problems:
             faults = ["no_disk"]
         elif serving:
             faults = ()
-        remind = bool(problems and notifier.state.last_sent.faults) and notifier.is_reminder_due(now_s, 0)
-        if notification := notifier.evaluate(faults, {}, now_s, 0, remind=remind):
+        else:  # a peer is starting, so it is too early to report a change
+            faults = reported_faults
+        still_down = bool(problems and reported_faults)
+        remind = still_down and notifier.is_reminder_due(now_s, wall_us=0)
+        if notification := notifier.evaluate(faults, others={}, now_s=now_s, wall_us=0, remind=remind):
             self._sending = self._children.job(partial(_send, options, problems, remind)), notification
+
+    def _collect_finished_job(self, now_s: float) -> None:
+        if self._sending is None:
+            return
+        job, notification = self._sending
+        exit_code, was_delivered = job.code, job.value
+        if exit_code is None:
+            return
+        self._sending = None
+        if was_delivered:
+            self._notifier.on_sent(notification, now_s)
+        else:
+            self._notifier.on_failed()
 
     def send_final_alert(self, options: PeerConfig, problems: Sequence[str]) -> Child:
         """Send the alert at once, because the supervisor is about to exit. Return the child to wait for."""
@@ -66,13 +80,14 @@ class Outage:
 
 
 def _send(options: PeerConfig, problems: Sequence[str], is_reminder: bool = False) -> bool:
-    """Return False if there are receivers, and the message has reached none of them."""
+    """Send one message to all receivers. Return False if there are some, and it has reached none of them."""
+    machine_name = options.zone
     if is_reminder:
-        message = Message(f"Reminder: No disk of {options.zone} can be used", problems)
+        message = Message(f"Reminder: No disk of {machine_name} can be used", problems)
     elif problems:
-        message = Message(f"No disk of {options.zone} can be used", problems, begun=["no_disk"])
+        message = Message(f"No disk of {machine_name} can be used", problems, begun=["no_disk"])
     else:
-        message = Message(f"{options.zone} is serving again", ["See `atoll status`."], over=["no_disk"])
+        message = Message(f"{machine_name} is serving again", ["See `atoll status`."], over=["no_disk"])
 
     async def send_to(receiver: Receiver) -> bool:
         for pause_s in PAUSES_S:
@@ -84,7 +99,9 @@ def _send(options: PeerConfig, problems: Sequence[str], is_reminder: bool = Fals
         return False
 
     async def send_all() -> bool:
-        receivers = receivers_of(options, Journal(lambda: 0, 0))
+        # A journal is required, but only a peer would show its entries.
+        unread_journal = Journal(wall_us=lambda: 0, boot=0)
+        receivers = receivers_of(options, unread_journal)
         return not receivers or any(await asyncio.gather(*map(send_to, receivers)))
 
     return uvloop.run(send_all())

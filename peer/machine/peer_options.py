@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
+import math
 import re
 import shlex
 import socket
@@ -24,7 +25,7 @@ from gossip.record import NAME_BYTES
 from peer.machine.disk_scan import DiskScan
 from peer.machine.first_epoch import ignored_code_warning
 from peer.machine.network_identity import NetworkIdentity
-from peer.machine.roster import RosterEntry
+from peer.machine.roster import PendingJoin, RosterEntry
 from peer.machine.roster_check import MIN_SIZE_RATIO, RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.runtime.advertise import Readdressed
@@ -43,15 +44,17 @@ _SUFFIX_BYTES = len("-disk999-0000")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OwnPortsConfig(Readdressed):
-    """The options of a peer that `atoll peer` created with other S3 and API ports than the machine's.
+    """The options of a peer whose disk has stored other S3 and API ports (`own_ports`) than the machine uses.
 
-    It serves on the machine's ports. DIR/peer.json keeps `own_ports`, so that `atoll peer` can run it as before.
+    Such a disk was once run alone, with `atoll peer`. Its peer now listens on the machine's ports, but stores `own_ports`
+    again, so that `atoll peer` can still run it as before. The base class is a PeerConfig whose address may change.
     """
 
     own_ports: tuple[int, int]
 
     def to_json(self) -> dict[str, Any]:
-        return PeerConfig.to_json(self) | dict(zip(_PORT_OPTIONS, self.own_ports, strict=False))
+        s3_port, api_port = self.own_ports
+        return PeerConfig.to_json(self) | {"s3_port": s3_port, "api_port": api_port}
 
 
 class PeerOptions:
@@ -90,30 +93,36 @@ class PeerOptions:
             machine.given.get(name, port) for name, port in zip(_PORT_OPTIONS, stored_ports, strict=True)
         )
         self.ports: tuple[int, int, int] = s3, api, first_peer
-        self._peer_ports = self._choose_peer_ports(renumber=first_peer != stored_ports[2])
+        _, _, stored_first_peer = stored_ports
+        self._client_ports, self._first_peer_port = (s3, api), first_peer
+        self._peer_ports = self._choose_peer_ports(renumber=first_peer != stored_first_peer)
         self._names = self._choose_names()
 
     def _choose_zone(self, default: str) -> str:
-        """Choose the machine's zone, which is also its name.
+        """Return the machine's zone. `default` is the one that it would get if it were new.
 
-        A machine keeps it under a new host name and with other disks, until the ring gives all its disks another zone. The
-        reason is that a backup names the machine that writes its folder. `atoll setup` checks the backups, and may then
-        set `forces_zone`.
+        The machine keeps its former zone even if its host name or its disks change. A backup to a local folder refers to
+        the machine by its zone, and would stop if that changed unasked.
         """
-        check = self._check
-        active = [check.scans[path] for path, entry in check.present.items() if not entry.retired]
-        zones = list(dict.fromkeys(scan.zone for scan in active if scan.zone))
-        if default in zones or self._machine.forces_zone or (not zones and self._machine.given.get("zone")):
+        check, machine = self._check, self._machine
+        members = [check.scans[path] for path, entry in check.present.items() if not entry.retired]
+        member_zones = list(dict.fromkeys(scan.zone for scan in members if scan.zone))
+        # `atoll setup` sets `forces_zone`, after it has checked the backups.
+        is_default_wanted = machine.forces_zone or (machine.given.get("zone") and not member_zones)
+        if is_default_wanted or default in member_zones:
             return default
-        changed_in_ring = any(
-            check.previous_entry(scan) and scan.zone != scan.options.get("zone") for scan in active
-        )
-        has_all_disks = not check.absent and len(active) == len(check.present)
-        if len(zones) == 1 and (changed_in_ring or has_all_disks):
-            return zones[0]
-        return check.previous.zone or next(iter(zones), default)
+        if len(member_zones) == 1:
+            # Adopt the members' zone, unless they may be visitors from another machine while this one's disks are away.
+            was_changed_in_ring = any(
+                check.previous_entry(scan) and scan.zone != scan.options.get("zone") for scan in members
+            )
+            has_all_disks = not check.absent and len(members) == len(check.present)
+            if was_changed_in_ring or has_all_disks:
+                return member_zones[0]
+        return check.previous.zone or next(iter(member_zones), default)
 
     def common(self) -> PeerConfig:
+        """Return the options that do not depend on a disk. The supervisor uses them for its own checks and alerts."""
         return PeerConfig(data=self._machine.paths[0], **self._with_machine_options(self._inherited))
 
     def for_peer(self, path: Path) -> PeerConfig:
@@ -141,8 +150,9 @@ class PeerOptions:
         """Return the S3 and API ports that a disk has stored, if they differ from the machine's and should be kept."""
         if len(self._check.scans) == 1 and self._machine.given.keys() & set(_PORT_OPTIONS):
             return None  # ports that are given for a machine's only disk replace the stored ones
-        ports = stored.get("s3_port", self.ports[0]), stored.get("api_port", self.ports[1])
-        return ports if ports != self.ports[:2] else None
+        s3_port, api_port = self._client_ports
+        ports = stored.get("s3_port", s3_port), stored.get("api_port", api_port)
+        return ports if ports != self._client_ports else None
 
     def _with_machine_options(self, stored: Mapping[str, Any]) -> dict[str, Any]:
         overrides = {
@@ -162,30 +172,32 @@ class PeerOptions:
         return str(self._machine.given.get("replace", "")) if new_paths[:1] == [path] else ""
 
     def _peers_on_file_system(self, scan: DiskScan) -> int:
+        """Count the served directories that share their free space (`pool`) with this one, itself included."""
         return sum(other.known_location.pool == scan.known_location.pool for other in self._served.values())
 
-    def _assigned(self, path: Path) -> tuple[str, int] | None:
-        """The name and the peer port that this path has already."""
-        source = self._check.present.get(path) or self._served[path].pending_join or self._replaces.get(path)
-        return (source.name, source.peer_port) if source else None
+    def _assigned(self, path: Path) -> RosterEntry | PendingJoin | None:
+        """Return the record that already gives this disk a name and a peer port, if there is one.
+
+        That is its entry in the roster, or the note of a join that was interrupted, or the entry of the disk it replaces.
+        """
+        return self._check.present.get(path) or self._served[path].pending_join or self._replaces.get(path)
 
     def _choose_peer_ports(self, *, renumber: bool) -> dict[Path, int]:
-        """Peers keep their ports. If the first peer port has changed (`renumber`), only running peers do."""
-        check, first_port, client_ports = self._check, self.ports[2], self.ports[:2]
+        """Give each served directory a peer port, counting from the machine's first one.
+
+        Peers keep the ports that they have. If the operator has changed the first port (`renumber`), only running peers
+        do. Some peer should have the first port, because other machines know only that one.
+        """
+        check, first_port = self._check, self._first_peer_port
         ports: dict[Path, int] = {}
         for path in self._served:
-            if (assigned := self._assigned(path)) and (path in check.running or not renumber):
-                _, port = assigned
-                if port not in (*client_ports, *ports.values()):
-                    ports[path] = port
-        # Absent disks keep their ports, too. But other machines know only the first port, so a disk whose path is no
-        # longer given loses that one.
-        reserved = [
-            entry
-            for entry in check.active
-            if entry.peer_port != first_port or Path(entry.path) in check.scans
-        ]
-        taken = {*client_ports, *ports.values(), *(entry.peer_port for entry in reserved if not renumber)}
+            assigned = self._assigned(path)
+            keeps_port = path in check.running or not renumber
+            if assigned and keeps_port and assigned.peer_port not in (*self._client_ports, *ports.values()):
+                ports[path] = assigned.peer_port
+        taken = {*self._client_ports, *ports.values()}
+        if not renumber:
+            taken |= self._reserved_ports()
         free = (port for port in itertools.count(first_port) if port not in taken)
         ports |= {path: next(free) for path in sorted(self._served.keys() - ports.keys(), key=self._sort_key)}
         # If the first port is still unused, the stopped member with the highest port moves there.
@@ -194,25 +206,34 @@ class PeerOptions:
             ports[max(movable, key=ports.__getitem__)] = first_port
         return ports
 
-    def _sort_key(self, path: Path) -> tuple[int, list[int], Path]:
-        """Order paths by their former port, and then by their disk number. Those without one come last."""
-        assigned = self._assigned(path)
-        return assigned[1] if assigned else 1 << 16, self._disk_number(path) or [1000], path
+    def _reserved_ports(self) -> set[int]:
+        """Return the ports of the roster's disks. An absent disk keeps its port, because it may return."""
+        ports = set()
+        for entry in self._check.active:
+            is_path_given = Path(entry.path) in self._check.scans
+            # The first port is too important to reserve for a disk that the operator has left out.
+            if is_path_given or entry.peer_port != self._first_peer_port:
+                ports.add(entry.peer_port)
+        return ports
 
-    def _disk_number(self, path: Path) -> list[int]:
+    def _sort_key(self, path: Path) -> tuple[float, float, Path]:
+        """Order paths by their former port, and then by their disk number. Those that lack either come last."""
+        assigned, number = self._assigned(path), self._disk_number(path)
+        return assigned.peer_port if assigned else math.inf, math.inf if number is None else number, path
+
+    def _disk_number(self, path: Path) -> int | None:
         return trailing_number(path.name, self._served[path].known_location.mount.name)
 
     def _choose_names(self) -> dict[Path, str]:
         given_name = self._machine.given.get("name", "")
-        names = {path: assigned[0] for path in self._served if (assigned := self._assigned(path))}
+        is_only_disk = len(self._check.scans) == 1
+        names = {path: assigned.name for path in self._served if (assigned := self._assigned(path))}
         for path in sorted(self._served.keys() - names.keys(), key=self._sort_key):
             taken = {*(entry.name for entry in self._check.active), *names.values()}
-            needs_no_number = given_name and len(self._check.scans) == 1 and given_name not in taken
-            names[path] = (
-                given_name
-                if needs_no_number
-                else new_name(given_name or self.zone, self._disk_number(path), taken)
-            )
+            if given_name and is_only_disk and given_name not in taken:
+                names[path] = given_name
+            else:
+                names[path] = new_name(given_name or self.zone, self._disk_number(path), taken)
         return names
 
     def warnings(self) -> Iterator[str]:
@@ -225,7 +246,8 @@ class PeerOptions:
         for path, scan in self._served.items():
             command = f"atoll node set {shlex.quote(scan.name)}"
             share_bytes = scan.known_location.total_bytes // self._peers_on_file_system(scan)
-            if scan.zone not in ("", zone := self._machine.given.get("zone") or self.zone):
+            zone = self._machine.given.get("zone") or self.zone
+            if scan.zone and scan.zone != zone:
                 remedy = (
                     "Atoll changes that when it is safe, or you do" if zone == self.zone else "change that"
                 )
@@ -233,7 +255,10 @@ class PeerOptions:
                     f"{path} is in zone {scan.zone}, but this machine is {zone}; {remedy} with"
                     f" `{command} --zone {shlex.quote(zone)}`"
                 )
-            if self._peers_on_file_system(scan) > 1 and scan.known.weight * MIN_SIZE_RATIO > share_bytes:
+            capacity_in_ring = scan.known.weight
+            # The ratio tolerates a small excess.
+            exceeds_share = capacity_in_ring * MIN_SIZE_RATIO > share_bytes
+            if self._peers_on_file_system(scan) > 1 and exceeds_share:
                 yield (
                     f"{path} shares its file system, but counts with more than its share; change that with"
                     f" `{command} --capacity {share_bytes}`"
@@ -245,18 +270,17 @@ def default_machine_name(machine: MachineConfig, identity: NetworkIdentity) -> s
     return machine.given.get("zone") or identity.name or socket.gethostname()
 
 
-def new_name(machine: str, preferred: list[int], taken: Collection[str]) -> str:
-    """Return MACHINE-diskN, with a `preferred` number if that is free, and otherwise with the lowest free one."""
-    names = (
-        f"{_short_name(machine)}-disk{number}" for number in itertools.chain(preferred, itertools.count(1))
-    )
+def new_name(machine: str, preferred: int | None, taken: Collection[str]) -> str:
+    """Return MACHINE-diskN, with the `preferred` number if that is free, and otherwise with the lowest free one."""
+    numbers = itertools.chain([] if preferred is None else [preferred], itertools.count(1))
+    names = (f"{_short_name(machine)}-disk{number}" for number in numbers)
     return next(name for name in names if name not in taken)
 
 
-def trailing_number(*names: str) -> list[int]:
-    """Return [N] for the first name that ends in a number N of up to three digits, such as "disk2"; otherwise []."""
+def trailing_number(*names: str) -> int | None:
+    """Return the number of the first name that ends in one of up to three digits, such as 2 for "disk2"."""
     matches = (re.search(r"(?<![0-9])[0-9]{1,3}$", name) for name in names)
-    return [int(match[0]) for match in matches if match][:1]
+    return next((int(match[0]) for match in matches if match), None)
 
 
 def _short_name(machine: str) -> str:

@@ -58,9 +58,9 @@ class Planner:
         self._overdue_jobs: set[Child] = set()
         self._last_scan_s = 0.0
         self._logged_warnings: set[str] = set()
-        self.replan(config, (), ())
+        self.replan(config, running=(), starting=())
 
-    def replan(self, config: MachineConfig, running: Collection[Path], opening: Collection[Path]) -> None:
+    def replan(self, config: MachineConfig, running: Collection[Path], starting: Collection[Path]) -> None:
         """Scan the directories, and make a new plan. If that raises, the old plan stays.
 
         `running` are the directories that have a peer process. `starting` are those that a starting peer, or the process
@@ -68,19 +68,19 @@ class Planner:
         """
         if len(config.paths) > SLOTS:
             raise Invalid(f"{len(config.paths)} directories are given; a machine can have {SLOTS}")
-        paths = [path for path in config.paths if path not in opening]
+        paths = [path for path in config.paths if path not in starting]
         self._start_scans(config, paths)
         # A scan that missed the previous deadline is not waited for again.
         jobs = [self._scan_jobs[path] for path in paths if self._scan_jobs[path] not in self._overdue_jobs]
         self._wait_for_jobs(jobs)
-        self._overdue_jobs = {job for job in self._scan_jobs.values() if job.code is None}
+        self._overdue_jobs = {job for job in self._scan_jobs.values() if not _has_ended(job)}
         for job in self._overdue_jobs:
             job.send_signal(signal.SIGKILL)  # if it hangs in the kernel, it ends only when the disk answers
         for path in paths:
             scan = self._scan_jobs[path].value
             if scan is not None or path not in running:  # a running peer keeps its last scan after a timeout
                 self.scans[path] = scan
-        in_use = {*running, *opening}
+        in_use = {*running, *starting}
         self.plan = self._previous_plan = disks.make_plan(
             config, self.identity, self.scans, self.failed, in_use, self._previous_plan
         )
@@ -91,22 +91,22 @@ class Planner:
     def _start_scans(self, config: MachineConfig, paths: Iterable[Path]) -> None:
         self._last_scan_s = time.monotonic()
         without_job = [
-            path for path in paths if path not in self._scan_jobs or self._scan_jobs[path].code is not None
+            path for path in paths if path not in self._scan_jobs or _has_ended(self._scan_jobs[path])
         ]
         self._scan_jobs |= {
             path: self._children.job(partial(disks.scan_disk, path, config)) for path in without_job
         }
 
     def poll_unserved(self) -> bool:
-        """Rescan the paths without a peer in the background. Return whether one has changed, as it does by a mount."""
+        """Rescan the directories without a peer in the background. Return whether a rescan has shown a change."""
         unserved = [disk.path for disk in self.plan.disks if disk.peer is None]
-        has_changed = any(self._scan_jobs[path].value not in (None, self.scans[path]) for path in unserved)
+        rescans = {path: self._scan_jobs[path].value for path in unserved}
+        has_changed = any(scan is not None and scan != self.scans[path] for path, scan in rescans.items())
         if time.monotonic() > self._last_scan_s + RESCAN_INTERVAL_S:
             self._start_scans(self.plan.machine, unserved)
         return has_changed
 
-    def publish(self) -> None:
-        """Log the plan's new warnings, and update the files of outdated disks. A starting peer updates its own."""
+    def log_new_warnings(self) -> None:
         plan = self.plan
         problems = [disk.message for disk in plan.disks if disk.problem]
         problems += Budget(memory_bytes(), len(plan.disks)).warnings()
@@ -114,9 +114,19 @@ class Planner:
             if text not in self._logged_warnings:
                 log.warning("%s", text)
         self._logged_warnings = {*plan.warnings, *problems}
-        for disk in plan.outdated:
-            if disk.path not in self._write_jobs or self._write_jobs[disk.path].code is not None:
-                self._write_jobs[disk.path] = self._children.job(partial(_update_files, disk, plan))
+
+    def update_disk_files(self) -> None:
+        """Write the bookkeeping files that the plan has changed: the machine's list of disks, or a failed disk's mark.
+
+        Directories whose peer is about to start are left out, because that peer writes them itself.
+        """
+        for disk in self.plan.outdated:
+            if disk.path not in self._write_jobs or _has_ended(self._write_jobs[disk.path]):
+                self._write_jobs[disk.path] = self._children.job(partial(_update_files, disk, self.plan))
+
+
+def _has_ended(job: Child) -> bool:
+    return job.code is not None
 
 
 def _update_files(disk: DiskPlan, plan: MachinePlan) -> None:

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from peer.machine import roster
 from peer.machine.disk_scan import DiskScan
 from peer.machine.mounts import Location
+from peer.machine.network_identity import FIRST_PEER_PORT
 from peer.machine.roster import Roster, RosterEntry
-from peer.runtime.settings import DEFAULT_PORT
 
 MIN_SIZE_RATIO = 0.9
 """A size counts as equal to another if it is at least this fraction of it."""
@@ -53,56 +53,53 @@ class RosterCheck:
         )
 
     def _priority(self, path: Path, scan: DiskScan) -> tuple[object, ...]:
-        """Sort running peers first, then members, then disks that the roster expects, then those with newer rosters."""
+        """Return a sort key. False sorts before True, and each comment names the paths that come first."""
         entry = self.previous_entry(scan)
         serial = scan.record.roster.serial if scan.record and entry else 0
-        is_unexpected, has_moved = entry is None or entry.retired, entry is None or entry.path != str(path)
-        port = scan.options.get("peer_port", 0)
         return (
-            path not in self.running,
-            not scan.member,
-            is_unexpected,
-            -serial,
-            port,
+            path not in self.running,  # those with a running peer
+            not scan.member,  # members
+            entry is None or entry.retired,  # disks that the roster expects
+            -serial,  # disks with a newer roster
+            scan.options.get("peer_port", 0),  # the port and the id only make the order stable
             scan.member,
-            has_moved,
+            entry is None or entry.path != str(path),  # of two copies of a disk, the one at the usual path
             path,
         )
 
     def record_present(self, paths: Collection[Path]) -> None:
-        """Put the members at `paths` into `present`, and the other disks of the roster into `absent`."""
+        """Put the members at `paths` into `present`, and the other disks of the roster into `absent`.
+
+        The caller leaves out the paths that it has refused, such as the disks of another cluster.
+        """
         members = {path: scan for path, scan in self.scans.items() if scan.member and path in paths}
+        # A disk that has just joined still has a note of the disk that it replaces.
         replaced_keys = {scan.pending_join.replaces for scan in members.values() if scan.pending_join}
-        came_from = {}
+        former_path_of = {}
         for path, scan in members.items():
-            entry = self.previous_entry(scan)
-            came_from[str(path)] = entry.path if entry else ""
-            updated = _updated_entry(path, scan, entry, path in self.running)
-            retired = updated.key in replaced_keys or self._is_retired(scan, entry)
-            self.present[path] = replace(updated, retired=retired and path not in self.running)
+            entry, is_running = self.previous_entry(scan), path in self.running
+            former_path_of[str(path)] = entry.path if entry else ""
+            updated = _updated_entry(path, scan, entry, is_running)
+            is_retired = updated.key in replaced_keys or self._is_retired(scan, entry)
+            self.present[path] = replace(updated, retired=is_retired and not is_running)
         present_keys = {entry.key for entry in self.present.values()}
         for entry in self.previous.disks:
             if entry.key not in present_keys:
-                # If another disk has taken its path, expect it at the path which that disk has left.
-                expected, moves = entry.path, dict(came_from)
-                while expected in moves and not entry.retired:
-                    expected = moves.pop(expected)
-                retired = entry.retired or entry.key in replaced_keys
-                self.absent[entry.key] = replace(
-                    entry, path="" if expected in came_from else expected, retired=retired
-                )
+                is_retired = entry.retired or entry.key in replaced_keys
+                expected_path = _expected_path(entry, former_path_of)
+                self.absent[entry.key] = replace(entry, path=expected_path, retired=is_retired)
 
     def _is_retired(self, scan: DiskScan, entry: RosterEntry | None) -> bool:
-        """A disk that has left may return, unless another has its name: when the operator approves, or when `atoll peer`
-        has joined it again under a new id."""
+        """Whether a disk that is present counts as retired. `entry` is its entry in the previous roster."""
         was_retired = entry is not None and entry.retired
-        if was_retired and any(
-            other.name == scan.name and not other.retired for other in self.previous.disks
-        ):
+        is_name_taken = any(other.name == scan.name and not other.retired for other in self.previous.disks)
+        if was_retired and is_name_taken:  # its replacement has its name, so it can never return
             return True
-        if scan.known.left:
+        if scan.known.left:  # the disk itself says that it was removed; the operator may approve its return
             return not scan.approved
-        return was_retired and entry is not None and entry.member == scan.member
+        # If it has a new id, the operator has joined it to the cluster again, with `atoll peer`.
+        has_same_id = entry is not None and entry.member == scan.member
+        return was_retired and has_same_id
 
     @property
     def active(self) -> list[RosterEntry]:
@@ -121,17 +118,11 @@ class RosterCheck:
         """Return the mount point that the roster or /etc/fstab expects for the path, if nothing is mounted there."""
         if location is None:
             return ""
-        expected = (
-            Path(point) for point in (self.previous.mounts.get(str(path)), location.listed_mount) if point
-        )
-        return next(
-            (
-                str(point)
-                for point in expected
-                if location.real.is_relative_to(point) and location.mount in point.parents
-            ),
-            "",
-        )
+        for point in (self.previous.mounts.get(str(path)), location.listed_mount):
+            # The path is below that mount point, but on a file system that is mounted further up, such as "/".
+            if point and location.real.is_relative_to(point) and location.mount in Path(point).parents:
+                return str(Path(point))
+        return ""
 
     def updated_roster(self, zone: str, ports: tuple[int, int, int], rows: Path | None) -> Roster:
         """Return the next roster. Its serial rises only if something has changed.
@@ -190,8 +181,21 @@ def _identify_machine(scans: Mapping[Path, DiskScan], own_copies: Collection[Ros
     return machine_id, 2 * votes[machine_id] > sum(bool(scan.member) for scan in scans.values())
 
 
+def _expected_path(absent: RosterEntry, former_path_of: Mapping[str, str]) -> str:
+    """Return the path at which an absent disk should turn up, or "" if there is none.
+
+    `former_path_of` maps the path of each present disk to the path that it had before ("" for a new disk). If B has moved
+    to the path of the absent A, then A is expected where B was. If C has moved there, A is expected where C was, and so on.
+    """
+    path, unvisited = absent.path, dict(former_path_of)
+    while path in unvisited and not absent.retired:
+        path = unvisited.pop(path)
+    is_occupied = path in former_path_of
+    return "" if is_occupied else path
+
+
 def _updated_entry(path: Path, scan: DiskScan, previous: RosterEntry | None, is_running: bool) -> RosterEntry:
-    port, size = int(scan.options.get("peer_port", DEFAULT_PORT + 2)), scan.known_location.total_bytes
+    port, size = int(scan.options.get("peer_port", FIRST_PEER_PORT)), scan.known_location.total_bytes
     if previous is not None:
         port = previous.peer_port if is_running else port  # the scan may be older than the peer's start
         if MIN_SIZE_RATIO * previous.total_bytes <= size <= previous.total_bytes / MIN_SIZE_RATIO:

@@ -48,7 +48,7 @@ from peer.reports.disk_fault import DiskFault
 from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.advertise import readdressed
-from peer.runtime.notify import Supervisor
+from peer.runtime.notify import Supervisor as ParentLink
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.runtime.twin import HANGS_S
@@ -69,8 +69,8 @@ STOP_S = 15.0
 
 # A peer *resigns* when its disk is read-only or hangs: it marks that on the board, and ends if it can.
 _HANGS = "it hangs, so Atoll has stopped using it"
-_RESIGNED = ("it became read-only, so Atoll has stopped using it", "it hung, so Atoll has stopped using it")
-"""Indexed by `Board.hangs`."""
+_HUNG = "it hung, so Atoll has stopped using it"
+_BECAME_READ_ONLY = "it became read-only, so Atoll has stopped using it"
 _RESIGNED_REMEDY = (
     "Read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place. If it cannot be"
     " unmounted because it still hangs, restart the machine."
@@ -97,7 +97,7 @@ def serve(
     logs.set_up(log_level, log_format, sys.stderr)  # without a thread, because this process forks
     gc.collect()
     gc.freeze()  # a collection would write to the memory that the peers share
-    supervisor = Machine(machine, reread, apply)
+    supervisor = MachineSupervisor(machine, reread, apply)
     try:
         return supervisor.run()
     except Stopped:
@@ -114,7 +114,7 @@ class Launch(NamedTuple):
     slot: int
 
 
-class Machine:
+class MachineSupervisor:
     """Holds the latest plan for the disks, and the children that carry it out.
 
     A `Child` is one process. A `Task` is a duty, such as running one disk's peer, for which a child is started again and
@@ -134,7 +134,7 @@ class Machine:
         self._board = Board()
         self._inboxes = inboxes()
         self._outage = Outage(self._children)
-        self._systemd = Supervisor()  # a connection to the process above
+        self._systemd = ParentLink()
         os.environ.pop("NOTIFY_SOCKET", None)  # only this process reports to systemd
         self._had_terminal = sys.stderr.isatty()
         self._client_sockets: tuple[socket.socket, ...] = ()
@@ -148,7 +148,7 @@ class Machine:
         self._enrolling: list[Path] = []
         self._unlisted: list[Path] = []
         """Paths that were in use when a reload removed them from the list."""
-        self._apply_started = apply is None
+        self._is_apply_due = apply is not None
         self._notice = Notice(("starting", *self._wait_reasons_of_apply()), ())
         self._board.post(self._notice)
         self._first_ready_s: float | None = None  # when the first peer became ready
@@ -246,7 +246,7 @@ class Machine:
                 task.child.send_signal(signal.SIGHUP)
         for task in (*self._peers.values(), self._enrollment, self._apply_task):
             task.end_pause(at_once=True)
-        self._apply_started = self._apply is None
+        self._is_apply_due = self._apply is not None
         try:
             paths = self._run_job(self._reread, "reading the list of directories")
             unlisted = [path for path in (*self._running_paths(), *self._enrolling) if path not in paths]
@@ -261,12 +261,13 @@ class Machine:
 
     def _carry_out_plan(self) -> None:
         plan = self._plan
-        self._planner.publish()
+        self._planner.log_new_warnings()
+        self._planner.update_disk_files()
         if self._address is None or self._address.configured != plan.peer.advertised_host:
             identity, scans = self._planner.identity, list(filter(None, self._planner.scans.values()))
-            guessed = identity.advertise == plan.peer.advertise and not (
-                identity.listed or "advertise" in self._config.given
-            )
+            # The operator names the machine's address by listing it in `--join`, or with `--advertise`.
+            is_named = identity.listed or "advertise" in self._config.given
+            guessed = not is_named and identity.advertise == plan.peer.advertise
             self._address = AdvertisedAddress(plan.peer, scans, guessed=guessed)
         for disk in plan.disks:
             if disk.state == "member" and self._peers.setdefault(disk.path, Task()).may_start:
@@ -278,7 +279,7 @@ class Machine:
 
     def _start_peer(self, disk: DiskPlan) -> None:
         assert disk.peer is not None
-        options = self._with_present_address(disk.peer)
+        options = self._with_current_address(disk.peer)
         slot = min({*range(SLOTS)} - {self._launches[path].slot for path in self._running_paths()})
         self._resignations.pop(disk.path, None)
         self._launches[disk.path] = Launch(options, self._planner.scans[disk.path], slot)
@@ -300,15 +301,15 @@ class Machine:
             inherited.close()
         for disk in new_disks:
             disks.prepare(disk, self._plan)
-        parent = Supervisor({}, link=link)
+        parent = ParentLink({}, link=link)
 
         def report(text: str) -> None:
             log.info("%s", text)
-            parent.set_peer(lambda: [text])
+            parent.set_peer(waits_for=lambda: [text])
             parent.report()
 
-        options = [self._with_present_address(disk.peer) for disk in new_disks if disk.peer is not None]
-        members = list(map(self._with_present_address, _peers_in_state(self._plan, "member")))
+        options = [self._with_current_address(disk.peer) for disk in new_disks if disk.peer is not None]
+        members = list(map(self._with_current_address, _peers_in_state(self._plan, "member")))
         resolver.shortcut = partial(_shortcut, options[0], self._board)
         uvloop.run(
             enrollment.enroll(
@@ -323,10 +324,10 @@ class Machine:
 
     # --- changes of the machine's address
 
-    def _with_present_address(self, options: PeerConfig) -> PeerConfig:
+    def _with_current_address(self, options: PeerConfig) -> PeerConfig:
         assert self._address is not None
         uses_machine_address = options.advertise == self._address.configured
-        return readdressed(options, self._address.present) if uses_machine_address else options
+        return readdressed(options, self._address.current) if uses_machine_address else options
 
     def _follow_address(self) -> None:
         """Stop the peers that advertise an old address. They start again with the new one, and a certificate for it."""
@@ -337,12 +338,9 @@ class Machine:
         for path, peer in self._peers.items():
             child, options = peer.child, self._launches[path].options
             # Before its first report, the signal would kill a peer instead of stopping it cleanly.
-            if (
-                child
-                and child.reported
-                and "STOPPING" not in child.reported
-                and self._with_present_address(options) is not options
-            ):
+            if child is None or not child.reported or "STOPPING" in child.reported:
+                continue
+            if self._with_current_address(options).advertised_host != options.advertised_host:
                 child.send_signal(signal.SIGTERM)
 
     # --- reacting to the children
@@ -354,10 +352,13 @@ class Machine:
         for task in (*self._peers.values(), self._enrollment):
             self._needs_replan |= task.end_pause(at_once=False)
         serving = {child for child in self._children if child.reported.get("SERVING")}
-        self._needs_replan |= not serving <= self._serving  # a peer may have rejoined under a new id
+        if serving - self._serving:  # a peer may get a new member id while it starts, so scan its disk again
+            self._needs_replan = True
         self._serving = serving
         self._needs_replan |= self._planner.poll_unserved()
         self._advance_apply()
+        if self._ready_peers():
+            self._first_ready_s = self._first_ready_s or time.monotonic()
         self._publish_status()
         if self._running_paths():
             return None
@@ -406,7 +407,9 @@ class Machine:
         self._board.clear(slot)
         if child.code == EXIT_IO_ERROR and scan is not None:
             self._planner.failed[path] = scan
-        if child.code in (0, EXIT_IO_ERROR) and time.monotonic() - peer.started_s > TICK_S:
+        # A peer that ends at once always gets a pause. Otherwise it would restart in a tight loop.
+        ended_at_once = time.monotonic() - peer.started_s <= TICK_S
+        if child.code in (0, EXIT_IO_ERROR) and not ended_at_once:
             self._needs_replan = True  # no pause: the next plan decides whether it starts again
             return
         peer.pause()
@@ -429,13 +432,13 @@ class Machine:
         """Start the job for `--apply` once a peer is ready, and retry it after a failure."""
         task = self._apply_task
         if task.pop_ended_child() is not None and task.problem:
-            self._apply_started = False
+            self._is_apply_due = True
             task.pause()
             log.error("--apply: %s; it is tried again in %g s", task.problem, task.pause_s)
         task.end_pause(at_once=False)
         ready = self._ready_peers()
-        if (apply := self._apply) is not None and ready and not self._apply_started and task.may_start:
-            self._apply_started = True
+        if (apply := self._apply) is not None and ready and self._is_apply_due and task.may_start:
+            self._is_apply_due = False
             task.start(self._children.job(partial(apply, ready[0])))
 
     # --- reporting
@@ -456,18 +459,25 @@ class Machine:
         disk_notices = tuple(map(self._disk_notice, self._plan.disks))
         absent = tuple(disk.member for disk in self._plan.disks if disk.absent)
         default_name = default_machine_name(self._config, self._planner.identity)
-        machine = self._plan.peer.zone, default_name, bool(self._config.given.get("zone"))
-        ports = tuple(peer.peer_port for peer in _peers_in_state(self._plan, "member"))
-        notice = Notice(() if self._is_ready else tuple(wait_reasons), disk_notices, absent, machine, ports)
+        name, is_name_given = self._plan.peer.zone, bool(self._config.given.get("zone"))
+        notice = Notice(
+            waits=() if self._is_ready else tuple(wait_reasons),
+            disks=disk_notices,
+            absent=absent,
+            machine=(name, default_name, is_name_given),
+            ports=tuple(peer.peer_port for peer in _peers_in_state(self._plan, "member")),
+        )
         if notice != self._notice:
             self._board.post(notice)
             self._notice = notice
-        self._systemd.set_peer(lambda: wait_reasons, serving)
+        self._systemd.set_peer(waits_for=lambda: wait_reasons, serving=serving)
         self._systemd.report(ping=False)
 
     def _problems_to_alert(self) -> list[str]:
         """Return the problems of the disks, but only if no peer here or on another machine can send the alert."""
-        if self._running_paths() or self._board.others_alert[0]:
+        # The peers have set this byte while they still ran.
+        other_machines_alert = bool(self._board.others_alert[0])
+        if self._running_paths() or other_machines_alert:
             return []
         return [disk.message for disk in self._plan.disks if disk.state in DISK_CODES]
 
@@ -485,9 +495,8 @@ class Machine:
             for label, task in tasks.items()
             if task.child is not None and not task.is_ready
         ]
-        if not self._ready_peers():
+        if self._first_ready_s is None or not self._ready_peers():
             return starting or [disk.message for disk in self._plan.disks if disk.problem] or ["starting"]
-        self._first_ready_s = self._first_ready_s or time.monotonic()
         if self._is_ready:
             return []
         if (starting or self._needs_replan) and time.monotonic() < self._first_ready_s + LATE_S:
@@ -495,7 +504,7 @@ class Machine:
         return []
 
     def _wait_reasons_of_apply(self) -> list[str]:
-        if self._apply_started and self._apply_task.child is None:
+        if not self._is_apply_due and self._apply_task.child is None:
             return []
         # The container image's health check depends on this prefix.
         return [f"--apply: {self._apply_task.problem or 'not done yet'}"]
@@ -505,13 +514,15 @@ class Machine:
         if disk.state == "member" and task.child and self._has_resigned(disk.path):
             # Its process has not ended yet, so the plan does not know of the failure.
             hangs = bool(self._board.hangs[self._launches[disk.path].slot])
-            problem = _HANGS if hangs else _RESIGNED[False]
+            problem = _HANGS if hangs else _BECAME_READ_ONLY
             fault: DiskFault = {"broken": True, "hangs": hangs, "readable": not hangs}
             return DiskNotice(
                 str(disk.path), "failed", disk.member, problem, _RESIGNED_REMEDY, disk.hardware, fault=fault
             )
         if disk.state == "failed" and (hung := self._resignations.get(disk.path)) is not None:
-            disk = disk._replace(problem=_RESIGNED[hung], fault=disk.fault | {"readable": not hung})
+            disk = disk._replace(
+                problem=_HUNG if hung else _BECAME_READ_ONLY, fault=disk.fault | {"readable": not hung}
+            )
         problem = disk.problem or ("" if task.is_ready else task.problem)
         return DiskNotice(
             str(disk.path),
@@ -608,4 +619,4 @@ def _run_peer_in_child(
     resolver.shortcut = partial(_shortcut, options, shared.board)
     disks.prepare(disk, plan)
     logging.getLogger().handlers.clear()  # the peer sets up its own log, with a thread
-    run_peer(options, shared, Supervisor({"WATCHDOG_USEC": str(int(WATCHDOG_S * 1e6))}, link=link))
+    run_peer(options, shared, ParentLink({"WATCHDOG_USEC": str(int(WATCHDOG_S * 1e6))}, link=link))

@@ -76,18 +76,8 @@ class Triage:
                 self._check_member(path, scan, failed.get(path))
         self._exclude_split_brain()
         self._check_shared_disks()
-        is_new_machine = self._state_file is None and not check.previous.disks and not check.present
-        if is_new_machine:
-            self.may_bootstrap = not self.excluded  # DISK-3
-            self.mount_warning = self._find_mount_warning()
-        self._exclude_if_no_cluster()
-        if is_new_machine:
-            self._fatal += self._paths_in_state("not_mounted")
-        elif not self.served:
-            self._add_last_resort()
-        if not self.served and self._paths_in_state("waiting") == list(self.excluded):
-            self._fatal += self.excluded
-        if self._fatal and not check.running:
+        self._check_whole_machine()
+        if self._fatal and not check.running:  # running peers are never stopped for bad input
             self._raise_for(self._fatal[0])
 
     def _exclude(self, path: Path, exclusion: Exclusion) -> None:
@@ -145,9 +135,12 @@ class Triage:
     # --- members
 
     def _check_member(self, path: Path, scan: DiskScan, scan_before_error: DiskScan | None) -> None:
+        """Exclude a member whose peer is not running, if it must not be started."""
         has_failed = scan_before_error is not None and _is_same_disk_and_mount(scan, scan_before_error)
-        # After an I/O error, the disk is the likely cause of a refusal, so report the error instead.
-        if scan.in_use or (scan.refusal and (scan.approved or not has_failed)):
+        # A `refusal` blames the configuration, such as wrong permissions. But after an I/O error the disk is the likelier
+        # cause, unless the operator has vouched for it.
+        is_misconfigured = scan.refusal and (scan.approved or not has_failed)
+        if scan.in_use or is_misconfigured:
             self._refuse(path, exclusions.unusable(path, scan))
         elif scan.damage:
             self._exclude(path, exclusions.damaged(path, scan))
@@ -188,18 +181,16 @@ class Triage:
         return newest if current_keys and current_keys.isdisjoint(scan.key_digests) else None
 
     def _may_have_unique_writes(self, scan: DiskScan) -> bool:
-        """Whether a replaced disk may have writes that the others lack.
-
-        That takes an override: the operator has forced a new ring after a majority was lost. An override raises the ring's
-        generation, and is the only way to replace a ring's last member.
-        """
+        """Whether a replaced disk may have writes that the others lack. That is possible only after a forced ring."""
         ring = scan.known
-        if ring.members == {scan.member}:
+        if ring.members == {scan.member}:  # only a forced ring can have replaced a ring's last member
             return True
         other_rings = [self._check.scans[path].known for path in self._check.present]
         if any(other.generation != ring.generation for other in other_rings):
             return True
-        return bool(ring.generation) and any(ring.members.isdisjoint(other.members) for other in other_rings)
+        # Two sides that were both forced have the same generation, but no member in common.
+        was_forced = ring.generation > 0
+        return was_forced and any(ring.members.isdisjoint(other.members) for other in other_rings)
 
     def _exclude_split_brain(self) -> None:
         """If two disks remember rings without a common member, serve only one side (DISK-6).
@@ -214,13 +205,12 @@ class Triage:
         with_majority = {
             path for path, ring in rings.items() if 2 * len(ring.members & local_members) > len(ring.members)
         }
+        answering_clients = with_majority.intersection(running)
         # The ring that is answering clients wins, or else the newest one.
-        winner = rings[
-            max(rings, key=lambda path: (path in with_majority and path in running, rings[path].order))
-        ]
+        winner = rings[max(rings, key=lambda path: (path in answering_clients, rings[path].order))]
         for path, ring in rings.items():
             # Another ring is merely stale if it has no majority here, and no ring was ever forced.
-            may_diverge = path in with_majority or ring.generation or winner.generation
+            may_diverge = path in with_majority or ring.generation > 0 or winner.generation > 0
             if may_diverge and path not in running and ring.members.isdisjoint(winner.members):
                 self._exclude(path, exclusions.diverged(path, self._check.scans[path]))
 
@@ -291,7 +281,26 @@ class Triage:
 
     # --- the machine as a whole
 
+    def _check_whole_machine(self) -> None:
+        """Decide whether the machine may create a cluster, and whether it should exit rather than wait for its disks."""
+        check = self._check
+        is_new_machine = self._state_file is None and not check.previous.disks and not check.present
+        if is_new_machine:
+            self.may_bootstrap = not self.excluded  # an excluded path might hold an existing cluster (DISK-3)
+            self.mount_warning = self._find_mount_warning()
+        self._exclude_if_no_cluster()
+        if is_new_machine:
+            # It has no data to serve yet, so the operator should first mount all its disks.
+            self._fatal += self._paths_in_state("not_mounted")
+        elif not self.served:
+            self._add_advice_to_restore()
+        # A disk that is not mounted or has failed may come back. One that is "waiting" needs a decision by the operator.
+        all_need_operator = self._paths_in_state("waiting") == list(self.excluded)
+        if not self.served and all_need_operator:
+            self._fatal += self.excluded
+
     def _find_mount_warning(self) -> str:
+        # With `--trial`, the operator accepts directories that are not disks of their own.
         if self._machine.trial or any(scan.approved for scan in self.served.values()):
             return ""
         for path, scan in self.served.items():
@@ -306,9 +315,11 @@ class Triage:
         for path in (*self.served, *self._unconfirmed_replacements):
             self._exclude(path, exclusions.no_cluster_to_join(self._state_file))
 
-    def _add_last_resort(self) -> None:
+    def _add_advice_to_restore(self) -> None:
+        """Extend the remedies of a machine without a usable disk: say how to save its data, or restore a backup."""
         for path, exclusion in self.excluded.items():
-            if exclusion.state != "left" and path not in self._refused:
+            is_retired = exclusion.state == "left"
+            if not is_retired and path not in self._refused:
                 self.excluded[path] = exclusions.with_last_resort(exclusion)
 
     def _paths_in_state(self, state: exclusions.ExcludedState) -> list[Path]:

@@ -4,6 +4,8 @@ The types of these reports are in `peer.reports`. Start at `cluster`, then `memb
 
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
 members          a snapshot of what is known about all members at one moment
+nodes            the entry of each member in the list of nodes
+stopping         whether members can be stopped without harm
 poller           asks the members for their reports about themselves
 deltas           compresses a report against the previous one
 disks            the disks of machines under `atoll serve`, and their faults

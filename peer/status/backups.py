@@ -26,7 +26,7 @@ from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
 from peer.reports.records import BackupState, BackupSummary, Reason, Severity
 from peer.reports.report import Report
-from peer.status.health_texts import remedy
+from peer.status.health_texts import remedy as standard_remedy
 from peer.status.node_status import CAUTION, FINE, URGENT
 
 FAILURE_GRACE_S: Final = 60
@@ -38,7 +38,8 @@ FIRST_LATE_S: Final = 86_400
 AWAY_DAYS: Final = 14
 """How long a backup disk may be unplugged without a warning, while another one takes its place."""
 
-_ADD_COMMAND: Final = "`atoll backup add {name}"
+# In these texts, {name} is filled in later with the backup's name, and {machine} with the machine that has its folder.
+_ADD_COMMAND: Final = "atoll backup add {name}"
 _ADD_AGAIN: Final = "run `atoll backup remove {name}`, and add the backup again with the options that it had."
 _FULL_REMEDY: Final = (
     "Enlarge the store or its quota, and the backup resumes; delete none of its files. Or add a second, larger target:"
@@ -58,9 +59,9 @@ CAUSES: Final = {
     ),
     "tls": (
         "its target's certificate is not trusted",
-        f"Renew the target's certificate, or name its CA certificate: {_ADD_COMMAND} --to-ca-file FILE`.",
+        f"Renew the target's certificate, or name its CA certificate: `{_ADD_COMMAND} --to-ca-file FILE`.",
     ),
-    "keys": ("its target refuses the keys", f"Give valid keys: {_ADD_COMMAND} --to-credentials-file FILE`."),
+    "keys": ("its target refuses the keys", f"Give valid keys: `{_ADD_COMMAND} --to-credentials-file FILE`."),
     "forbidden": ("its target denies access", "Allow the backup to list, read and write at its target."),
     "no-bucket": ("its bucket is not there", f"Find out what became of it. If it is lost, create it again, {_ADD_AGAIN}"),
     "marker": (
@@ -69,7 +70,7 @@ CAUSES: Final = {
     ),
     "full": ("its target is full", _FULL_REMEDY),
     "slow": ("its target answers too slowly", "Check the target's load, and the network to it."),
-    "throttled": ("its target throttles it", f"Raise the target's limits, or set one: {_ADD_COMMAND} --limit RATE`."),
+    "throttled": ("its target throttles it", f"Raise the target's limits, or set one: `{_ADD_COMMAND} --limit RATE`."),
     "missing": ("its target loses files", "Check the target, then run `atoll backup check {name} --all`."),
     "damaged": ("its target returns wrong bytes", "Check the target, then run `atoll backup check {name} --all`."),
     "archived": (
@@ -100,7 +101,7 @@ _FOLDER_DESCRIPTIONS: Final = {
 """Replaces the descriptions in CAUSES if the target is a folder."""
 _LATE_REMEDY: Final = (
     "See in `atoll backup status {name}` what it waits for."
-    f" Speed up the link, or lift its limit: {_ADD_COMMAND} --limit none`."
+    f" Speed up the link, or lift its limit: `{_ADD_COMMAND} --limit none`."
 )
 _IF_REPLACED: Final = "you have replaced it with an empty one"
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
@@ -110,7 +111,7 @@ _NEWER: Final = (
 )
 _NEWER_REMEDY: Final = (
     "Stop any clone. If you have the newer disks, start from them. Otherwise bring back what you need with"
-    f" `atoll backup restore`, then run {_ADD_COMMAND} --confirm`; what the cluster lacks then counts as deleted."
+    f" `atoll backup restore`, then run `{_ADD_COMMAND} --confirm`; what the cluster lacks then counts as deleted."
 )
 
 
@@ -151,7 +152,8 @@ class BackupHealth:
             self.problem, self._cause = f"the ring has no peer of the machine {machine}", "machine-gone"
         elif not report["leads"] and self.behind_s > FAILURE_GRACE_S:
             where = f" of the machine {machine}" if machine else ""
-            self.problem, self._cause = f"no peer{where} is copying now", "machine" if machine else "peers"
+            self.problem = f"no peer{where} is copying now"
+            self._cause = "machine" if machine else "peers"
         # Too few peers, or an unreadable object, are blamed on the unwritable members if there are any.
         self._waits_for = unwritable if self._cause in ("peers", "key") else ""
         if self._waits_for:
@@ -160,12 +162,17 @@ class BackupHealth:
         self._faults = self._find_faults()
 
     def _without_claim_since_us(self) -> int:
-        """Since when there is no claim. An old backup loses its claim if its buckets, or the files at its target, change."""
+        """Return since when the backup has had no claim, as far as that is known.
+
+        A backup gets its claim by comparing the cluster with the target. It loses it if its buckets or the target's files
+        change, and then compares again.
+        """
         report = self.report
-        if not report["compared_us"] or not report["leads"]:
+        has_ever_compared = report["compared_us"] != 0
+        if not (has_ever_compared and report["leads"]):  # only the leader knows of a comparison under way
             return report["created_us"]
-        began_us = report["comparing"]["began_us"] if report["comparing"] else self.now_us
-        return min(began_us, report["failing_since_us"] or began_us)
+        comparison_began_us = report["comparing"]["began_us"] if report["comparing"] else self.now_us
+        return min(comparison_began_us, report["failing_since_us"] or comparison_began_us)
 
     def _seconds_since(self, then_us: int) -> float:
         return max(0, self.now_us - then_us) / SECOND_US
@@ -214,7 +221,7 @@ class BackupHealth:
         steps_remedy = advice(*self._failure_steps())["remedy"]
         if self._waits_for:
             return _Fault(self.problem, steps_remedy)
-        unknown_cause = "its target answers with an error", remedy("backup_failing")
+        unknown_cause = "its target answers with an error", standard_remedy("backup_failing")
         description, action = CAUSES.get(self._cause, unknown_cause)
         if self.report["machine"]:
             description = _FOLDER_DESCRIPTIONS.get(self._cause, description)
@@ -303,7 +310,7 @@ class BackupHealth:
     def remedy(self) -> str:
         remedies = [fault.remedy for fault in self._faults.values()]
         if self.same_disk:
-            remedies.append(remedy("backup_same_disk"))
+            remedies.append(standard_remedy("backup_same_disk"))
         remedies += [warning["remedy"] for warning in self._early_warnings()]
         return " ".join(dict.fromkeys(remedies))
 
@@ -311,7 +318,11 @@ class BackupHealth:
         warnings, code = self.alert_warnings(), "backup_same_disk"
         if self.same_disk:
             warnings.append(
-                {"code": code, "message": f"the backup {self.name} {_SAME_DISK}", "remedy": remedy(code)}
+                {
+                    "code": code,
+                    "message": f"the backup {self.name} {_SAME_DISK}",
+                    "remedy": standard_remedy(code),
+                }
             )
         return warnings + self._early_warnings()
 
@@ -331,7 +342,7 @@ class BackupHealth:
             {
                 "code": code,
                 "message": f"the backup {self.name} {description}",
-                "remedy": remedy(code).replace("NAME", self.name),
+                "remedy": standard_remedy(code).replace("NAME", self.name),
             }
             for code, description in descriptions.items()
         ]
@@ -449,7 +460,8 @@ def _report_priority(backup: BackupHealth) -> tuple[int, bool, int]:
     """Prefer the backup that was added last, then a leader's report. Of two leaders the less advanced counts, to be safe;
     of other peers, which repeat what was stored, the most advanced."""
     report = backup.report
-    return report["created_us"], report["leads"], report["complete_us"] * (-1 if report["leads"] else 1)
+    progress = -report["complete_us"] if report["leads"] else report["complete_us"]
+    return report["created_us"], report["leads"], progress
 
 
 def _format_age(seconds: float) -> str:

@@ -11,8 +11,7 @@ unavailable.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
-from itertools import chain
+from collections.abc import Callable
 from typing import cast
 
 from peer.base.times import iso_time
@@ -23,13 +22,14 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice, for_services
 from peer.reports.report import DiskReport, Report
-from peer.status import distances, node_status, precautions, restores
+from peer.status import distances, node_status, precautions, restores, stopping
 from peer.status.capacity import explain, room, shortage
-from peer.status.members import Snapshot, flags_of, in_order
+from peer.status.members import Snapshot, in_order
 from peer.status.node_status import LIVING
+from peer.status.nodes import list_nodes
 from peer.status.placement.ringview import RingView, epoch_of
 from peer.status.poller import ReportPoller
-from peer.status.reasons import hanging, is_refused, lacks_master, read_only
+from peer.status.reasons import hanging, lacks_master, read_only
 from peer.status.timeline import growth
 from peer.status.tolerance import coding, links
 from peer.status.tolerance.reach import cut_from
@@ -41,11 +41,10 @@ from peer.status.verdict.health import verdict
 from peer.status.verdict.keyless import Keyless
 from peer.status.verdict.losses import all_answer, losses
 from peer.status.verdict.redundancy import Redundancy
-from peer.status.verdict.rules import moves
 from ring.changes import staying
 from ring.epoch import Epoch
 from ring.eviction import sees_majority
-from ring.members import DRAINING, Member
+from ring.members import Member
 from ring.zones import Quorum
 
 PAUSE_FACTOR, MAX_PAUSE_S = 20, 30.0
@@ -178,11 +177,17 @@ class ClusterView:
             raise
 
     def _local_members(self, members: list[Member], disks: list[DiskReport]) -> tuple[Member, ...]:
-        """This peer, and the members on its machine's `disks`. One of another zone counts only while it runs here."""
-        me, states = self.find("self").id, {disk["member"]: disk["state"] for disk in disks}
-        zone = next(member.zone for member in members if member.id == me)
-        local = (member for member in members if member.id in (me, *states))
-        return tuple(member for member in local if member.zone == zone or states[member.id] == "member")
+        """Return this peer, and the members on its machine's `disks`."""
+        me = self.find("self").id
+        my_zone = next(member.zone for member in members if member.id == me)
+        listed = {disk["member"]: disk["state"] for disk in disks}
+        served_here = {id for id, state in listed.items() if state == "member"}
+        # A listed disk that is not served here and has another zone has been moved to another machine.
+        return tuple(
+            member
+            for member in members
+            if member.id in (me, *listed) and (member.zone == my_zone or member.id in served_here)
+        )
 
     def members_below(self, level: int) -> list[str]:
         """The members that are not known to support this format level, each as "name (reason)"."""
@@ -205,9 +210,9 @@ class ClusterView:
         await self.polls.refresh(force=True)
         snapshot, labels = self.snapshot(), []
         for member in in_order(snapshot.epoch.members):
-            info, view = snapshot.info(member.id), snapshot.views.get(member.id)
+            report, view = snapshot.info(member.id), snapshot.views.get(member.id)
             version = view.version if view is not None else self._version
-            is_capable = "backups" in info if info else version == self._version
+            is_capable = "backups" in report if report else version == self._version
             if not is_capable:
                 labels.append(f"{member.name} (version {version})")
         return labels
@@ -222,22 +227,22 @@ class ClusterView:
 
     def ready(self, *, for_reads: bool = False) -> tuple[bool, list[str]]:
         """Return whether this peer is ready to serve clients, and the reasons why not."""
-        reasons, info = self.inactive_reasons(), self._own_report()
+        reasons, report = self.inactive_reasons(), self._own_report()
         if (epoch := self._replica.epochs.current) is not None:
-            reasons += self._minority_reasons(epoch, cut_from(info))
-        if info.get("full") and not for_reads:
+            reasons += self._minority_reasons(epoch, behind_cut_links=cut_from(report))
+        if report.get("full") and not for_reads:
             reasons.append("the disk is below its free-space floor")
-        if read_only(info) and not for_reads:
+        if read_only(report) and not for_reads:
             reasons.append("the disk is read-only")
-        if info.get("healing", {}).get("recovering"):
+        if report.get("healing", {}).get("recovering"):
             reasons.append("merging the data of the other surviving peers")
-        if problem := lacks_master(info):
-            reasons.append(problem)
+        if missing_master_key := lacks_master(report):
+            reasons.append(missing_master_key)
         return not reasons, reasons
 
-    def _minority_reasons(self, epoch: Epoch, cut: set[str]) -> list[str]:
-        """Empty if this peer reaches a majority of the peers or of the machines. `cut`: members behind broken links."""
-        dead = {member.id for member in epoch.members if not self.is_living(member.id) or member.id in cut}
+    def _minority_reasons(self, epoch: Epoch, behind_cut_links: set[str]) -> list[str]:
+        """Return a reason, unless this peer reaches a majority of the peers or of the machines."""
+        dead = {m.id for m in epoch.members if not self.is_living(m.id) or m.id in behind_cut_links}
         reached = len(epoch.members) - len(dead)
         if 2 * reached > len(epoch.members) or sees_majority(epoch.members, dead):
             return []
@@ -276,29 +281,9 @@ class ClusterView:
         return self._next_verdict_s - time.monotonic()
 
     def safe_without(self, name: str) -> bool:
-        """Whether the member or machine `name` (see `find_all`) can be stopped now without harm.
-
-        Every other peer must still reach a majority and enough fragments of every partition (REACH-1); a single failed
-        probe or missed poll counts as a fault. The stop must also not make further partitions unwritable, or take away
-        the last valid certificate or master key.
-        """
-        stopped, snapshot = tuple(member.id for member in self.find_all(name)), self.snapshot()
-        stuck = snapshot.read_only | snapshot.full | snapshot.hanging
-
-        def unwritable_partitions(absent: Iterable[str]) -> int:
-            return self._partitions.count(snapshot, {*stuck, *absent})[0]["unavailable"]
-
-        if stuck:
-            # For each remaining peer, the members that it could not reach after the stop.
-            out_of_reach = snapshot.reach_after(0).views(stopped)
-            if max(map(unwritable_partitions, out_of_reach)) > unwritable_partitions(()):
-                return False
-        with_valid_tls = {
-            member.id for member in snapshot.answering if not is_refused(snapshot.info(member.id).get("tls"))
-        }
-        if with_valid_tls and with_valid_tls.issubset(stopped):
-            return False
-        return not Keyless(snapshot).needs(stopped) and self._can_spare(stopped, recoding=False)
+        """Whether the member or machine `name` (see `find_all`) can be stopped now without harm."""
+        stopped = tuple(member.id for member in self.find_all(name))
+        return stopping.is_safe(self.snapshot(), self._partitions, stopped)
 
     async def can_spare_me(self) -> bool:
         """Whether the cluster can do without this peer, whose database is damaged.
@@ -306,34 +291,28 @@ class ClusterView:
         Unlike `safe_without`, it does not wait for a change of the erasure code to end, which this peer may be blocking.
         """
         await self.polls.refresh()
-        return self._can_spare((self._replica.me,), recoding=True)
-
-    def _can_spare(self, stopped: tuple[str, ...], *, recoding: bool) -> bool:
-        snapshot = self.snapshot()
-        coded, silent = self._partitions.coded(snapshot), set(snapshot.silent) - snapshot.dead
-        return all(
-            self._partitions.count(snapshot, absent)[0]["unavailable"] == 0
-            and (coded is None or coded.safe_without(absent, recoding=recoding))
-            for absent in map(silent.union, snapshot.reach_after(0).views(stopped))
+        return stopping.keeps_data_available(
+            self.snapshot(), self._partitions, (self._replica.me,), even_while_recoding=True
         )
 
     def describe_tolerance_after(self, wanted: Epoch) -> str:
         """Describe which failures the cluster will survive once the ring is `wanted`.
 
-        Returns "" if there is no erasure code, and peers are grouped by machine neither now nor then.
+        Returns "" for a plain ring, which has no erasure code and does not group its peers by machine.
         """
-        snapshot, wanted = self.snapshot(), staying(wanted)
+        snapshot = self.snapshot()
+        wanted = staying(wanted)  # without the members that are leaving
         if cut := links.cut_links(snapshot):
             return f"Repair the network first: {cut[0]['message']}, so the change may stall, and requests may fail."
         if isinstance(snapshot.epoch, RealZonesEpoch):
             wanted = RealZonesEpoch.from_ring(wanted, snapshot.epoch.strays)
         zone_count = len({member.zone for member in wanted.members})
         by_machine = snapshot.by_machine or 1 < zone_count < len(wanted.members)
-        if wanted.seats is not None:
+        if wanted.seats is not None:  # it has an erasure code; `seats` says which member holds which fragment
             return coding.describe_planned_code(wanted, wanted.seats, snapshot.dead, by_machine)
-        return (
-            machines.describe_planned_ring(wanted, snapshot.dead, snapshot.disks.served) if by_machine else ""
-        )
+        if by_machine:
+            return machines.describe_planned_ring(wanted, snapshot.dead, snapshot.disks.served)
+        return ""
 
     # --- the documents of the API
 
@@ -362,7 +341,8 @@ class ClusterView:
         self, snapshot: Snapshot, me: Member, coded: coding.Coded | None, *, named: bool
     ) -> records.ClusterFacts:
         epoch, health = snapshot.epoch, self.verdict(snapshot)
-        redundancy = Redundancy(snapshot, coded, answers.removable(health["reasons"]))
+        can_remove_dead_members = answers.removable(health["reasons"])
+        redundancy = Redundancy(snapshot, coded, can_remove_dead_members)
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": self.time(),
@@ -387,21 +367,25 @@ class ClusterView:
         self, snapshot: Snapshot, nodes: list[records.Node], coded: coding.Coded | None
     ) -> records.Machines:
         """The machines, and how many of them may fail before reads or writes do."""
-        spread = self._partitions.spread(snapshot.epoch)
-        margin = snapshot.reach.margin(spread, snapshot.lacking_or_spreading)
-        spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
-        not_writing = snapshot.non_voting | snapshot.read_only | snapshot.full
+        placement = self._partitions.spread(snapshot.epoch)  # which machines own each partition
+        # A margin says how many machines may fail, in addition to the given members. For reads, those are the members
+        # that may lack data. Fragments can lower the margin, and so can a master key that only some machines have.
+        read_margin = snapshot.reach.margin(placement, snapshot.lacking_or_spreading)
+        if coded:
+            read_margin = coded.margin(read_margin)
+        may_fail = Keyless(snapshot).spare_machines(read_margin.machines)
+        write_margin = snapshot.reach.margin(placement, _down_or_read_only(snapshot) | snapshot.full)
         return {
-            "each": machines.machine_states(snapshot, spread, nodes, coded),
-            "tolerates": max(0, spare),
-            "tolerates_writing": snapshot.reach.margin(spread, not_writing).machines,
+            "each": machines.machine_states(snapshot, placement, nodes, coded),
+            "tolerates": max(0, may_fail),
+            "tolerates_writing": write_margin.machines,
         }
 
     def _free_space(
         self, snapshot: Snapshot, nodes: list[records.Node], refused: answers.Refused
     ) -> records.Room | None:
         """How much more the cluster can store, with a remedy if a disk is filling up; None if that is unknown."""
-        unusable = snapshot.non_voting | snapshot.read_only
+        unusable = _down_or_read_only(snapshot)
         free = room.of_cluster(snapshot.epoch, shortage.free_after_moves(snapshot), unusable)
         if not free:
             return None
@@ -423,34 +407,41 @@ class ClusterView:
         refused: answers.Refused,
     ) -> records.Cluster:
         """Complete the facts with the summary in plain words: a title, answers to the usual questions, and advice."""
-        limit = ""  # a caveat if fewer members may be lost permanently than may fail for a while
-        if not (coded or snapshot.is_mirror):
+        caveat = ""  # says if fewer members may be lost permanently than may fail for a while
+        if not (
+            coded or snapshot.is_mirror
+        ):  # a mirror is a cluster of two disks, each able to continue alone
             noun = "disk" if snapshot.by_machine else "peer"
-            limit = permanent_loss_remark(snapshot.epoch, snapshot.non_voting, facts["tolerates"], noun)
+            caveat = permanent_loss_remark(snapshot.epoch, snapshot.non_voting, facts["tolerates"], noun)
         cluster = answers.with_summary(
             facts,
             paused=bool(snapshot.paused_workers),
             hanging=hanging(snapshot.reports),
-            limit=limit,
+            limit=caveat,
             refused=refused,
         )
-        # Gossip is slow to declare a distant member dead. Its polls have a generous deadline, so its silence is significant.
+        # Gossip is slow to declare a distant member dead. But such a member gets much time to answer a poll, so if it is
+        # silent, it is probably down. Warn if the cluster would then be unavailable.
         overdue = set(filter(self._replica.preference.is_far, snapshot.silent)) - snapshot.dead
-        if overdue and self._partitions.count(snapshot, overdue, coded)[0]["unavailable"]:
-            cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
-        return answers.as_drill(cluster, snapshot.paused_workers) if snapshot.is_drill else cluster
+        if overdue:
+            counts, _ = self._partitions.count(snapshot, gone=overdue, coded=coded)
+            if counts["unavailable"]:
+                cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
+        if snapshot.is_drill:  # the cluster only rehearses a restore from a backup, and the summary says so
+            return answers.as_drill(cluster, snapshot.paused_workers)
+        return cluster
 
     def _refused_writes(self, snapshot: Snapshot) -> answers.Refused:
-        """Which writes fail because disks are full, read-only or hanging: none, those of chunks, of some partitions, or all.
+        """Return which writes fail because disks are full, read-only or hanging.
 
-        Metadata needs a majority of its owners. For a chunk, fallback peers may stand in for owners (SPREAD-1).
+        The result is "all", "partitions" (those to some partitions), "chunks" (those of large objects) or "none". Metadata
+        needs a majority of its owners. For a chunk, other members (fallbacks) may stand in for owners.
         """
         if not (stuck := snapshot.full | snapshot.read_only | snapshot.hanging):
             return "none"
-        refusing_metadata = [
-            id for id in stuck if id in snapshot.hanging or not snapshot.info(id).get("takes_rows")
-        ]
-        counts, _ = self._partitions.count(snapshot, refusing_metadata)
+        # A disk that is too full for chunks may still have space for metadata.
+        taking_metadata = {id for id in stuck if snapshot.info(id).get("takes_rows")} - snapshot.hanging
+        counts, _ = self._partitions.count(snapshot, gone=stuck - taking_metadata)
         if counts["unavailable"]:
             return "all" if counts["unavailable"] == counts["total"] else "partitions"
         table, unable = snapshot.epoch.table, stuck | snapshot.non_voting
@@ -508,14 +499,14 @@ class ClusterView:
         answering = {member.id for member in snapshot.answering}
         views: list[records.View] = []
         for member in members:
-            info: Report = snapshot.info(member.id) if member.id in answering else {}
+            report: Report = snapshot.info(member.id) if member.id in answering else {}
             views.append(
                 {
                     "id": member.id,
                     "name": member.name,
                     "answers": member.id in answering,
-                    "believes": info.get("believes"),
-                    "heard_s": info.get("heard_s"),
+                    "believes": report.get("believes"),
+                    "heard_s": report.get("heard_s"),
                 }
             )
         return opinions.with_opinion(
@@ -535,90 +526,29 @@ class ClusterView:
     async def node(self, name: str) -> records.NodeInFull:
         """One member (see `find`) with the details from its report. These are None if it does not answer within 2 s."""
         member = self.find(name)
-        info = await self.polls.ask_member(member.id) or {}
+        report = await self.polls.ask_member(member.id) or {}
         member = self.find(member.id)  # it may have left the ring during the call
         node = next(entry for entry in self._nodes(self.snapshot()) if entry["id"] == member.id)
         return {
             **node,
-            "process": info.get("process"),
-            "storage": info.get("storage"),
-            "requests": info.get("requests"),
-            "replication": info.get("replication"),
-            "buffers": info.get("buffers"),
-            "condition": info.get("condition"),
-            "network": info.get("network"),
-            "tls": info.get("tls"),
+            "process": report.get("process"),
+            "storage": report.get("storage"),
+            "requests": report.get("requests"),
+            "replication": report.get("replication"),
+            "buffers": report.get("buffers"),
+            "condition": report.get("condition"),
+            "network": report.get("network"),
+            "tls": report.get("tls"),
         }
 
     def _nodes(self, snapshot: Snapshot) -> list[records.Node]:
-        epoch = snapshot.epoch
-        total_partitions = sum(epoch.table.partitions_of(member.id) for member in epoch.members) or 1
-        total_weight = sum(member.weight for member in epoch.members)
-        is_moving = bool(moves(snapshot))
-        members = chain(*snapshot.machines.values()) if snapshot.by_machine else in_order(epoch.members)
-        free = room.free_bytes(epoch, snapshot.infos)
-        facts = (
-            self._node(snapshot, member, is_moving, total_partitions, total_weight, free.get(member.id))
-            for member in members
-        )
-        nodes = list(map(node_status.with_standing, facts))
-        for node in nodes:
-            if node["id"] in snapshot.rolled_back & snapshot.dead and not node_status.has_unusable_disk(node):
-                node["standing"]["word"] = "rolled back"
-            elif node["id"] in snapshot.silent and node["standing"]["word"] == node_status.CATCHING_UP:
-                node["standing"]["word"] = "not answering"
-        return nodes
+        boot = self._replica.identity.boot
+        return list_nodes(snapshot, self.used_bytes, own_boot=boot, own_version=self._version)
 
-    def _node(
-        self,
-        snapshot: Snapshot,
-        member: Member,
-        is_moving: bool,
-        total_partitions: int,
-        total_weight: int,
-        free: int | None,
-    ) -> records.NodeFacts:
-        """While data is moving anywhere, no member is shown as "drained"."""
-        is_me = member.id == self._replica.me
-        view = snapshot.views.get(member.id)
-        epoch = snapshot.epoch
-        partitions = epoch.table.partitions_of(member.id)
-        seats = epoch.seats.seats_of(member.id) if epoch.seats else 0
-        used = self.used_bytes(member.id)
-        node: records.NodeFacts = {
-            "id": member.id,
-            "name": member.name,
-            "self": is_me,
-            **snapshot.addresses(member),  # type: ignore[typeddict-item]
-            "zone": member.zone,
-            "state": snapshot.state(member.id),
-            "whole": member.id not in snapshot.lacking_copies,
-            "ring": ring_state(member, is_moving or partitions + seats > 0 or epoch.unsettled),
-            "incarnation": view.incarnation if view is not None else 0,
-            "boot": view.boot if view is not None else 0,
-            "last_heard_s": round(view.last_heard_s, 3) if view is not None else None,
-            "version": view.version if view is not None else None,
-            "epoch": list(view.epoch) if view is not None else None,
-            "flags": flags_of(view) if view is not None else [],
-            "capacity_bytes": member.weight,
-            "used_bytes": used,
-            "free_bytes": None if used is None else free,
-            "clock_skew_s": snapshot.skews.get(member.id),
-            "partitions": partitions,
-            "share": partitions / total_partitions,
-            "owned_fair": member.weight / total_weight,
-        }
-        if is_me:  # gossip may not know this peer yet, or may lag
-            node["boot"], node["version"] = self._replica.identity.boot, self._version
-            node["last_heard_s"], node["epoch"] = 0.0, [epoch.generation, epoch.number]
-        if epoch.seats is not None:  # with an erasure code, the share counts seats: duties to hold a fragment
-            total_seats = epoch.table.partitions * epoch.seats.code.width - epoch.seats.vacant
-            node["seats"], node["share"] = seats, seats / max(1, total_seats)
-        if member.id in snapshot.full:
-            node["flags"] = sorted({*node["flags"], "full"})
-        if disk := snapshot.disks.of_member.get(member.id):
-            node["disk"] = disk
-        return node
+
+def _down_or_read_only(snapshot: Snapshot) -> frozenset[str]:
+    """Members that store nothing now. The `non_voting` ones are dead, or otherwise do not count towards a majority."""
+    return snapshot.non_voting | snapshot.read_only
 
 
 def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
@@ -638,8 +568,3 @@ def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
         notes += precautions.missing_precaution_notes(snapshot)
     if notes:
         facts["notes"] = notes
-
-
-def ring_state(member: Member, needed: bool) -> records.RingState:
-    """A draining member is shown as "drained" once its data is no longer `needed`."""
-    return cast(records.RingState, member.state) if member.state != DRAINING or needed else "drained"

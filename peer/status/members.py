@@ -101,15 +101,21 @@ class Snapshot:
         if self.info(member).get("replication", {}).get("epoch_tag") != tag_of(self.epoch):
             return False
         coding = self.coding(member)
-        return self.epoch.seats is None if coding is None else coding["looked"]
+        if (
+            coding is None
+        ):  # it has nothing to scan, unless the epoch has an erasure code that it does not use yet
+            return self.epoch.seats is None
+        has_finished_scan = coding["looked"]
+        return has_finished_scan
 
     def may_have_misplaced(self, member: str) -> bool:
-        """An epoch is `unsettled` until no member has misplaced data (SEAT-5). After that only a current report counts."""
+        """Whether the member has reported misplaced data, or might have some that it has not found yet."""
         coding = self.coding(member)
-        if coding is not None and coding["misplaced"] and self.is_living(member):
-            return True
-        had_misplaced = bool(coding and coding["misplaced"])
-        return self.epoch.unsettled and (had_misplaced or not self.has_counted_misplaced(member))
+        has_reported_some = bool(coding and coding["misplaced"])
+        if self.epoch.unsettled:  # the cluster has not yet confirmed that all data matches the seats (SEAT-5)
+            return has_reported_some or not self.has_counted_misplaced(member)
+        # The cluster has confirmed that, and a dead member's report may be older than the confirmation.
+        return has_reported_some and self.is_living(member)
 
     def dial_address(self, member: str) -> tuple[str, int] | None:
         """The host and peer port at which this peer keeps calling a member that is not alive; None if unknown."""
@@ -258,19 +264,26 @@ class Snapshot:
 
     @cached_property
     def hints_dropped(self) -> bool:
-        """Whether some missed writes may be recorded nowhere, because hints (notes of such writes) were dropped after a
-        living member last compared its data with the others."""
+        """Whether some missed writes may be recorded nowhere.
+
+        That is so if hints were lost, and some living member has not compared its data with the others since then.
+        """
         healing = [self.healing(member.id) for member in self.living]
-        dropped_ago_s = [ago_s for info in healing if (ago_s := info.get("dropped_s")) is not None]
+        dropped_ago_s = [ago_s for report in healing if (ago_s := report.get("dropped_s")) is not None]
         if (seats := self.epoch.seats) is not None:
-            # A dead member without a seat may keep hints. They count as dropped when it was last contacted.
+            # The hints on a dead member are out of reach since it was last contacted. If it has a seat, its death counts
+            # as a fault of the data anyway. If not, only this check accounts for them.
             uptime_s = self.info(self.me).get("process", {}).get("uptime_s", 0.0)
             seatless = (self.views.get(member) for member in self.dead if not seats.seats_of(member))
             dropped_ago_s += [uptime_s if view is None else view.last_heard_s for view in seatless]
         if not dropped_ago_s:
             return False
-        compared_ago_s = [info.get("compared_s") for info in healing]
-        return any(ago_s is None or ago_s >= min(dropped_ago_s) for ago_s in compared_ago_s)
+        last_drop_ago_s = min(dropped_ago_s)
+        compared_ago_s = [report.get("compared_s") for report in healing]  # None if it never has
+        have_all_compared_since = all(
+            ago_s is not None and ago_s < last_drop_ago_s for ago_s in compared_ago_s
+        )
+        return not have_all_compared_since
 
     # --- who reaches whom
 
@@ -298,13 +311,14 @@ class Snapshot:
 
     @cached_property
     def with_misplaced(self) -> frozenset[str]:
-        """Members that may hold misplaced fragments.
-
-        If only one of them is down, it is left out: a chunk has at least two fragments, so either a living member has a
-        misplaced one too, or the members with the seats already know of the chunk.
-        """
+        """Members that may hold misplaced fragments."""
         holders = frozenset(filter(self.may_have_misplaced, (member.id for member in self.epoch.everybody)))
-        return holders if len(holders & self.non_voting) > 1 else holders - self.non_voting
+        down = holders & self.non_voting
+        if len(down) > 1:
+            return holders
+        # A single member that is down can be ignored, because each of its chunks has a fragment on another member, too.
+        # If that fragment is misplaced, its holder is counted. If it is not, the members with the seats know the chunk.
+        return holders - down
 
     @cached_property
     def lacking_fragments(self) -> frozenset[str]:
@@ -353,7 +367,7 @@ class Snapshot:
             for member in self.answering
             if self.info(member.id).get("mirrors") and member.id not in self.non_voting
         ]
-        return len(independent) == len(self.epoch.members) == 2 and self.epoch.kind == "final"
+        return len(independent) == len(self.epoch.members) == 2 and not self._is_ring_changing
 
     def describe(self, ids: Collection[str]) -> str:
         return names(self.display_names(ids))
@@ -380,6 +394,10 @@ class Snapshot:
 
     # --- all of them
 
+    @property
+    def _is_ring_changing(self) -> bool:
+        return self.epoch.kind != "final"
+
     @cached_property
     def is_drill(self) -> bool:
         """Whether this cluster was set up only to rehearse a restore from a backup."""
@@ -400,7 +418,7 @@ class Snapshot:
         """The format level to which `atoll ring upgrade` can raise the ring, because all members read it. None if there is
         no higher one, or while the ring is being changed."""
         level = min(READS, *(self.readable_level(member.id) for member in self.epoch.members))
-        return level if level > self.epoch.format_level and self.epoch.kind == "final" else None
+        return level if level > self.epoch.format_level and not self._is_ring_changing else None
 
     @cached_property
     def skews(self) -> dict[str, float]:

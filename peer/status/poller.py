@@ -74,7 +74,8 @@ class ReportPoller:
 
         def pass_on(answer: Answer[InfoOk]) -> None:
             if isinstance(answer, Refusal):  # the refusal must name the member that was asked about
-                answer = refusal_in((*answer[:2], message.about))
+                status_and_code = answer[:2]
+                answer = refusal_in((*status_and_code, message.about))
             reply(InfoOk(answer.report, message.about) if isinstance(answer, InfoOk) else answer)
 
         if message.watcher:
@@ -156,7 +157,8 @@ class ReportPoller:
             return {}
 
         def send(member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-            self._send_patiently(relays[member], Info(0, member), deadline_s, done)
+            """Ignore `message`, and ask the member's relay about it."""
+            self._send_patiently(relays[member], Info(0, about=member), deadline_s, done)
 
         poll = Poll(self._replica.env, send, Info(0), list(relays), DEADLINE_S)
         await poll.run()

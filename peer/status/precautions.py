@@ -10,8 +10,11 @@ from peer.status.members import Snapshot
 
 
 def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
-    """Throwaway clusters get no notes: a drill (a test restore), or separate peers on one machine, as under `atoll dev`."""
-    if snapshot.is_drill or (not snapshot.by_machine and len(snapshot.machines) == 1):
+    """Return a note if there is no backup, and one if some machine sends no alerts. Test clusters get neither."""
+    # Peers are grouped `by_machine` under `atoll serve`. A single machine without that is a test, as with `atoll dev`.
+    is_dev_cluster = len(snapshot.machines) == 1 and not snapshot.by_machine
+    is_restore_rehearsal = snapshot.is_drill
+    if is_dev_cluster or is_restore_rehearsal:
         return []
     notes: list[Reason] = []
     if not snapshot.backups:
@@ -27,7 +30,7 @@ def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
         )
         message = (
             f"{with_verb(without_alerts, 'sends', 'send')} no alerts, so a fault may go unnoticed."
-            f" Restart {'them, one at a time,' if without_alerts[1:] else 'it'} with {option}."
+            f" Restart {'them, one at a time,' if len(without_alerts) > 1 else 'it'} with {option}."
         )
         notes.append({"code": "no_alert", "message": message})
     return notes
@@ -45,7 +48,8 @@ def alert_summary(snapshot: Snapshot) -> AlertSummary | None:
     ]
     if not states:
         return None
-    sent_us = max(state["told"][0] for _, state in states)  # "told" is the last message, [0] its time
+    last_messages = [state["told"] for _, state in states]
+    sent_us = max(time_us for time_us, *_ in last_messages)
     return {
         "receivers": len({receiver for receiver, _ in states}),
         "failing": len({receiver for receiver, state in states if state["failures"]}),

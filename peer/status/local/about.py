@@ -35,24 +35,23 @@ from peer.status.verdict.service import UPLOAD_POOL
 
 def about(sources: Sources) -> Report:
     """Raises Unavailable before this peer is in a ring."""
-    full = sources.files.full  # read first, because it measures the free space that `stats` shows
-    files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
+    why_full = sources.files.full  # read first, because it measures the free space that `stats` shows
+    chunk_stats, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     pending, suspected_or_dead = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     disks = sources.board.notice().disks if sources.board is not None else ()
-    database_bytes, database_path = (
-        rows.used_bytes,
-        sources.directory.rows_apart,
-    )  # None unless on another disk
+    database_bytes = rows.used_bytes
+    # This path is None unless the database is on another disk than the chunks.
+    database_path = sources.directory.rows_apart
     return {
         **watched(sources),
         **_machine(sources),
         **counters(sources),
         "storage": {
-            **files,
+            **chunk_stats,
             **rows.stats,
             "sequence": rows.sequence,
-            "room_bytes": files["room_bytes"] + database_bytes,
+            "room_bytes": chunk_stats["room_bytes"] + database_bytes,  # used space plus usable free space
             "capacity_bytes": sources.capacity_bytes,
         },
         "traffic": requests.traffic(),
@@ -101,11 +100,11 @@ def about(sources: Sources) -> Report:
         "failing": FAILURES.latest(),
         "growth": running.growth(),
         "space": space_report(sources, suspected_or_dead),
-        "used_bytes": files.get("live_bytes", 0) + database_bytes,
+        "used_bytes": chunk_stats.get("live_bytes", 0) + database_bytes,
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),
         "rows_apart": None if database_path is None else (file_system(database_path), str(database_path)),
-        "full": full_disk(full, rows.roomy, rows.stranded_bytes),
+        "full": full_disk(why_full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
         "start_problem": start_problem(),
@@ -134,10 +133,13 @@ def watched(sources: Sources) -> Report:
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     if running.upload_turns is not None:
         pools.append(running.upload_turns.as_pool(UPLOAD_POOL))
+    lasting_errors = running.service.look(
+        time.monotonic(), failed=requests.answered(500), refused=requests.answered(503), pools=pools
+    )
+    database_disk = sources.vitals.rows
+    database_has_own_disk = bool(database_disk.place)
     return {
-        "service": running.service.look(
-            time.monotonic(), requests.answered(500), requests.answered(503), pools
-        ),
+        "service": lasting_errors,
         "replication": {
             **replica.registers.counts,
             **replica.scans.counts,
@@ -151,7 +153,7 @@ def watched(sources: Sources) -> Report:
         },
         "healing": healing.info(),
         "condition": sources.vitals.info(),
-        "rows_read_only": bool(sources.vitals.rows.place and sources.vitals.rows.read_only),
+        "rows_read_only": database_has_own_disk and bool(database_disk.read_only),
         "tls": _certificate(sources),
     }
 

@@ -26,7 +26,7 @@ log = logging.getLogger("peer.status.looplag")
 
 BEAT_S = 0.5
 LATE_S = 1.0
-TOLD_FOR_S = 10.0
+SHOWN_FOR_S = 10.0
 """Status shows a standstill for this long after its end, because a loop that was blocked once is often blocked again."""
 STACK_DEPTH = 12
 
@@ -49,8 +49,9 @@ class LoopLag:
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         self.on_standstill = on_standstill
-        self.count = self.stops = 0  # all standstills, and those of the whole process
-        self.late = Durations(LAG_S)
+        self.count = 0  # of all standstills
+        self.stops = 0  # of the standstills in which the whole process was stopped
+        self.late = Durations(LAG_S)  # a histogram of the delays of all beats; LAG_S has its bucket limits
         self.longest_s = 0.0
         self._now = now
         self._last: Standstill | None = None
@@ -66,7 +67,7 @@ class LoopLag:
         self._loop_thread, self._stop_event = threading.get_ident(), threading.Event()
         self._beat_s = self._checked_s = self._now()
         threading.Thread(target=self._watch, args=(self._stop_event,), name="loop-lag", daemon=True).start()
-        self._beat(loop)
+        self._beat_repeatedly(loop)
 
     def stop(self) -> None:
         """Does not wait for the watching thread to exit."""
@@ -76,7 +77,7 @@ class LoopLag:
 
     def recent(self) -> Standstill | None:
         last = self._last
-        return last if last is not None and self._now() - last.ended_s < TOLD_FOR_S else None
+        return last if last is not None and self._now() - last.ended_s < SHOWN_FOR_S else None
 
     def info(self) -> records.Standstill | None:
         """The result of `recent`, for other peers."""
@@ -91,8 +92,8 @@ class LoopLag:
 
     # --- on the loop
 
-    def _beat(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._timer = loop.call_later(until_tick_s(loop.time(), BEAT_S), self._beat, loop)
+    def _beat_repeatedly(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._timer = loop.call_later(until_tick_s(loop.time(), BEAT_S), self._beat_repeatedly, loop)
         self.beat()
 
     def beat(self) -> None:
@@ -100,18 +101,25 @@ class LoopLag:
         `on_standstill`. Called on the loop every BEAT_S."""
         now = self._now()
         late_s = now - self._beat_s - BEAT_S
-        thread_delay_s = max(self._thread_delay_s, now - self._checked_s - BEAT_S)
+        # After the process was stopped, the loop may wake before the thread has noted its own delay.
+        thread_delay_s = self._longest_thread_delay_s(now)
         self._beat_s, self._thread_delay_s, self._has_logged_stack = now, 0.0, False
         self.late.observe(max(0.0, late_s))
         if late_s < LATE_S:
             return
-        standstill = self._last = Standstill(late_s, now, thread_delay_s > late_s / 2)
+        standstill = self._last = Standstill(
+            lasted_s=late_s, ended_s=now, stopped=_was_process_stopped(late_s, thread_delay_s)
+        )
         self.count += 1
-        self.stops += standstill.stopped
+        if standstill.stopped:
+            self.stops += 1
         self.longest_s = max(self.longest_s, late_s)
         cause = "this process was stopped" if standstill.stopped else "the event loop was blocked"
         log.warning("%s for %.1f s", cause, late_s)
         self.on_standstill(standstill)
+
+    def _longest_thread_delay_s(self, now: float) -> float:
+        return max(self._thread_delay_s, now - self._checked_s - BEAT_S)
 
     # --- in the thread
 
@@ -127,13 +135,24 @@ class LoopLag:
         stopped. Returns whether it has logged. The watching thread calls this every BEAT_S. It also records that
         thread's delay, for `beat`."""
         now = self._now()
-        self._thread_delay_s = max(self._thread_delay_s, now - self._checked_s - BEAT_S)
+        self._thread_delay_s = self._longest_thread_delay_s(now)
         self._checked_s = now
         overdue_s = now - self._beat_s - BEAT_S
-        if self._has_logged_stack or overdue_s < LATE_S or self._thread_delay_s > overdue_s / 2:
+        if (
+            self._has_logged_stack
+            or overdue_s < LATE_S
+            or _was_process_stopped(overdue_s, self._thread_delay_s)
+        ):
             return False
         self._has_logged_stack = True
         frame = sys._current_frames().get(self._loop_thread)
         stack = "".join(traceback.format_stack(frame, STACK_DEPTH)) if frame is not None else "  ?\n"
         log.warning("the event loop has been blocked for %.1f s, here:\n%s", overdue_s, stack.rstrip())
         return True
+
+
+def _was_process_stopped(loop_delay_s: float, thread_delay_s: float) -> bool:
+    return thread_delay_s > loop_delay_s / 2
+
+
+TOLD_FOR_S = SHOWN_FOR_S  # the name in earlier releases

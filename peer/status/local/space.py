@@ -62,21 +62,23 @@ def content(sums: Sums, me: str, not_alive: Collection[str], now_us: int) -> Con
     def is_first_living_owner(owners: tuple[str, ...]) -> bool:
         return next((owner for owner in owners if owner not in not_alive), None) == me
 
-    # Uploads are summed by the day on which they began. The days of stale ones are unknown, so the recent days are
-    # subtracted from the total. These include tomorrow, because another peer's clock may be ahead.
+    # Each day on which uploads began has a label. The labels of old days cannot be listed, so the stale uploads are found
+    # by subtracting the recent days from the total. Tomorrow counts as recent, because another peer's clock may be ahead.
     days = [weights.day_label(max(0, now_us - ago * DAY_US)) for ago in range(-1, STALE_DAYS + 1)]
     labels = [weights.ALL_HEADS, weights.ALL_KEPT, weights.ALL_HISTORY, weights.ALL_SAVED, weights.ALL_INLINE]
-    heads, kept, history, saved, inline, uploads, *recent = sums.of(
-        [*labels, weights.ALL_UPLOADS, *days], is_first_living_owner
-    )
+    totals = sums.of([*labels, weights.ALL_UPLOADS, *days], is_first_living_owner)
+    *objects, (upload_bytes, upload_count) = totals[: -len(days)]
+    recent_uploads = totals[-len(days) :]
+    # A bucket's history holds the old versions of its objects, and some of the current ones.
+    current_outside_history, current_in_history, history, saved, inline = (size for size, _ in objects)
     return {
-        "current": heads[0] + kept[0],  # `kept`: current versions that the history also holds
-        "old": max(0, history[0] - kept[0]),
-        "unfinished": uploads[0],
-        "saved": saved[0],
-        "inline": inline[0],
-        "stale": uploads[0] - sum(size for size, _ in recent),
-        "stale_uploads": uploads[1] - sum(count for _, count in recent),
+        "current": current_outside_history + current_in_history,
+        "old": max(0, history - current_in_history),
+        "unfinished": upload_bytes,
+        "saved": saved,  # by compression
+        "inline": inline,  # small objects, which are stored in the database
+        "stale": upload_bytes - sum(size for size, _ in recent_uploads),
+        "stale_uploads": upload_count - sum(count for _, count in recent_uploads),
     }
 
 

@@ -48,13 +48,13 @@ class Box:
 
     def start(self, config: PeerConfig, had: str = "", guessed: bool = False, vpn: str = "") -> str:
         self._address = AdvertisedAddress(config, [DiskScan(own_address=had, own_vpn=vpn)], guessed=guessed)
-        return self._address.present
+        return self._address.current
 
     def given(self, interfaces: dict[str, str], looks: int = 3) -> str:
         self.interfaces = interfaces
         for _ in range(looks):
             self._address.poll(next(self._clock), self.listening)
-        return self._address.present
+        return self._address.current
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from peer.status.local.looplag import BEAT_S, LATE_S, TOLD_FOR_S, LoopLag, Standstill
+from peer.status.local.looplag import BEAT_S, LATE_S, SHOWN_FOR_S, LoopLag, Standstill
 
 
 class Bench:
@@ -43,7 +43,7 @@ def test_a_lag_below_the_threshold_is_not_reported() -> None:
 
 
 def test_a_blocked_loop_is_logged_once_and_reported_for_a_while(caplog: pytest.LogCaptureFixture) -> None:
-    """Goal: while the loop is blocked the thread logs once where. Afterwards the duration is reported for TOLD_FOR_S."""
+    """Goal: while the loop is blocked the thread logs once where. Afterwards the duration is reported for SHOWN_FOR_S."""
     bench = Bench()
     bench.run(5)
     with caplog.at_level(logging.WARNING):
@@ -57,7 +57,7 @@ def test_a_blocked_loop_is_logged_once_and_reported_for_a_while(caplog: pytest.L
     assert [(one.lasted_s, one.stopped) for one in bench.seen] == [(pytest.approx(3.0), False)]
     bench.run(4)
     assert bench.lag.info() == {"lasted_s": 3.0, "ago_s": 4.0, "stopped": False}
-    bench.run(TOLD_FOR_S)
+    bench.run(SHOWN_FOR_S)
     assert bench.lag.info() is None and bench.lag.count == 1 and bench.lag.longest_s == pytest.approx(3.0)
 
 
