@@ -3,6 +3,9 @@
 All three commands begin by printing where the backup is stored (its target) and how far it is complete. That comes from its
 **claims**, the cluster's statements that the backup is complete up to a time. While they work, they collect **caveats**
 (reasons why the backup may lack something) and faults (files that it has lost or cannot read). Either makes the exit code 7.
+
+Two options name a time. `--at` (`at_us`) selects the state of the cluster to read. `--target-at` (`target_at_us`) reads the
+backup's own files as they were then, from an S3 bucket with versioning, in case somebody has damaged them since.
 """
 
 from __future__ import annotations
@@ -27,22 +30,26 @@ MAX_BUCKETS_SHOWN = 20
 
 class BaseCommand:
     _undeletes = False
+    """`restore --undelete` sets this. It needs the files of earlier states, too, so their loss is reported."""
 
     def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
         """Open the backup with the private keys in `identities`, and describe it. Without `at`, the newest state is read."""
         self._source = source
         self._marks = source.open(identities)
+        """Facts about the backup itself, such as its encryption, and the time before which old states were pruned."""
         at_us = None if at is None else datetime_to_us(at)
-        self._claims = source.claims(at_us)
-        self._last_claim_us = self._claims.last_us if self._claims else 0
-        self._plan = RestorePlan(
-            source, at_us, self._claims, datetime_to_us(datetime.fromisoformat(self._marks.marker.created))
-        )
+        stored_claims = source.claims(at_us)
+        self._last_claim_us = stored_claims.last_us if stored_claims else 0
+        """The highest date of any claim, even if a wrong clock has put it in the future."""
+        created_us = datetime_to_us(datetime.fromisoformat(self._marks.marker.created))
+        self._plan = RestorePlan(source, at_us, stored_claims, created_us)
         # What the user is told about completeness must not rest on a claim that is dated in the future.
-        latest, self._future_claim_us = source.latest_claim()
-        if self._claims and latest:
-            claim = latest if at_us is None else self._claims.selected
-            self._claims = self._claims._replace(last_us=latest.time_us, selected=claim)
+        last_past_claim, self._future_claim_us = source.latest_claim()
+        self._claims = stored_claims
+        """The times of the first and the last claim, and as `selected` the claim that applies at the requested time."""
+        if stored_claims and last_past_claim:
+            selected = last_past_claim if at_us is None else stored_claims.selected
+            self._claims = stored_claims._replace(last_us=last_past_claim.time_us, selected=selected)
         print_notes(self._header_lines())
         if at_us is not None and self._claims and at_us < self._claims.first_us:
             print_notes(f"warning: {caveat_text(caveat)}" for caveat in source.caveats)
@@ -51,8 +58,9 @@ class BaseCommand:
                 f"the earliest state is {at_option(self._earliest_us)}"
             )
         self._caveats = [*source.caveats, *time_caveats(at_us, self._claims, self._marks.pruned_us)]
-        # At its exact time, the backup has every key as it was just then, so an interruption does not matter.
-        if at_us is not None and at_us != self._plan.cover.exact_us:
+        # The backup names the last time for which it is a consistent snapshot. An interruption cannot affect that state.
+        consistent_us = self._plan.cover.exact_us
+        if at_us is not None and at_us != consistent_us:
             self._check_interruption(at_us)
         self._faults: list[str] = []
         self._lost_count = 0
@@ -60,20 +68,30 @@ class BaseCommand:
     @property
     def _earliest_us(self) -> int:
         """The earliest time that --at can name."""
-        return max(self._claims.first_us, self._marks.pruned_us) if self._claims else self._plan.covered_us
+        if self._claims is None:
+            return self._plan.covered_us  # never complete; this usually is when the backup was set up
+        return max(self._claims.first_us, self._marks.pruned_us)
 
     def _check_interruption(self, at_us: int) -> None:
+        """Add a caveat if the backup was interrupted or behind at that time."""
         if period := self._source.interruption_at(at_us):
             caveat = Caveat(CaveatKind.INTERRUPTED, period)
             if caveat not in self._caveats:
                 self._caveats.append(caveat)
 
     def prepare(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
-        """Fill the plan and print its amounts. `named` and `into` are (bucket, folder or key). Without `named`, the plan
-        includes everything."""
+        """Fill the plan and print its amounts.
+
+        `named` is what to read, and `into` is where to restore it. Each is a pair of a bucket and a path in it, which is a
+        folder, a key or empty. Without `named`, the plan includes everything."""
         self._plan.tenant = tenant
-        if named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
-            self._caveats = [caveat for caveat in self._caveats if caveat.kind is not CaveatKind.INTERRUPTED]
+        if named:
+            bucket, _ = named
+            # A single bucket can be a consistent snapshot at another time than the backup as a whole.
+            if self._plan.at_us == self._plan.cover.exact_for(bucket):
+                self._caveats = [
+                    caveat for caveat in self._caveats if caveat.kind is not CaveatKind.INTERRUPTED
+                ]
         self._check_lost_files(named)
         with Steps("counted") as steps:
             if named is None:
@@ -90,6 +108,7 @@ class BaseCommand:
                     if not self._lost_count:
                         print_notes(self._warnings())
                         raise
+                    # The name may be missing only because the target has lost its files, so this is a fault.
                     self._faults.append(f"by what is left at the target, {error}")
         if self._claims is not None:
             self._caveats += uncopied_bucket_caveats(
@@ -100,6 +119,7 @@ class BaseCommand:
     def _add_named(
         self, named: tuple[str, str], into: tuple[str, str] | None, on_progress: Callable[[], None]
     ) -> None:
+        """The restore command overrides this for --undelete."""
         self._plan.add_named(*named, into, on_progress)
 
     def _check_lost_files(self, named: tuple[str, str] | None) -> None:
@@ -169,6 +189,7 @@ class BaseCommand:
             accounts = count_text(plan.account_count, "record")
             yield f"in all: {count_text(len(plan.parts), 'bucket')}, {amount_text(total)}; {accounts} of accounts"
         if plan.deleted_buckets:
+            # A restore of such a bucket by its name fails with a message that gives the last --at at which it existed.
             yield f"deleted, and so not restored: {join_names(plan.deleted_buckets)}; name one to learn the --at that has it"
 
     def _deletion_lines(self, part: Part) -> Iterator[str]:

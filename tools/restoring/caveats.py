@@ -4,7 +4,7 @@ Every caveat is printed as a warning, with the text that `wording` has for its k
 success), unless it is among the `notes` of a `choice.Verdict`.
 
 Most checks rest on **claims**. A claim is a cluster's statement, stored in the backup, that the backup is complete up to a
-time.
+time. In a `ClaimHistory`, the `selected` claim is the last one up to the requested time.
 """
 
 from __future__ import annotations
@@ -22,37 +22,37 @@ class CaveatKind(Enum):
     NEVER_COMPLETE = auto()  # its first copy never finished
     PRUNED = auto()  # the time is older than the backup's retention
     AFTER_LAST_CLAIM = auto()
-    LONG_AFTER_CLAIM = auto()
-    INTERRUPTED = auto()
+    LONG_AFTER_CLAIM = auto()  # the time is days after the claim before it, so the backup was not running
+    INTERRUPTED = auto()  # the time is in a period that the backup itself marks as interrupted
     NOT_COPIED = auto()  # it did not copy these buckets at that time
     LEFT_OUT = auto()  # it omits these things by design, as an unencrypted backup omits secrets
 
-    # The recovery kit names another backup than the one that is read.
+    # The recovery kit (the file that lists a cluster's backups) names a further backup. "It" is that other backup.
     OTHER_IN_FUTURE = auto()  # its date is in the future, so it may be the newer one
     OTHER_WRITER = auto()  # a different cluster wrote it
-    OTHER_HAS_MORE = auto()  # it has newer files in the requested bucket
-    OTHER_HAS_FILES = auto()  # the same for a full restore, in the named buckets
+    OTHER_HAS_REQUESTED_FILES = auto()  # it has newer files in the one bucket that is requested
+    OTHER_HAS_FILES_IN_BUCKETS = auto()  # in a full restore, it has newer files in the named buckets
     OTHER_HAS_SETTINGS = auto()
     OTHER_HAS_ACCOUNTS = auto()
     OTHER_HAS_REVOKED = auto()  # it may show revocations after --at
     OTHER_NOT_COMPARED = auto()  # it differs, and has too many files to compare them all
-    OTHER_UNREADABLE = auto()
-    OTHER_UNKNOWN = auto()  # it is unreadable, and the one that is read does not copy all that is requested
+    OTHER_UNREADABLE = auto()  # it cannot be read, but the backup in use copies all that is requested
+    OTHER_UNKNOWN = auto()  # it cannot be read, so it is unknown whether it has what the backup in use omits
     OTHERS_UNNAMED = auto()  # there may be backups that this kit does not name
 
     # --undelete left deleted files out.
-    OTHER_DELETIONS = auto()  # the user may have meant files that were deleted at another time
+    DELETIONS_LEFT_OUT = auto()  # the user may have meant files that were deleted at another time
     LATE_DELETIONS = auto()  # deletions reached the backup during the restore
     NAME_IN_USE = auto()  # the requested key has another object now
 
     # The cluster that is restored into knows that the backup is out of date.
-    ROLLED_BACK = auto()
-    NOT_CURRENT = auto()
-    NOT_WRITTEN = auto()  # it now writes a newer backup elsewhere
+    ROLLED_BACK = auto()  # the backup lacks a claim that this cluster has written
+    NOT_CURRENT = auto()  # the backup is still copying, late or failing
+    SUPERSEDED = auto()  # this cluster now writes a newer backup elsewhere
 
     # The backup was still catching up when its cluster was lost (BACKUP-7).
     INEXACT = auto()  # its newest state mixes files of different times
-    NEVER_EXACT = auto()  # so do all its earlier states, as far as is known
+    NEVER_EXACT = auto()  # the same, and no earlier state is known to be consistent either
     DATED_IN_FUTURE = auto()
     OUTRUN = auto()  # files kept changing faster than they were copied
     WRITTEN_DURING_RESTORE = auto()
@@ -97,18 +97,22 @@ def time_caveats(at_us: int | None, claims: ClaimHistory | None, pruned_us: int)
 
 
 def pruned_deletion_caveats(first_us: int, pruned_us: int) -> list[Caveat]:
-    """Check whether pruning may have removed the beginning of a group of deletions that appears to start at `first_us`."""
+    """Check whether pruning may have removed the beginning of a burst of deletions that appears to start at `first_us`.
+
+    Deletions in adjacent calendar minutes belong to one burst, so they can be up to two minutes apart."""
     return [Caveat(CaveatKind.PRUNED, [pruned_us])] if first_us - 2 * MINUTE_US < pruned_us else []
 
 
 def uncopied_bucket_caveats(claim: BackupClaim, buckets: Iterable[str]) -> list[Caveat]:
-    """Name those of `buckets` that the claim does not include. The backup's files of them are from another time."""
-    names = [
-        name
-        for name in buckets
-        if (claim.buckets and name not in claim.buckets) or encrypted_bucket_phrase(name) in claim.left_out
-    ]
+    """Name those of `buckets` that the backup was not copying at the claim's time. Any files of them are out of date."""
+    names = [name for name in buckets if not copies_bucket(claim, name)]
     return [Caveat(CaveatKind.NOT_COPIED, [claim.time_us], names)] if names else []
+
+
+def copies_bucket(claim: BackupClaim, bucket: str) -> bool:
+    is_selected = not claim.buckets or bucket in claim.buckets  # an empty list selects all
+    # `left_out` has a phrase for each omission. An unencrypted backup omits the encrypted buckets.
+    return is_selected and encrypted_bucket_phrase(bucket) not in claim.left_out
 
 
 def adjust_for_writer(

@@ -1,16 +1,16 @@
-"""Chooses which backup to read if a recovery kit names several, and finds what the others have that it lacks. Pure.
+"""Chooses which of several backups to read, and finds what the others have that the chosen one lacks. Pure functions.
 
-Backups are compared subject by subject: the accounts, and for each bucket its settings and its files. `scanning` supplies a
-summary of each subject, and the backup's **claim**, which is its cluster's statement that it is complete up to a time. The
-backup that is read is called the source. A difference is reported as a `Caveat`, a warning that makes the exit code 7.
+The backups are those of a recovery kit, the file that lists a cluster's backups. A command reads only one, the **source**.
+They are compared subject by subject: the accounts, and for each bucket its settings and its files. Each backup comes with a
+summary of every subject, and with its **claim**, the cluster's statement that it is complete up to a time. The findings are
+`Caveat`s, which are printed as warnings.
 
-CHOICE-1  Each requested bucket, its settings, and the accounts come from the backup that has their newest state at the
-    requested time. Where they do not, a caveat names the backup that has it. An unreadable backup is a caveat if the source
-    does not copy all that is requested, and otherwise only a note.
+CHOICE-1  If another backup has a newer state than the source of a requested bucket, of its settings or of the accounts, a
+    caveat names that backup. An unreadable backup makes the exit code 7 (partial success) if the source does not copy all
+    that is requested, and is otherwise only a note.
 
-A later claim alone does not make a backup newer: the content must differ, though it may be newer by very little. No state is
-ignored because of its date, since this machine's clock may be the wrong one. But a date in the future does not make a backup
-the newest either.
+A later claim makes a backup newer only if the contents differ, too. A state is never ignored for being dated in the future,
+since this machine's clock may be the wrong one. But in the choice of the source, such a date only breaks ties.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from enum import IntEnum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from peer.backup.target.marks import BackupClaim, encrypted_bucket_phrase
-from tools.restoring.caveats import Caveat, CaveatKind
+from peer.backup.target.marks import BackupClaim
+from tools.restoring.caveats import Caveat, CaveatKind, copies_bucket
 
 
 class Aspect(IntEnum):
@@ -45,13 +45,13 @@ class Summary(NamedTuple):
     an unencrypted backup does with accounts."""
     changed_us: int = 0
     """The time of the last change. A change in place, as of an ACL or an access key, shows only here."""
-    contents: Mapping[str, str] = MappingProxyType({})
-    """Only for --undelete: the newest version id that each key ever had, even if it was deleted. A file that was created
-    and deleted while one backup was offline is only in the others, and those may not have seen its deletion."""
+    last_versions: Mapping[str, str] = MappingProxyType({})
+    """Only for --undelete: for each key, even a deleted one, the id of its newest object. Version ids sort by age. This
+    reveals a file that was both created and deleted while another backup was offline."""
     omitted_up_to: str = ""
-    """`contents` is limited in size, and omits keys whose version id is not greater than this."""
-    contents_digest: int = 0
-    """A checksum of `contents`, including the omitted keys."""
+    """`last_versions` has a limited size, so it omits the oldest objects: those up to this version id."""
+    last_versions_digest: int = 0
+    """A checksum of `last_versions`, including the omitted keys."""
 
 
 class Candidate(NamedTuple):
@@ -60,9 +60,10 @@ class Candidate(NamedTuple):
     place: str
     """Its address."""
     claim: BackupClaim | None
-    """Which buckets it copied at the requested time, and how far it was complete. This is never dated in the future."""
+    """How far it was complete at the requested time, which `buckets` it copied (none listed: all), and what it `left_out`.
+    For example, an unencrypted backup leaves out secrets and encrypted buckets. This is never dated in the future."""
     future_us: int = 0
-    """The date of another claim that is in the future and may have been written later, or 0."""
+    """If its most recently written claim is dated in the future, and so is not `claim`, that date. Otherwise 0."""
     writer: str = ""
     """The id of the cluster that writes it. Claims of different clusters cannot be compared."""
     summaries: Mapping[Subject, Summary] = MappingProxyType({})
@@ -81,8 +82,7 @@ class Candidate(NamedTuple):
             return False
         if bucket is None:
             return not (claim.buckets or claim.left_out)
-        is_included = not claim.buckets or bucket in claim.buckets
-        return is_included and encrypted_bucket_phrase(bucket) not in claim.left_out
+        return copies_bucket(claim, bucket)
 
     def complete_us(self, bucket: str | None) -> int:
         """Return the time up to which it has all changes of the bucket (without one: of the accounts), or 0 if unknown."""
@@ -103,15 +103,18 @@ def choose_backup(
     `others` take part in the comparison, but cannot be chosen."""
 
     def rank(candidate: Candidate) -> tuple[int, ...]:
-        has_secrets = candidate.claim is not None and not candidate.claim.left_out
-        is_usable = has_secrets if bucket is None else candidate.copies(bucket)
+        if bucket is None:  # a full restore needs the accounts with their secrets
+            is_usable = candidate.claim is not None and not candidate.claim.left_out
+        else:
+            is_usable = candidate.copies(bucket)
         lacks_nothing = not any(_gaps(candidate, [*candidates, *others]))
         time_us = candidate.complete_us(None)
         return is_usable, lacks_nothing, candidate.copies(bucket), time_us, candidate.future_us
 
     best, caveats = max(candidates, key=rank), []
     for other in candidates:
-        if other is best or not (bucket is None or other.claim is None or other.copies(bucket)):
+        omits_bucket = bucket is not None and other.claim is not None and not other.copies(bucket)
+        if other is best or omits_bucket:
             continue
         if other.future_us:
             caveats.append(Caveat(CaveatKind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
@@ -132,7 +135,11 @@ def compare_candidates(
         elif subject.aspect is Aspect.SETTINGS and source.has_bucket(subject.bucket):
             kind = CaveatKind.OTHER_HAS_SETTINGS
         else:
-            kind = CaveatKind.OTHER_HAS_FILES if bucket is None else CaveatKind.OTHER_HAS_MORE
+            kind = (
+                CaveatKind.OTHER_HAS_FILES_IN_BUCKETS
+                if bucket is None
+                else CaveatKind.OTHER_HAS_REQUESTED_FILES
+            )
         buckets_by_caveat.setdefault((kind, other.place, other.at_us), {})[subject.bucket] = None
     caveats = [
         Caveat(kind, [at_us] if at_us else [], [place, *filter(None, buckets)])
@@ -144,6 +151,7 @@ def compare_candidates(
         for other in others
         if bucket and other.place not in reported and _may_differ_in_omitted(source, other, bucket)
     ]
+    # If the source does not copy all that is requested, it is unknown whether an unreadable backup has the rest.
     if source.copies(bucket):
         return Verdict(caveats, [Caveat(CaveatKind.OTHER_UNREADABLE, names=[place]) for place in unreadable])
     return Verdict(caveats + [Caveat(CaveatKind.OTHER_UNKNOWN, names=[place]) for place in unreadable], [])
@@ -152,7 +160,7 @@ def compare_candidates(
 def better_source(source: Candidate, others: Sequence[Candidate]) -> Candidate | None:
     """Return a backup for which it is worth starting the full restore over, rather than adding single buckets from it.
 
-    That is one without any gaps, or else one with newer accounts, since only a full restore brings those."""
+    That is one that lacks nothing of the others, or else one with newer accounts, since only a full restore brings those."""
     backups = [source, *others]
     if not (gaps := list(_gaps(source, backups))):
         return None
@@ -174,10 +182,11 @@ def _gaps(source: Candidate, backups: Sequence[Candidate]) -> Iterator[tuple[Can
 def _is_ahead(backup: Candidate, other: Candidate, subject: Subject) -> bool:
     """Return whether `backup` may have a change of this subject that `other` lacks."""
     own, theirs = backup.summary(subject), other.summary(subject)
-    if any(version > theirs.contents.get(key, theirs.omitted_up_to) for key, version in own.contents.items()):
-        return True
+    for key, version in own.last_versions.items():
+        if version > theirs.last_versions.get(key, theirs.omitted_up_to):
+            return True  # `other` has never seen this object
     if own.digest == theirs.digest == 0:
-        return False
+        return False  # neither has anything
     if subject.aspect is Aspect.FILES and _lacks_bucket(backup, subject.bucket):
         return False  # the removal of a bucket is reported as a change of its settings
     if backup.writer != other.writer:
@@ -187,17 +196,18 @@ def _is_ahead(backup: Candidate, other: Candidate, subject: Subject) -> bool:
         return own.changed_us > theirs.changed_us and not is_restored
     other_complete_us = other.complete_us(subject.bucket)
     if own.changed_us > max(other_complete_us, theirs.changed_us):
-        return True
+        return True  # the change came after everything that `other` is known to have
+    # A difference need not show in `changed_us`. Then the backup that reaches further in time is taken to be right.
     differs = None not in (own.digest, theirs.digest) and own.digest != theirs.digest
-    return differs and max(backup.complete_us(subject.bucket), own.changed_us) > other_complete_us
+    reaches_further = max(backup.complete_us(subject.bucket), own.changed_us) > other_complete_us
+    return differs and reaches_further
 
 
 def _may_differ_in_omitted(source: Candidate, other: Candidate, bucket: str) -> bool:
+    """Return whether `other` may have further deleted files among those that `last_versions` has no space for."""
     own, theirs = (backup.summary(Subject(Aspect.FILES, bucket)) for backup in (source, other))
-    return bool(own.omitted_up_to or theirs.omitted_up_to) and theirs.contents_digest not in (
-        0,
-        own.contents_digest,
-    )
+    has_omissions = bool(own.omitted_up_to or theirs.omitted_up_to)
+    return has_omissions and theirs.last_versions_digest not in (0, own.last_versions_digest)
 
 
 def _lacks_bucket(backup: Candidate, bucket: str) -> bool:

@@ -1,14 +1,23 @@
 """`atoll backup restore`: runs one restore from the first message to the exit code.
 
-The constructor opens the backup, and `prepare` plans the restore (see `BaseCommand`). Then `run`:
+The constructor opens the backup (`_source`), and `prepare` fills `_plan` with a part for each bucket. Then `run`:
 
-1. prints the **caveats**, which are reasons why the backup may lack something, and make the exit code 7;
+1. prints the **caveats**, which are reasons why the backup may lack something, and make the exit code 7 (PARTLY);
 2. previews the restore against the cluster, and asks before it replaces, deletes or exposes anything;
 3. has `RestoreSender` send the data;
 4. reports what is left to do.
 
 A **full restore** brings all buckets and the accounts into an empty cluster. Any other restore is of one bucket, folder or
-key.
+key. After a full restore, the cluster may **take over** the backup, which means to continue writing it.
+
+A **claim** is a statement in the backup that it is complete up to a time. `_claims` is None if it was never complete.
+
+The options that select what is restored:
+
+    --at (`at_us`)                 the state of that time, instead of the newest
+    --undelete                     also the files of the latest **group** of deletions, such as one `rm -r`
+    --target-at (`target_at_us`)   reads the backup's own files as they were then, for example before an attack on them.
+                                   Everything later is invisible, including revocations, and a takeover is impossible.
 """
 
 from __future__ import annotations
@@ -22,6 +31,7 @@ from datetime import datetime
 from urllib.parse import urlsplit
 
 from peer.backup.target.ciphers import Cipher
+from peer.backup.target.marks import Marks
 from peer.backup.target.records import VersionDescription
 from peer.client.methods.backups import BackupInfo
 from peer.client.methods.restoring import EntryResult
@@ -47,7 +57,7 @@ from tools.restoring.formatting import at_option, datetime_to_us, join_names
 from tools.restoring.grants import revived_access
 from tools.restoring.lagging_backup import LaggingBackup, missing_rename_notes
 from tools.restoring.plan import Part, RestorePlan, WasDeleted
-from tools.restoring.readers import FirstNames, RevokedAcls, tell_readers, version_is_public
+from tools.restoring.readers import FirstNames, RevokedAcls, report_readers, version_is_public
 from tools.restoring.sending import RestoreSender, Version
 from tools.restoring.shares import share_again_lines
 from tools.restoring.source import Source
@@ -70,8 +80,10 @@ class RestoreCommand(BaseCommand):
         suggests_backup: bool = True,
         undelete: bool = False,
     ) -> None:
-        """The options are for the commands that messages suggest: `from_options` open this backup, and `to_options` give
-        `atoll backup add` its credentials. With `suggests_backup`, a full restore ends by saying how to resume backups."""
+        """Open the backup, which the private keys in `identities` decrypt.
+
+        Some messages suggest further commands. Those get `from_options` to open this backup, or `to_options` to write it.
+        With `suggests_backup`, a full restore ends by saying how to resume backups."""
         self._suggests_backup = suggests_backup
         self.is_finished = False
         """After `run`: whether another run could restore nothing more."""
@@ -79,22 +91,15 @@ class RestoreCommand(BaseCommand):
         """After `run`: whether it restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
         self._from_options = from_options
         self._lagging: LaggingBackup | None = None
+        """Set for a full restore of the newest state. See `_check_lagging_backup`."""
         self._unversioned_warning = ""
         self._undeletes = undelete
         self._undeletion: Undeletion | None = None
         super().__init__(source, identities, at)
+        self._backup_id = self._marks.marker.id
         self._revoked_acls = RevokedAcls(self._plan)
         self._plan.on_key = self._revoked_acls.check_key
-        encryption = (
-            ["--encrypt-to", identities.openable_keys[self._marks.marker.fingerprint]]
-            if identities
-            else ["--plain"]
-        )
-        target = ["--to", str(source.address), *(() if source.address.folder else to_options)]
-        target += ["--local"] if is_local(source.address.endpoint) else []
-        self._takeover_command = shlex.join(
-            ["atoll", "backup", "add", "main", *target, *encryption, "--confirm"]
-        )
+        self._takeover_command = _takeover_command(source, identities, self._marks, to_options)
 
     @property
     def size(self) -> int:
@@ -103,24 +108,30 @@ class RestoreCommand(BaseCommand):
     def _add_named(
         self, named: tuple[str, str], into: tuple[str, str] | None, on_progress: Callable[[], None]
     ) -> None:
-        """Extend the base class's planning with --undelete."""
-        plan = self._plan
+        """Plan the restore of one bucket, folder or key. `named` and its destination `into` are pairs (bucket, path)."""
+        bucket, path = named
         try:
-            plan.add_named(*named, into, on_progress)
+            self._plan.add_named(bucket, path, into, on_progress)
         except WasDeleted as deleted:
             if not self._undeletes:
                 raise
             print_notes([deleted.summary])
-            plan.parts.append(deleted.part)
+            self._plan.parts.append(deleted.part)
         if self._undeletes:
-            self._undeletion = undeletion = Undeletion(plan, time.time_ns() // 1000, on_progress)
-            if files := sum(group.deleted for group in undeletion.may_be_meant):
-                self._caveats.append(Caveat(CaveatKind.OTHER_DELETIONS, files=files))
-            if undeletion.replaced and not plan.parts[0].scope.folder:
-                self._caveats.append(Caveat(CaveatKind.NAME_IN_USE))
-            if group := plan.parts[0].undeleted:
-                self._check_interruption(group.first_us - 1)
-                self._check_interruption(group.last_us - 1)
+            self._plan_undeletion(on_progress)
+
+    def _plan_undeletion(self, on_progress: Callable[[], None]) -> None:
+        """Add the latest group of deletions to the plan, and a caveat for each reason why deleted files may stay missing."""
+        undeletion = self._undeletion = Undeletion(self._plan, time.time_ns() // 1000, on_progress)
+        part = self._plan.parts[0]
+        if files := sum(group.deleted_count for group in undeletion.other_likely_groups):
+            self._caveats.append(Caveat(CaveatKind.DELETIONS_LEFT_OUT, files=files))
+        if part.scope.is_single_key and undeletion.replaced:  # the key has got another object since
+            self._caveats.append(Caveat(CaveatKind.NAME_IN_USE))
+        if group := part.undeleted:
+            # If the backup was interrupted just before the deletions, it may lack the files' last contents.
+            self._check_interruption(group.first_us - 1)
+            self._check_interruption(group.last_us - 1)
 
     def _deletion_lines(self, part: Part) -> Iterator[str]:
         return self._undeletion.summary_lines() if self._undeletion else super()._deletion_lines(part)
@@ -139,7 +150,8 @@ class RestoreCommand(BaseCommand):
         to_delete = delete_later_objects(plan, client, dry=True, names_all=dry_run) if delete else 0
         has_warned = self._print_early_warnings(client, dry_run)
         dry_sender, preview, refusal = self._preview(client, jobs, dry_run)
-        has_new_readers = not refusal and tell_readers(plan, client, self._revoked_acls)
+        # This prints who can read the destination. A reader is new if they could not read the original files.
+        has_new_readers = not refusal and report_readers(plan, client, self._revoked_acls)
         revives_access = self._warn_of_revived_access()
         if preview is not None:
             sys.stdout.flush()
@@ -156,8 +168,9 @@ class RestoreCommand(BaseCommand):
         for question in decisions.questions(risks, in_terminal=can_ask()):
             confirm(question_text(question, risks))
         if self._lagging:
-            self._lagging.ask()
-        code = self._finish(self._send(client, jobs, decisions.may_replace(preview)), client)
+            self._lagging.confirm_recovery()
+        sender = self._send(client, jobs, decisions.may_replace(preview))
+        code = self._finish(sender, client)
         if to_delete and code != DONE:
             note("nothing is deleted, because of what is said above")
         elif to_delete:
@@ -166,7 +179,7 @@ class RestoreCommand(BaseCommand):
 
     def _print_early_warnings(self, client: Client, dry_run: bool) -> bool:
         """Return whether the caveats were printed. A small restore prints them only at its end."""
-        self._check_with_writing_cluster(client)
+        self._consult_cluster(client)
         self._check_lagging_backup()
         if prints_caveats := dry_run or not _is_small(self._plan):
             print_notes(self._warnings())
@@ -184,40 +197,47 @@ class RestoreCommand(BaseCommand):
             print_notes([f"warning: {target_at_text(target_at_us)}"])
         return bool(revived or (target_at_us and self._plan.is_full_restore))
 
-    def _check_with_writing_cluster(self, client: Client) -> None:
-        """If this cluster writes the backup, it knows better how complete that is. Adjust the caveats accordingly."""
-        at_us, address = self._plan.at_us, str(self._source.address)
-        is_known_complete = at_us is not None and Caveat(CaveatKind.AFTER_LAST_CLAIM) not in self._caveats
-        if is_known_complete or self._source.target_at_us is not None:
-            return
-
-        def own_backup(*, at_target: bool = False) -> BackupInfo | None:
-            backups = client.backups(at_target=at_target)
-            return next(
-                (backup for backup in backups if backup.to == address or backup.to.endswith(f":{address}")),
-                None,
-            )
-
-        # With `at_target` the cluster inspects the backup's files, which can change its state. So that is read afterwards.
-        if self._claims and not own_backup():
+    def _consult_cluster(self, client: Client) -> None:
+        """Ask the cluster about the backup. If it is the one that writes it, it knows best how complete that is."""
+        at_us = self._plan.at_us
+        is_before_last_claim = at_us is not None and Caveat(CaveatKind.AFTER_LAST_CLAIM) not in self._caveats
+        if is_before_last_claim or self._source.target_at_us is not None or self._claims is None:
+            return  # the cluster's present knowledge would change nothing
+        if self._find_in(client.backups()) is None:
             self._check_newer_backups(client)
-        elif self._claims and (at_target := own_backup(at_target=True)) and (backup := own_backup()):
-            writer = WriterStatus(backup.state, _copied_us(at_target), _copied_us(backup))
-            # The claims are read last, so that they include all that the cluster has reported.
-            claims = self._source.claims(None)
-            # A held backup is paused, so it lacks the cluster's newer objects.
-            self._plan.keeps_newer_objects = at_us is None and backup.state == "held"
-            self._caveats = adjust_for_writer(self._caveats, at_us, writer, claims.last_us if claims else 0)
+            return
+        # `at_target` asks for the last claim written into the backup. That request also makes the cluster write to the
+        # backup, which can change the backup's state. So the state is read afterwards.
+        if (as_written := self._find_in(client.backups(at_target=True))) is None:
+            return
+        if (backup := self._find_in(client.backups())) is None:
+            return
+        writer = WriterStatus(backup.state, written_us=_copied_us(as_written), copied_us=_copied_us(backup))
+        # The backup's claims are read last, so that they must include the one that the cluster has reported.
+        claims = self._source.claims(None)
+        self._caveats = adjust_for_writer(self._caveats, at_us, writer, claims.last_us if claims else 0)
+        # A "held" backup is paused, so it lacks the cluster's newer objects. The restore must not replace those.
+        self._plan.keeps_newer_objects = at_us is None and backup.state == "held"
+
+    def _find_in(self, backups: Sequence[BackupInfo]) -> BackupInfo | None:
+        """Return the cluster's entry for the backup that is being read."""
+        address = str(self._source.address)
+        return next(
+            (backup for backup in backups if backup.to == address or backup.to.endswith(f":{address}")), None
+        )
 
     def _check_newer_backups(self, client: Client) -> None:
         """Warn if this cluster once wrote the backup, but now has a newer one. The user may have picked a disk that is
         rotated out, or a copy of one."""
         newer = [backup.name for backup in client.backups() if _copied_us(backup) > self._last_claim_us]
         if self._plan.at_us is None and newer and read_relation(self._source, client).is_writer:
-            self._caveats.append(Caveat(CaveatKind.NOT_WRITTEN, names=newer))
+            self._caveats.append(Caveat(CaveatKind.SUPERSEDED, names=newer))
 
     def _check_lagging_backup(self) -> None:
-        """Report what follows if the backup had not caught up with its cluster's last changes."""
+        """Deal with a backup that had not caught up with its cluster's last changes.
+
+        It may have only the deleting half of a rename. So a full restore of the newest state **recovers** the files that
+        were deleted last, and this lists them. Any other restore only gets a note."""
         if self._plan.is_full_restore and self._plan.at_us is None:
             self._lagging = LaggingBackup(
                 self._plan, self._earliest_us, time.time_ns() // 1000, self._from_options
@@ -233,17 +253,15 @@ class RestoreCommand(BaseCommand):
             client.on_trouble(steps.say)
             print_line = steps.say if dry_run else lambda text: None
             sender = RestoreSender(self._plan, client, jobs, print_line, self._last_claim_us)
-            # `preview` is a generator, so it asks the cluster only after `_begin`.
-            outcomes, refusal = (
-                sender.preview(includes_new_buckets=dry_run),
-                "",
-            )
+            refusal = ""
             try:
                 self._begin(sender, dry=True)
             except AtollError as error:
                 if not dry_run or error.code != "ClusterNotEmpty":
                     raise
                 outcomes, refusal = sender.preview_empty_cluster(), str(error).removeprefix("restore: ")
+            else:
+                outcomes = sender.preview(includes_new_buckets=dry_run)
             if decisions.needs_preview(
                 dry_run=dry_run, has_yes=current().yes, is_repeated=sender.is_repeated
             ):
@@ -252,7 +270,8 @@ class RestoreCommand(BaseCommand):
 
     def _begin(self, sender: RestoreSender, *, dry: bool) -> None:
         if self._plan.is_full_restore:
-            sender.begin(self._marks.marker.id, self._source.salt(self._marks), dry=dry)
+            # The backup's checksums are salted. The cluster needs the same salt if it later takes the backup over.
+            sender.begin(self._backup_id, self._source.salt(self._marks), dry=dry)
 
     def _send(self, client: Client, jobs: int, may_replace: bool) -> RestoreSender:
         def report(version: Version) -> None:
@@ -269,7 +288,7 @@ class RestoreCommand(BaseCommand):
             sender.damaged = sender.tally.failed = self._lost_count
             try:
                 self._begin(sender, dry=False)
-                sender.run(self._marks.marker.id, progress, may_replace=may_replace)
+                sender.run(self._backup_id, progress, may_replace=may_replace)
             except (AtollError, KeyboardInterrupt) as problem:
                 if progress.done or not isinstance(problem, Invalid):
                     done = count_text(progress.done, "version")
@@ -282,16 +301,16 @@ class RestoreCommand(BaseCommand):
         return sender
 
     def _finish_dry_run(self, sender: RestoreSender, preview: Preview, refusal: str) -> int:
-        print_notes(sender.pop_notes())
+        print_notes(sender.pop_remarks())
         print_notes(self._undeletion.left_out_lines(self._from_options) if self._undeletion else ())
         print_notes([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
         result = self._result(sender)
         result = result._replace(failed=result.failed + preview.impossible)
-        return decisions.exit_code(result, PARTLY, is_partial=True)
+        return decisions.exit_code(result, PARTLY, any_failure_is_partial=True)
 
     def _finish(self, sender: RestoreSender, client: Client) -> int:
         """Print the final warnings and advice, and return the exit code."""
-        print_notes(sender.pop_notes())
+        print_notes(sender.pop_remarks())
         print_notes(share_again_lines(self._plan, client))
         self._check_pruning()
         if self._undeletion and (files := self._undeletion.count_late_deletions()):
@@ -299,25 +318,28 @@ class RestoreCommand(BaseCommand):
         result = self._result(sender)
         self.is_finished, self.is_refused = result.is_finished, result.is_refused
         print_notes(self._warnings())
-        print_notes(self._lagging.rollback_lines() if self._lagging else ())
+        print_notes(self._lagging.consistent_state_commands() if self._lagging else ())
         print_notes(self._undeletion.left_out_lines(self._from_options) if self._undeletion else ())
         print_notes(self._remedy_lines(sender))
         conclusion = decisions.conclusion_of(result, everything=self._plan.is_full_restore)
         print_notes(self._conclusion_lines(conclusion, sender))
-        is_partial = self._plan.is_full_restore or bool(self._unversioned_warning)
-        return decisions.exit_code(result, sender.tally.exit_code(), is_partial=is_partial)
+        # Usually a run in which every version failed gets the exit code of that failure. But a full restore also brings
+        # accounts and buckets, and the user was warned that an unversioned bucket rejects old versions.
+        any_failure_is_partial = self._plan.is_full_restore or bool(self._unversioned_warning)
+        return decisions.exit_code(
+            result, sender.tally.exit_code(), any_failure_is_partial=any_failure_is_partial
+        )
 
     def _result(self, sender: RestoreSender) -> Result:
         caveats = sender.caveats + len(self._warnings())
         return Result(sender.tally.failed, sender.damaged, sender.rejected, caveats, sender.is_refused)
 
     def _warnings(self) -> list[str]:
-        lagging = (
-            [*map(caveat_text, self._lagging.caveats()), *self._lagging.declined_warnings]
-            if self._lagging
-            else []
-        )
-        return super()._warnings() + [f"warning: {text}" for text in lagging]
+        warnings = super()._warnings()
+        if self._lagging:
+            texts = [*map(caveat_text, self._lagging.caveats()), *self._lagging.declined_recovery_warnings]
+            warnings += [f"warning: {text}" for text in texts]
+        return warnings
 
     def _rerun_advice(self) -> str:
         """Name the exact times, since a relative one such as "yesterday" would mean another state in the next run."""
@@ -350,7 +372,7 @@ class RestoreCommand(BaseCommand):
                 yield f"{count_text(sender.rejected, 'version')} cannot go there as things are, for the reasons above{rest}"
             case Conclusion.BACKUP_DAMAGED:
                 for part in self._plan.parts:
-                    if isinstance(part.bucket, AtollError):
+                    if isinstance(part.settings, AtollError):
                         yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
                 yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
             case Conclusion.FINISHED:
@@ -364,6 +386,16 @@ class RestoreCommand(BaseCommand):
             yield "to end a drill of `atoll setup`, run it with --no-drill, in place of the command below"
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
             yield f"  {self._takeover_command}"
+
+
+def _takeover_command(source: Source, identities: Cipher | None, marks: Marks, to_options: list[str]) -> str:
+    encryption = ["--plain"]
+    if identities:
+        public_key = identities.openable_keys[marks.marker.fingerprint]  # the one that encrypts this backup
+        encryption = ["--encrypt-to", public_key]
+    target = ["--to", str(source.address), *(() if source.address.folder else to_options)]
+    target += ["--local"] if is_local(source.address.endpoint) else []
+    return shlex.join(["atoll", "backup", "add", "main", *target, *encryption, "--confirm"])
 
 
 def _copied_us(backup: BackupInfo) -> int:
@@ -410,10 +442,8 @@ def _lifecycle_warnings(plan: RestorePlan, client: Client) -> Iterator[str]:
     """Warn of buckets that will be created with lifecycle rules. For existing buckets, the cluster itself warns."""
     names = []
     for part in plan.parts:
-        settings = (
-            part.bucket.state.get("settings", ()) if isinstance(part.bucket, VersionDescription) else ()
-        )
-        if "lifecycle" in settings and not part.scope.into:
+        state = part.settings.state if isinstance(part.settings, VersionDescription) else {}
+        if "lifecycle" in state.get("settings", ()) and not part.scope.into:
             try:
                 client.bucket(part.scope.bucket)
             except NotFound:
@@ -440,7 +470,7 @@ def _count_preview(
     """Count the cluster's answers. A dry run also prints each version that the cluster lacks."""
     preview, output = Preview(), Records(steps.write)
     for version, outcome in outcomes:
-        action, reason = decisions.action_for(outcome, has_content=version.listed.has_content), outcome.why
+        action, reason = decisions.action_for(outcome, has_content=version.listed.is_intact), outcome.why
         preview.add(action, version.name, version.size)
         steps.advance(1)
         if action is Action.REPLACE and version_is_public(version):
@@ -448,10 +478,12 @@ def _count_preview(
         if action is Action.CONTENT_LOST:
             action, reason = Action.REJECTED, "the target has lost its content, or a part of it"
         if dry_run and action is not Action.ALREADY_THERE:
-            size = "deleted" if version.listed.record.is_marker else size_text(version.size)
+            is_delete_marker = version.listed.record.is_marker
+            size = "deleted" if is_delete_marker else size_text(version.size)
             labels = "" if version.listed.current else "  (old version)"
-            labels += "  (recovered)" * version.listed.recovered
-            line = clean(f"{action.value:7}  {size:>10}  {version.name}{labels}{reason and f'  ({reason})'}")
+            labels += "  (recovered)" if version.listed.recovered else ""
+            labels += f"  ({reason})" if reason else ""
+            line = clean(f"{action.value:7}  {size:>10}  {version.name}{labels}")
             output.add(
                 _output_row(version) | {"change": action.value, "why": reason or None}, version.name, line
             )

@@ -1,7 +1,10 @@
-"""Compares the backup that a command reads (the source) with the other backups that its recovery kit names.
+"""Compares the backup that a command reads (the source) with the others in its recovery kit, the file that lists them.
 
-This module opens and scans the backups, and `choice` evaluates the results. The outcome is a `Verdict`: lists of caveats,
-which are warnings that the source may lack something. Only file names are compared, so no private key is needed.
+This module opens and scans the backups, which gives a `Candidate` (a summary) for each. The module `choice` compares those.
+The result is a `Verdict` with two lists of warnings that the source may lack something: its `caveats` make the exit code 7,
+and its `notes` do not. Only file names are compared, so no private key is needed. A backup's `place` is its address.
+
+`--at` selects the state of the cluster to read. `--target-at` reads the backup's own files as they were at some time.
 """
 
 from __future__ import annotations
@@ -25,11 +28,11 @@ _ACCESS_KINDS = (CaveatKind.OTHER_HAS_ACCOUNTS, CaveatKind.OTHER_HAS_SETTINGS)
 
 
 Opener = Callable[[str, dict[str, str] | None, datetime | None], Source]
-"""Opens a backup, given its address, its credentials and --target-at (read the backup's own files as they were then)."""
+"""Opens a backup, given its address, its credentials and --target-at."""
 
 
 class KitEntry(Protocol):
-    """A backup as a recovery kit describes it. `place` is its address."""
+    """A backup as a recovery kit describes it."""
 
     encrypt_to: str | None
     credentials: dict[str, str] | None
@@ -58,29 +61,36 @@ def compare(
     own = comparer.add(source, str(source.address))
     for entry in others:
         comparer.scan_target(entry)
-    # If exactly one entry has the source's encryption key, that is probably where the source was before it was moved.
-    fingerprint = source.read(Marks.read).marker.fingerprint
-    encrypted = (entry for entry in entries if entry.encrypt_to)
-    same_key = [
-        entry.place for entry in encrypted if for_recipient(entry.encrypt_to or "").fingerprint == fingerprint
-    ]
+    former_place = _former_place(source, entries)
     better = choice.better_source(own, [other for other in comparer.candidates if other is not own])
-    return Comparison(
-        comparer.verdict_for(own, same_key[0] if len(same_key) == 1 else ""), better.place if better else ""
-    )
+    return Comparison(comparer.verdict_for(own, former_place), better.place if better else "")
+
+
+def _former_place(source: Source, entries: Sequence[KitEntry]) -> str:
+    """Guess under which address the kit lists `source`, which may have been moved since: that of the only entry with the
+    same encryption key. Return "" if there is not exactly one."""
+    fingerprint = source.read(Marks.read).marker.fingerprint
+    places = [
+        entry.place
+        for entry in entries
+        if entry.encrypt_to and for_recipient(entry.encrypt_to).fingerprint == fingerprint
+    ]
+    return places[0] if len(places) == 1 else ""
 
 
 def coverage_caveats(source: Source, at_us: int | None, *, may_have_others: bool) -> list[Caveat]:
     """Find what a full restore lacks because the source was not set up to copy it, whatever other backups have.
     `may_have_others` says that the cluster may have had backups that the kit does not name."""
     own = scan_backup(source, Selection(at_us=at_us, files=False), now_us())
-    if own.claim is None:
+    claim = own.claim  # it says which buckets the backup copied (none listed: all), and what it left out
+    if claim is None:
         return []
-    caveats = [Caveat(CaveatKind.LEFT_OUT, names=[omission]) for omission in own.claim.left_out]
-    caveats += uncopied_bucket_caveats(
-        own.claim, filter(own.has_bucket, sorted({subject.bucket for subject in own.summaries}))
-    )
-    return caveats + [Caveat(CaveatKind.OTHERS_UNNAMED)] * (may_have_others and bool(own.claim.buckets))
+    caveats = [Caveat(CaveatKind.LEFT_OUT, names=[omission]) for omission in claim.left_out]
+    buckets = sorted({subject.bucket for subject in own.summaries})
+    caveats += uncopied_bucket_caveats(claim, filter(own.has_bucket, buckets))
+    if may_have_others and claim.buckets:
+        caveats.append(Caveat(CaveatKind.OTHERS_UNNAMED))
+    return caveats
 
 
 class BackupComparer:
@@ -88,12 +98,12 @@ class BackupComparer:
 
     def __init__(self, opener: Opener, target_at: datetime | None, selection: Selection) -> None:
         self._open, self._target_at, self._began_us = opener, target_at, now_us()
+        # A folder cannot be read with --target-at, so without --at, all backups are compared at that time.
         self._selection = selection._replace(
             at_us=selection.at_us or (datetime_to_us(target_at) if target_at else None)
         )
-        # A full restore to a time warns of access that was revoked since, but it sees only the revocations in its own
-        # backup. So the newest accounts and settings of all backups are compared, too.
-        self._compares_newest = selection.bucket is None and selection.at_us is not None and not target_at
+        is_full_restore = selection.bucket is None
+        self._checks_revocations = is_full_restore and selection.at_us is not None and not target_at
         self._newest_by_place: dict[str, Candidate] = {}
         self.unreadable: list[str] = []
         self.candidates: list[Candidate] = []
@@ -108,25 +118,32 @@ class BackupComparer:
             self.unreadable.append(entry.place)
 
     def add(self, source: Source, place: str) -> Candidate:
-        if self._compares_newest:
+        if self._checks_revocations:
             self._newest_by_place[place] = scan_backup(
                 source, Selection(files=False), self._began_us
             )._replace(place=place)
         self.candidates.append(scan_backup(source, self._selection, self._began_us)._replace(place=place))
         return self.candidates[-1]
 
-    def verdict_for(self, source: Candidate, former_place: str = "") -> Verdict:
-        """`former_place` is the kit's address for `source`. If that is unreadable, the backup has probably just been
-        moved, so this is only a note."""
-        others = [other for other in self.candidates if other is not source]
+    def verdict_for(self, chosen: Candidate, former_place: str = "") -> Verdict:
+        """Report what `chosen` lacks. `former_place` is the kit's address for it. If that is unreadable, the backup has
+        probably just been moved, so this is only a note."""
+        others = [other for other in self.candidates if other is not chosen]
         unreadable = [place for place in self.unreadable if place != former_place]
-        caveats, notes = choice.compare_candidates(source, others, unreadable, self._selection.bucket)
-        if own := self._newest_by_place.get(source.place):
-            later = choice.compare_candidates(
-                own, [other for other in self._newest_by_place.values() if other is not own]
-            ).caveats
-            places = {caveat.names[0] for caveat in later if caveat.kind in _ACCESS_KINDS}
-            notes += [Caveat(CaveatKind.OTHER_HAS_REVOKED, names=[place]) for place in sorted(places)]
+        caveats, notes = choice.compare_candidates(chosen, others, unreadable, self._selection.bucket)
+        notes += self._revocation_notes(chosen.place)
         if former_place in self.unreadable:
             notes.append(Caveat(CaveatKind.OTHER_UNREADABLE, names=[former_place]))
         return Verdict(caveats, notes)
+
+    def _revocation_notes(self, chosen_place: str) -> list[Caveat]:
+        """Name the backups whose newest accounts or bucket settings are ahead of those in the chosen backup.
+
+        A full restore with --at lists the access that was revoked after that time, because it will work again. But it sees
+        only the revocations in its own backup, and a backup that is ahead may hold more."""
+        if (own := self._newest_by_place.get(chosen_place)) is None:
+            return []
+        others = [other for other in self._newest_by_place.values() if other is not own]
+        gaps = choice.compare_candidates(own, others).caveats
+        places = {caveat.names[0] for caveat in gaps if caveat.kind in _ACCESS_KINDS}
+        return [Caveat(CaveatKind.OTHER_HAS_REVOKED, names=[place]) for place in sorted(places)]

@@ -120,11 +120,11 @@ class Result(NamedTuple):
         return not self.is_refused and self.failed <= self.damaged + self.rejected
 
 
-def exit_code(result: Result, failure_code: int, *, is_partial: bool) -> int:
-    """`failure_code` is the code that the failures alone would give. `is_partial` says that the run counts as a partial
-    success even if every version failed."""
+def exit_code(result: Result, failure_code: int, *, any_failure_is_partial: bool) -> int:
+    """`failure_code` is the code that the failures alone would give. With `any_failure_is_partial`, the run counts as a
+    partial success even if every version failed."""
     if result.failed:
-        return PARTLY if is_partial or result.damaged else failure_code
+        return PARTLY if any_failure_is_partial or result.damaged else failure_code
     return PARTLY if result.caveats else DONE
 
 

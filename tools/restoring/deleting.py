@@ -2,6 +2,10 @@
 
 It deletes an object only if the backup holds that very version. So nothing is lost, and anything that was stored but never
 backed up stays.
+
+It also cleans up after a full restore. A backup may have copied only the deleting half of its last renames, so a full
+restore **recovers** whatever was deleted or replaced after the backup's **covered time**, up to which all renames are
+complete. A recovered object gets its own key if that is free, and otherwise the new key `NAME (recovered TIME)`.
 """
 
 from __future__ import annotations
@@ -22,7 +26,8 @@ from tools.restoring.sending import MAX_BATCH_RECORDS, entry_of
 def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_all: bool = False) -> int:
     """Delete the objects and return their number. A `dry` run only counts them, and prints the first names, or all."""
     count, entries = 0, _entries_to_delete(plan)
-    with Steps("compared" if dry else "looked at") as steps:
+    progress_label = "compared" if dry else "looked at"
+    with Steps(progress_label) as steps:
         while batch := list(islice(entries, MAX_BATCH_RECORDS)):
             try:
                 outcomes = client.restore_step("delete", batch, dry=dry)
@@ -31,7 +36,8 @@ def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_
                     raise
                 raise Invalid("this peer's version has no --delete; upgrade all peers first") from None
             for entry, outcome in zip(batch, outcomes, strict=True):
-                if outcome.outcome != "there":  # "there" means that there is nothing to delete
+                is_already_done = outcome.outcome == "there"  # the cluster does not have this object
+                if not is_already_done:
                     count += 1
                     if dry and (names_all or count <= MAX_NAMED):
                         steps.say(clean(f"  to delete: {entry['area']}/{entry['key']}"))
@@ -43,19 +49,29 @@ def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_
 
 
 def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
-    """Yield a request entry for each later object, under every key that an earlier full restore may have given it: its
-    own, and `NAME (recovered TIME)`. The cluster deletes an object only if it has the entry's version."""
+    """Yield a request entry for each object to delete. The cluster skips an entry unless the key's current object has
+    exactly the entry's version, so several versions of one key may be named."""
     assert plan.at_us is not None
     scope = plan.parts[0].scope
-    for history in plan.histories(scope):
-        existed = history.current(plan.at_us) is not None
-        for version in versions_since(history, min(plan.at_us, plan.covered_us)):
+    since_us = min(plan.at_us, plan.covered_us)  # far enough back for all later and all recovered objects
+    for history in plan.histories(scope):  # one for each key
+        key_existed = history.current(plan.at_us) is not None
+        # These are the versions that a full restore sends. Each `current` one is the object of its own key or, with
+        # `needs_new_key`, of a recovered key. Old versions and delete markers (which have no content) stay.
+        for version in versions_since(history, since_us):
             content = version.record.content
-            if content and version.current and version.has_content and (version.needs_new_key or not existed):
-                description = plan.source.describe_or_raise(version.record)
-                if (key := description.key.decode()).startswith(scope.name):
-                    entry = entry_of(description._replace(state={}))
-                    if not existed:
-                        yield entry
-                    if version.needs_new_key:
-                        yield entry | {"key": recovered_key(key, content)}
+            if not (version.current and content):
+                continue
+            if not version.is_intact:
+                continue  # the backup's copy is damaged, so the cluster's may be the only one
+            if key_existed and not version.needs_new_key:
+                continue  # the restore itself has put this key back
+            description = plan.source.read_record(version.record)
+            key = description.key.decode()
+            if not key.startswith(scope.name):
+                continue  # the listing can include long keys from outside the requested folder
+            entry = entry_of(description._replace(state={}))  # a deletion needs none of the metadata
+            if not key_existed:
+                yield entry
+            if version.needs_new_key:
+                yield entry | {"key": recovered_key(key, content)}

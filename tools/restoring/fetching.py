@@ -1,7 +1,8 @@
 """`atoll backup get`: writes objects from a backup to a local disk or a stream. It needs no cluster.
 
-In the backup, a `Record` file describes each version, and `VersionDescription` is the content of such a file. Files of a
-folder are fetched in parallel, and each is verified before it replaces a local file.
+A `Record` names the backup's metadata file for one version, and reading that file gives a `VersionDescription`. The objects
+of a folder are fetched in parallel, and each is verified before it replaces a local file. Messages call the place where the
+backup is stored its "target".
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO
 
-from peer.backup.target.names import Record, folder_of
+from peer.backup.target.names import Record
 from peer.backup.target.records import VersionDescription
 from peer.base.filetimes import modified_ns
 from peer.client.content.files import write_all
@@ -44,21 +45,19 @@ class GetCommand(OfflineCommand):
         self._version = version
         if version is not None:
             return Scope(bucket, name, folder=False)
-        self.prepare((bucket, name), None)
-        if not self._plan.parts:
-            self._finish(is_damaged=True)
+        self.prepare((bucket, name), into=None)  # this looks the name up, and prints or raises
+        if not self._plan.parts:  # it found nothing, but did not raise, because files of the backup are lost
+            self._finish(is_damaged=True)  # prints which ones
             raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
         part = self._plan.parts[0]
-        if not isinstance(part.bucket, VersionDescription):
-            # `part.bucket` is the error from reading the bucket's settings.
-            self._faults.append(
-                f"{part.bucket}, so files of an earlier bucket of this name may be among these"
-            )
+        if not isinstance(part.settings, VersionDescription):
+            error = part.settings
+            self._faults.append(f"{error}, so files of an earlier bucket of this name may be among these")
         self._faults += missing_rename_notes(self._plan)
         return part.scope
 
     def get_file(self, scope: Scope, destination: Path | BinaryIO) -> int:
-        history = self._source.history(folder_of(scope.bucket, scope.name.encode()))
+        history = self._source.history_of(scope.bucket, scope.name)
         record = (
             history.copy_of(self._version)
             if self._version is not None
@@ -83,24 +82,6 @@ class GetCommand(OfflineCommand):
         return self._finish()
 
     def get_folder(self, scope: Scope, root: Path) -> int:
-        def fetch(record: Record) -> str:
-            """Write one object and return its key, or "" if there is nothing to write."""
-            description = self._read_record(scope, record)
-            if description is None or (description.key.decode() == scope.name and not description.size):
-                return ""
-            relative = (key := description.key.decode()).removeprefix(scope.name)
-            is_folder = not description.size and key.endswith("/")  # this is how S3 tools mark a folder
-            parts = parts_of(relative.removesuffix("/") if is_folder else relative)
-            self._refuse_path_in_backup(root.joinpath(*parts))
-            if is_folder:
-                tree.make_folder(parts)
-                progress.end(None, worked=True)
-            else:
-                self._save(record, description, tree, parts, progress)
-            # The total so far counted this file with its size in the backup.
-            progress.expect(0, (description.size or 0) - stored_size(record))
-            return key
-
         self._refuse_path_in_backup(root)
         amount, is_damaged = self._plan.parts[0].amount, False
         with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
@@ -108,35 +89,64 @@ class GetCommand(OfflineCommand):
             progress.expect(amount.objects, amount.current_size)
             tally = Tally(JOBS, progress.say)
             records = self._current_records(self._plan.histories(scope))
-            outcomes = run_parallel(records, fetch, workers=JOBS, stop=self._source.stop)
+            outcomes = run_parallel(
+                records,
+                lambda record: self._fetch(record, scope, root, tree, progress),
+                workers=JOBS,
+                stop=self._source.stop,
+            )
             with closing(outcomes), Records(progress.write) as output:
                 for outcome in outcomes:
+                    record = outcome.job
                     if key := outcome.result:
                         _report_written(output, scope.bucket, key, root / key.removeprefix(scope.name))
                     else:
-                        progress.expect(-1, -stored_size(outcome.job))
+                        progress.expect(-1, -stored_size(record))  # take it out of the totals
                     is_damaged |= isinstance(outcome.error, Damaged)
-                    if not tally.count(f"{key_label(outcome.job.folder)}: not written", outcome.error):
+                    name = key_label(record.folder)  # BUCKET/KEY, from the path of the record
+                    if not tally.count(f"{name}: not written", outcome.error):
                         break
         progress.summary(tally.failed, f" to the local folder {root.absolute()}")
         if tally.gave_up:
             return tally.exit_code()
-        return self._finish(is_damaged=is_damaged) or (tally.failed and PARTLY)
+        code = self._finish(is_damaged=is_damaged)
+        return PARTLY if tally.failed else code
+
+    def _fetch(self, record: Record, scope: Scope, root: Path, tree: LocalTree, progress: Transfers) -> str:
+        """Write one object of a folder and return its key, or "" if there is nothing to write."""
+        if (description := self._read_record(scope, record)) is None:
+            return ""
+        key = description.key.decode()
+        # S3 tools mark a folder with an empty object. The mark of the requested folder itself is `root`.
+        if key == scope.name and not description.size:
+            return ""
+        is_folder = not description.size and key.endswith("/")
+        relative = key.removeprefix(scope.name)
+        parts = parts_of(relative.removesuffix("/") if is_folder else relative)
+        self._refuse_path_in_backup(root.joinpath(*parts))
+        if is_folder:
+            tree.make_folder(parts)
+            progress.end(None, worked=True)
+        else:
+            self._save(record, description, tree, parts, progress)
+        # `expect` adds to the totals, which so far counted this file with its size in the backup.
+        progress.expect(0, (description.size or 0) - stored_size(record))
+        return key
 
     def _current_records(self, histories: Iterable[History]) -> Iterator[Record]:
         for history in histories:
             self._check_unrecorded(history)
             if current := history.current(self._plan.at_us):
-                yield current[0]
+                yield current
 
     def _read_record(self, scope: Scope, record: Record) -> VersionDescription | None:
         """Return None if the key turns out to be outside the scope, or to belong to an earlier bucket of the same name."""
-        description = self._source.describe_or_raise(record)
+        description = self._source.read_record(record)
         if not description.key.startswith(scope.name.encode()):
             return None
-        if self._version is None and not belongs_to(description, self._plan.parts[0].bucket):
+        if self._version is None and not belongs_to(description, self._plan.parts[0].settings):
             return None
-        if description.state.get("envelope"):
+        if description.state.get("envelope"):  # only objects under SSE-C have one
             raise Invalid(NEEDS_KEY)
         return description
 

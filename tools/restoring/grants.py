@@ -6,8 +6,10 @@ but restores no share, link, bucket policy or ACL from after the **covered time*
 
 `revived_access` handles the opposite case: a restore to an earlier time brings back access that was revoked since.
 
-The backup stores users, access keys, groups, policies, providers and links as keys of its accounts area. The state of each
-has database "rows". The state of a bucket has its "tenant" and its "rights": policy, ACL, public access block and ownership.
+The backup stores each user, access key, group, policy, provider, link and share as a key under ACCOUNTS, and each bucket's
+settings as a key under BUCKETS. A `History` gives the **state** of such a key at any time, as a dict. An account's state
+holds its rows from the cluster's database, by id, under "rows". A bucket's state holds its "tenant" and its "rights":
+policy, ACL, public access block and ownership.
 """
 
 from __future__ import annotations
@@ -17,9 +19,9 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
-from tools.restoring.deletions import BucketState, DeletionGroup
+from tools.restoring.deletions import BucketState
 from tools.restoring.history import History
 from tools.restoring.key_versions import last_change_us
 from tools.restoring.plan import Part, RestorePlan
@@ -27,7 +29,7 @@ from tools.restoring.source import Damaged, Source
 
 Fields = dict[str, Any]
 LINK_PREFIX = b"4/"
-"""The keys of links and shares in the accounts area begin with this."""
+"""The keys of links and shares under ACCOUNTS begin with this."""
 _ACCOUNT_KINDS = {
     b"1/user": "user",
     b"3/key": "access key",
@@ -35,50 +37,44 @@ _ACCOUNT_KINDS = {
     b"3/policy": "policy",
     b"3/provider": "provider",
 }
-_HARMLESS_FIELDS = (
-    "used",
-    "moving",
-    "receive",
-    "revoked",
-    "email",
-    "phone",
-    "generation",
-    "factors",
-    "seen",
-    "limits",
-)
-"""A change to one of these fields of an account or link lets nobody read more."""
+_BOOKKEEPING_FIELDS = ("used", "seen", "generation", "moving", "email", "phone", "limits", "receive")
+_RESTRICTING_FIELDS = ("revoked", "factors")
+"""The mark of a revoked access key, and a user's second factors. Neither kind of field in a row grants access to files."""
 
 
 class LateGrants:
-    """Constructing it removes from the plan the access that was granted after the covered time."""
+    """The access that was granted after the covered time. `withhold` fills the attributes."""
 
     def __init__(self, plan: RestorePlan) -> None:
         self.withheld: list[str] = []
-        """Descriptions of the grants that were removed."""
+        """Descriptions of the grants that were removed from the plan."""
         self.kept: list[str] = []
         """Descriptions of the late changes that stay in the plan, because they may revoke access as well as grant it."""
         self.shared_buckets: set[str] = set()
         """The buckets that are restored with a share, a link, a policy or an ACL."""
         self._plan, self._source = plan, plan.source
-        for part in plan.parts:
+
+    def withhold(self) -> None:
+        """Remove the late grants from the plan.
+
+        The plan's `recovered_buckets` had been deleted, and are restored only in case their files were being moved. Nobody
+        expects them to be readable, so all access to them counts as late."""
+        for part in self._plan.parts:
             self._narrow_bucket(part)
         for history in self._source.histories(prefix_of(ACCOUNTS)):
-            key = key_of(history.name)[1]
-            if key.startswith(LINK_PREFIX):
+            if _is_link(history):
                 self._withhold_link_if_late(history)
-            elif (kind := _ACCOUNT_KINDS.get(key.partition(b"-")[0])) and (rows := self._late_rows(history)):
+            elif kind := _account_kind(history):
                 self.kept += [
-                    f"{kind} {row.get('name') or row.get('label') or 'without a label'}" for row in rows
+                    f"{kind} {row.get('name') or row.get('label') or 'without a label'}"
+                    for row in self._late_rows(history)
                 ]
 
     def _withhold_link_if_late(self, history: History) -> None:
-        for link in _state_at(self._source, history, None).get("rows", {}).values():
+        for link in _rows_at(self._source, history, None).values():
             if self._late_rows(history) or link["bucket"] in self._plan.recovered_buckets:
-                key = bytes.fromhex(link["key"]["$hex"]).decode(errors="replace")
-                self.withheld.append(
-                    f"a {'share of' if 'to' in _granting_fields(link) else 'link to'} {link['bucket']}/{key}"
-                )
+                is_share = "to" in _granting_fields(link)  # a share names its recipient, and a link has none
+                self.withheld.append(f"a {'share of' if is_share else 'link to'} {_link_path(link)}")
                 self._plan.withheld_links.add(history.name)
             else:
                 self.shared_buckets.add(link["bucket"])
@@ -87,9 +83,8 @@ class LateGrants:
         """Return the rows of an account or link whose change after the covered time may grant access."""
         if last_change_us(history) <= self._plan.covered_us:
             return []
-        before, now = (
-            _state_at(self._source, history, at_us).get("rows", {}) for at_us in (self._plan.covered_us, None)
-        )
+        before = _rows_at(self._source, history, self._plan.covered_us)
+        now = _rows_at(self._source, history, None)
         if not now and "/group-" in history.name:  # a deleted group may have denied something to its members
             return list(before.values())
         return [
@@ -98,28 +93,38 @@ class LateGrants:
 
     def _narrow_bucket(self, part: Part) -> None:
         """Limit the bucket's rights to what they also allowed at the covered time."""
-        if not isinstance(part.bucket, VersionDescription) or part.scope.into:
+        gets_other_name = bool(part.scope.into)  # such a bucket is created without any rights
+        if gets_other_name or not isinstance(part.settings, VersionDescription):
             return
-        name, state = part.scope.bucket, part.bucket.state
-        before = _state_at(
-            self._source, self._source.history(folder_of(BUCKETS, name.encode())), self._plan.covered_us
-        )
-        # A bucket that is newer than that, or that comes back although it was deleted, counts as having been private.
-        if before.get("created_us") != state["created_us"] or name in self._plan.recovered_buckets:
-            before = state | {"rights": {}}
+        name, state = part.scope.bucket, part.settings.state
+        before = _state_at(self._source, self._source.history_of(BUCKETS, name), self._plan.covered_us)
+        was_created_later = before.get("created_us") != state["created_us"]
+        if was_created_later or name in self._plan.recovered_buckets:
+            before = state | {"rights": {}}  # it counts as having been private
         rights = narrow_rights(before["rights"], state["rights"])
         if rights != state["rights"]:
             self.withheld.append(f"what the policy, ACL or public access of the bucket {name} allows")
-            part.bucket = part.bucket._replace(state=state | {"rights": rights})
+            part.settings = part.settings._replace(state=state | {"rights": rights})
         if before["tenant"] != state["tenant"] or _lifts_denials(before["rights"], rights):
             self.kept.append(f"bucket {name}")
         if "policy" in rights or rights.get("acl", "private") != "private":
             self.shared_buckets.add(name)
 
 
+def _is_link(history: History) -> bool:
+    _, key, _ = key_of(history.name)
+    return key.startswith(LINK_PREFIX)
+
+
+def _account_kind(history: History) -> str | None:
+    _, key, _ = key_of(history.name)
+    prefix, _, _ = key.partition(b"-")
+    return _ACCOUNT_KINDS.get(prefix)
+
+
 def _state_at(source: Source, history: History, at_us: int | None) -> Fields:
     """Read the state of an account or bucket at a time (None: the newest). It is empty if it is absent or damaged."""
-    for description in source.describe([record for record, _ in history.at(at_us)]):
+    for description in source.read_records(list(history.records_at(at_us))):
         if isinstance(description, VersionDescription):
             return description.state
         if not isinstance(description, Damaged):
@@ -127,50 +132,43 @@ def _state_at(source: Source, history: History, at_us: int | None) -> Fields:
     return {}
 
 
+def _rows_at(source: Source, history: History, at_us: int | None) -> dict[str, Fields]:
+    return dict(_state_at(source, history, at_us).get("rows", {}))
+
+
 def revived_access(plan: RestorePlan) -> Iterator[str]:
     """Name the buckets, accounts and links whose revoked access a full restore to an earlier time brings back."""
     if not plan.is_full_restore or plan.at_us is None:
         return
     for part in plan.parts:
-        if isinstance(bucket := part.bucket, VersionDescription):
-            for last, _ in states_to_compare(plan.bucket_states(part.scope.bucket), bucket, None, plan.at_us):
-                if allows_more(bucket.state, last.state) or bucket.state["tenant"] != last.state["tenant"]:
-                    yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
+        restored = part.settings
+        if not isinstance(restored, VersionDescription):
+            continue
+        if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
+            last_state = last.description.state
+            if allows_more(restored.state, last_state) or restored.state["tenant"] != last_state["tenant"]:
+                yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
     for history in plan.source.histories(prefix_of(ACCOUNTS)):
-        key = key_of(history.name)[1]
-        kind = (
-            "a link or share to"
-            if key.startswith(LINK_PREFIX)
-            else _ACCOUNT_KINDS.get(key.partition(b"-")[0])
-        )
+        kind = "a link or share to" if _is_link(history) else _account_kind(history)
         if kind and last_change_us(history) > plan.at_us:
-            then, now = (
-                _state_at(plan.source, history, at_us).get("rows", {}) for at_us in (plan.at_us, None)
-            )
-            for row in (
-                row for id, row in then.items() if _access_fields(row) != _access_fields(now.get(id, {}))
-            ):
-                yield f"{kind} {_row_name(row)}"
+            then, now = _rows_at(plan.source, history, plan.at_us), _rows_at(plan.source, history, None)
+            for id, row in then.items():
+                if _access_fields(row) != _access_fields(now.get(id, {})):
+                    yield f"{kind} {_row_name(row)}"
 
 
-def states_to_compare(
-    states: Sequence[BucketState],
-    restored: VersionDescription,
-    undeleted: DeletionGroup | None,
-    at_us: int | None,
-) -> Iterator[tuple[VersionDescription, int]]:
-    """Yield the other settings of a bucket that must also have allowed a reader, or else that reader is new (CATALOG-3).
+def last_settings_if_changed(
+    states: Sequence[BucketState], restored: VersionDescription
+) -> BucketState | None:
+    """Return a bucket's last settings if their rights or tenant differ from those in its `restored` settings.
 
-    These are the settings when the `undeleted` files were deleted, and the bucket's last settings if they differ from the
-    `restored` ones. Each comes with the time at which to look up links."""
-    if undeleted:
-        own = [state for state in states if state.created_us == undeleted.bucket_created_us]
-        for time_us in {undeleted.first_us - 1, undeleted.last_us - 1}:
-            # This does not use `state.covers`, because a deletion may be dated after the removal of its bucket.
-            yield from [(state.description, time_us) for state in own if state.from_us <= time_us][-1:]
-    for last in [state for state in states if state.created_us == restored.state["created_us"]][-1:]:
-        if any(last.description.state[name] != restored.state[name] for name in ("rights", "tenant")):
-            yield last.description, at_us or last.from_us
+    `states` are the settings, oldest first, of all buckets that have had its name. Creation times tell those apart."""
+    own_states = [state for state in states if state.bucket_id == restored.state["created_us"]]
+    if not own_states:
+        return None
+    last = own_states[-1]
+    has_changed = any(last.description.state[name] != restored.state[name] for name in ("rights", "tenant"))
+    return last if has_changed else None
 
 
 def allows_more(state: Fields, other: Fields) -> bool:
@@ -213,10 +211,11 @@ def _statements(rights: dict[str, str]) -> list[Fields]:
 def _row_name(row: Fields) -> str:
     """Name a link by its path, an access key by the id that `atoll key revoke` accepts, and anything else by its name."""
     if "bucket" in row:
-        return f"{row['bucket']}/{bytes.fromhex(row['key']['$hex']).decode(errors='replace')} (see `atoll share list`)"
+        return f"{_link_path(row)} (see `atoll share list`)"
     if "number" not in row:
         return str(row.get("name"))
-    # A key's id either was given when the key was created, or is derived from its user and number.
+    # An access key's id is usually derived from its user and its number. If the key's creator chose the id, the field
+    # "number" holds a fixed prefix and then that id.
     user, number = (bytes.fromhex(row[field]["$hex"]) for field in ("user", "number"))
     _, is_given, given_id = number.partition(b"given\0")
     id = (
@@ -227,11 +226,17 @@ def _row_name(row: Fields) -> str:
     return f"{id} ({row['label']})" if row.get("label") else id
 
 
+def _link_path(link: Fields) -> str:
+    key = bytes.fromhex(link["key"]["$hex"])  # rows store bytes as {"$hex": ...}
+    return f"{link['bucket']}/{key.decode(errors='replace')}"
+
+
 def _access_fields(row: Fields) -> tuple[Fields, object, object]:
-    """Return the granting fields, and two that only restrict access: second factors and the mark of revocation."""
+    """Return the granting fields, plus the restricting ones, because going back in time can undo a restriction."""
     return _granting_fields(row), row.get("factors"), (row.get("more") or {}).get("revoked")
 
 
 def _granting_fields(row: Fields) -> Fields:
     fields = row | (row.get("more") or {})  # "more" holds the optional fields of a row
-    return {name: value for name, value in fields.items() if name not in ("more", *_HARMLESS_FIELDS)}
+    ignored = ("more", *_BOOKKEEPING_FIELDS, *_RESTRICTING_FIELDS)
+    return {name: value for name, value in fields.items() if name not in ignored}

@@ -2,7 +2,8 @@
 
 The backup has a folder for each key. In it, a `Record` file describes a version from some time on, a content file holds the
 version's bytes, and another kind of file marks its removal. A `Span` is a record or a removal together with the period in
-which it applied. Everything here is derived from the names of these files; none is opened.
+which it applied; its `folder` can check that the record's files are intact. Everything here is derived from the names and
+sizes of these files; none is opened.
 """
 
 from __future__ import annotations
@@ -18,6 +19,12 @@ T = TypeVar("T")
 
 class ToBlocking(Protocol):
     def __call__(self, items: AsyncIterator[T]) -> Iterator[T]: ...
+
+
+def version_id(version: tuple[Record, Span]) -> str:
+    """Return the key by which versions sort by age."""
+    record, _ = version
+    return record.version
 
 
 class History:
@@ -38,7 +45,7 @@ class History:
         return (span for page in self._to_blocking(self._listing.spans()) for span in page)
 
     def at(self, time_us: int | None) -> Iterator[tuple[Record, Span]]:
-        """Yield the versions that existed at a time, oldest first."""
+        """Yield the record and the span of each version that existed at a time, oldest first."""
         null_version = None  # it is listed first, so it is held back until its place in the order
         for span in self.spans():
             if not isinstance(record := span.file, Record) or not span.covers(time_us):
@@ -46,17 +53,26 @@ class History:
             if record.null:
                 null_version = record, span
                 continue
-            if null_version and null_version[0].version < record.version:
+            if null_version and version_id(null_version) < record.version:
                 yield null_version
                 null_version = None
             yield record, span
         if null_version:
             yield null_version
 
-    def current(self, time_us: int | None) -> tuple[Record, Span] | None:
+    def records_at(self, time_us: int | None) -> Iterator[Record]:
+        return (record for record, _ in self.at(time_us))
+
+    def current(self, time_us: int | None) -> Record | None:
         """Return the newest version at a time, or None if there is none or it is a delete marker."""
-        newest = max(self.at(time_us), key=lambda version: version[0].version, default=None)
-        return None if newest is None or newest[0].is_marker else newest
+        record, _ = self.current_with_span(time_us) or (None, None)
+        return record
+
+    def current_with_span(self, time_us: int | None) -> tuple[Record, Span] | None:
+        if (newest := max(self.at(time_us), key=version_id, default=None)) is None:
+            return None
+        record, _ = newest
+        return None if record.is_marker else newest
 
     def copy_of(self, version: str) -> Record | None:
         """Return the newest record of this version id, from any time. One whose files are intact is preferred."""

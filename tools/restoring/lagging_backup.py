@@ -2,9 +2,18 @@
 
 Such a backup has some of the last changes and lacks others. Two times describe it:
 
-- At the **exact time**, it has every key just as it was. Later states may mix files of different times.
-- Up to the **covered time**, every deletion is trustworthy. A later one may be half of a rename whose new name was never
-  copied. So a full restore **recovers** the files that were deleted or replaced after it, and withholds later grants.
+- At the **exact time**, it has every key just as it was. Later states may mix files of different times. `cover.exact_us`
+  is that time for the entire backup, and `cover.exact_for(bucket)` for one bucket.
+- Up to the **covered time**, it has both halves of every rename: the deletion and the new name. This time usually equals
+  the exact time. `plan.covered_us` is `cover.covered_us`, or the backup's creation time if it has recorded none.
+
+A full restore distrusts what happened after the covered time, in two ways:
+
+- It **recovers** the files that were deleted or replaced since, because they may only have been renamed.
+- It withholds the access that was granted since (links, shares, policies and ACLs), because the backup may have a share but
+  lack the deletion of a secret that preceded it. Changes that may also revoke access, as of users, are restored.
+
+The plan has a `Part` for each bucket, whose `scope` says which keys are restored, and where to.
 """
 
 from __future__ import annotations
@@ -26,19 +35,23 @@ MAX_ROLLBACK_COMMANDS = 10
 
 
 class LaggingBackup:
-    """For a full restore of the newest state. Constructing it removes the late grants from the plan. If the backup had
-    caught up, its methods yield nothing."""
+    """For a full restore of the newest state. Constructing it removes the withheld access from the plan. If the backup
+    had caught up, its methods yield nothing."""
 
     def __init__(self, plan: RestorePlan, earliest_us: int, now_us: int, from_options: Sequence[str]) -> None:
         """`earliest_us` is the earliest possible --at. `from_options` are the command line options that open the backup."""
         self._plan, self._earliest_us = plan, earliest_us
-        self._is_dated_in_future = plan.last_claim_us > now_us + MINUTE_US
+        complete_up_to_us = plan.last_claim_us
+        self._is_dated_in_future = complete_up_to_us > now_us + MINUTE_US
         self._from_options, self._cluster_options = from_options, cluster_options()
-        self.declined_warnings: list[str] = []
+        self.declined_recovery_warnings: list[str] = []
         """A warning for each bucket in which the user has declined the recovery of files."""
         self._grants = LateGrants(plan)
+        self._grants.withhold()
         self._inexact_parts = [part for part in plan.parts if self._is_inexact(part)]
-        self._recovering_parts = [part for part in plan.parts if part.recovered_count and not part.scope.into]
+        self._recovering_parts = [
+            part for part in plan.parts if part.recovered_count and not _is_renamed(part)
+        ]
 
     def _is_inexact(self, part: Part) -> bool:
         """Return whether the bucket changed after the covered time, or after its own exact time."""
@@ -58,8 +71,9 @@ class LaggingBackup:
             yield Caveat(kind, [cover.exact_us], buckets)
             if self._is_dated_in_future:
                 yield Caveat(CaveatKind.DATED_IN_FUTURE)
+        # If a key never stops changing, the exact time cannot advance. After a while the cluster advances the covered time
+        # without it (COVER-3), so a renamed file may be missing even before the covered time.
         if 0 < cover.exact_us < cover.covered_us:
-            # The cluster gave up waiting for a key to stop changing (COVER-3).
             yield Caveat(CaveatKind.OUTRUN, covered_time)
         if plan.backup_has_changed:
             yield Caveat(CaveatKind.WRITTEN_DURING_RESTORE, [max(cover.exact_us, self._earliest_us)])
@@ -72,36 +86,42 @@ class LaggingBackup:
         if self._grants.kept:
             yield Caveat(CaveatKind.GRANTS_KEPT, covered_time, self._grants.kept)
 
-    def ask(self) -> None:
+    def confirm_recovery(self) -> None:
         """Ask before deleted files come back where others may read them. Call this before anything is written.
 
-        In a terminal, "no" for a bucket restores it without those files. A script without --yes is refused."""
-        if (late_changes := self._grants.kept) and can_ask():
-            confirm(f"Restore {join_names(late_changes)} all the same?")
+        If the user declines for a bucket, it is restored without those files. A script cannot answer, so without --yes
+        that question stops it. The first question, about changed accounts, is only for a terminal."""
+        late_access_changes = self._grants.kept  # they are restored, and may let new people read
+        if late_access_changes and can_ask():
+            confirm(f"Restore {join_names(late_access_changes)} all the same?")
         for part in self._recovering_parts:
-            bucket = part.scope.bucket
-            try:
-                if bucket in self._grants.shared_buckets or late_changes:
-                    confirm(
-                        f"A share, link, policy or new account may show {bucket} to others."
-                        f" Recover {count_text(part.recovered_count, 'file')} there?"
-                    )
-            except UnsafeRefusal:
-                if not can_ask():
-                    raise
-                self._plan.skip_recovery(part)
-                command = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._from_options])
-                at = at_option(max(self._plan.covered_us, self._earliest_us))
-                self.declined_warnings.append(
-                    f"this run recovers nothing in {bucket}; to look at those files: {command} {at}"
-                )
+            if late_access_changes or part.scope.bucket in self._grants.shared_buckets:
+                self._ask_to_recover(part)
 
-    def rollback_lines(self) -> Iterator[str]:
-        """Yield the commands that put a restored bucket back to its exact time."""
+    def _ask_to_recover(self, part: Part) -> None:
+        bucket = part.scope.bucket
+        try:
+            confirm(
+                f"A share, link, policy or new account may show {bucket} to others."
+                f" Recover {count_text(part.recovered_count, 'file')} there?"
+            )
+        except UnsafeRefusal:  # the answer is no, or nobody can be asked
+            if not can_ask():
+                raise
+            self._plan.skip_recovery(part)
+            command = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._from_options])
+            at = at_option(max(self._plan.covered_us, self._earliest_us))
+            self.declined_recovery_warnings.append(
+                f"this run recovers nothing in {bucket}; to look at those files: {command} {at}"
+            )
+
+    def consistent_state_commands(self) -> Iterator[str]:
+        """Yield the commands that put a restored bucket back to its exact time. That matters if its files must be
+        consistent with one another, as those of a database must."""
         for part in self._inexact_parts[:MAX_ROLLBACK_COMMANDS]:
             bucket = part.scope.bucket
             exact_us = self._plan.cover.exact_for(bucket)
-            if exact_us >= max(self._earliest_us, part.created_us) and not part.scope.into:
+            if exact_us >= max(self._earliest_us, part.created_us) and not _is_renamed(part):
                 command = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--delete"]
                 yield (
                     f"if the files of {bucket} belong together, put it back to {human_time(exact_us)},"
@@ -110,18 +130,28 @@ class LaggingBackup:
                 yield f"  {shlex.join([*command, *self._from_options, *self._cluster_options])}"
 
 
+def _is_renamed(part: Part) -> bool:
+    """Return whether this is a deleted bucket that is recovered under a new name, because its own is in use."""
+    return bool(part.scope.into)
+
+
 def missing_rename_notes(plan: RestorePlan) -> Iterator[str]:
-    """Warn that renamed files may be missing. This is for a single bucket or folder, where nothing is recovered."""
-    at = at_option(max(plan.covered_us, plan.first_claim_us))
+    """Warn that renamed files may be missing from a restore of one bucket or folder.
+
+    Such a restore recovers nothing. Its `recovered_count` is the number of files that a full restore would recover."""
+    earliest_us = plan.first_claim_us
+    at = at_option(max(plan.covered_us, earliest_us))
     for part in plan.parts:
-        if part.recovered_count and part.scope.folder:
+        if part.scope.is_single_key:
+            continue
+        if part.recovered_count:
             yield (
                 f"the backup may lack the new names of files that were renamed after {human_time(plan.covered_us)}. Deleted"
                 f" or replaced since: {count_text(part.recovered_count, 'file')}, such as {part.recovered_names[0]}; for the"
                 f" state before, give {at}"
             )
-        elif part.scope.folder and part.changed_us > plan.covered_us:
-            yield (
+        elif part.changed_us > plan.covered_us:
+            yield (  # `at` is the option, "--at TIME", with which those files appear under their old names
                 f"the backup was still copying {part.scope}, so files that were stored or moved there after"
                 f" {human_time(plan.covered_us)} may be missing; moved ones have their old names {at}"
             )

@@ -3,6 +3,9 @@
 The cluster regularly writes an **inventory** into the backup: a list of all files at its target (the folder or S3 bucket
 where it is stored). A file that is in the inventory but no longer at the target is a `Loss`. The inventory cannot reveal
 every loss, for example of a file that was copied after it; `limit_notes` says which.
+
+The backup has a directory for each key, which the imported names call its "folder". An **area** is a top-level directory:
+a bucket, the accounts, or the settings of all buckets.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED
@@ -57,7 +61,8 @@ def loss_text(loss: Loss) -> str:
         text = f"the target has lost its deletion of {human_time(line.time_us)}, so it comes back"
     else:
         text = f"the target has lost its state of {human_time(line.time_us)}"
-        text += "" if loss.vacant else ", so an older one takes its place"
+        has_older_state = not loss.vacant
+        text += ", so an older one takes its place" if has_older_state else ""
     period = f"; that concerns only an --at before {human_time(loss.until_us)}" if loss.until_us else ""
     return f"{key_label(line.folder)}: {text}{period}"
 
@@ -69,7 +74,7 @@ def limit_notes(check: InventoryCheck, at_us: int | None) -> Iterator[str]:
         yield "the backup has no inventory, so files that the target has lost cannot be noticed"
         return
     yield f"the inventory is of {human_time(check.inventory.time_us)}; a loss of what was copied later cannot be noticed"
-    if check.is_stale:
+    if check.is_stale:  # the backup has been pruned since the inventory was written
         yield f"it was pruned since, so a loss of keys from before {human_time(check.pruned_us)} cannot be noticed either"
     elif at_us is not None and at_us < check.since_us:
         yield (
@@ -93,20 +98,24 @@ class LostFiles:
     ) -> None:
         """Check the keys in `scopes` and the settings of their buckets, or everything if there are no scopes.
 
-        `at_us` is the restored time, or None for the newest state. The backup is complete up to `last_claim_us`."""
+        `at_us` is the restored time, or None for the newest state. The backup is complete up to `last_claim_us`. With
+        `needs_earlier_states` (for --undelete), the loss of any state up to the restored time counts."""
         self._needs_earlier_states, self._now_us = needs_earlier_states, time.time_ns() // 1000
         self._at_us, self._last_claim_us, self._on_progress = at_us, last_claim_us, on_progress
-        self._has_target_at = source.target_at_us is not None
-        self._single_keys = {folder_of(BUCKETS, scope.bucket.encode()) for scope in scopes}
-        self._single_keys |= {
-            folder_of(scope.bucket, scope.name.encode()) for scope in scopes if not scope.folder
+        self._reads_past_of_target = (
+            source.target_at_us is not None
+        )  # --target-at: the files as they were then
+        self._checks_everything = not scopes
+        self._single_directories = {folder_of(BUCKETS, scope.bucket.encode()) for scope in scopes}
+        self._single_directories |= {
+            folder_of(scope.bucket, scope.name.encode()) for scope in scopes if scope.is_single_key
         }
-        self._folder_scopes = [scope for scope in scopes if scope.folder]
-        folder_prefixes = tuple(prefix_of(scope.bucket, scope.name.encode()) for scope in self._folder_scopes)
+        self._prefix_scopes = [scope for scope in scopes if not scope.is_single_key]
+        scope_prefixes = tuple(prefix_of(scope.bucket, scope.name.encode()) for scope in self._prefix_scopes)
         # No prefix may contain another.
         prefixes = [
-            *folder_prefixes,
-            *sorted(name for name in self._single_keys if not name.startswith(folder_prefixes)),
+            *scope_prefixes,
+            *sorted(name for name in self._single_directories if not name.startswith(scope_prefixes)),
         ]
         self._reset()
         self._check = run_inventory_check(source, prefixes, self._add_result, self._reset)
@@ -116,10 +125,9 @@ class LostFiles:
         self._unrecorded_keys: set[str] = set()
         """Keys with a content file that lacks its metadata. The restore reports those itself, so they get no line here."""
         self._losses_by_area = Counter[str]()
-        """An area is a bucket, or the accounts, or the settings of all buckets."""
         self._misdated_count = 0
         self.accounts: list[str] = []
-        """The folders of the first accounts of which nothing is left."""
+        """The directories of up to MAX_ACCOUNTS accounts of which nothing is left."""
 
     def _add_result(self, result: ListedFolder | Loss) -> None:
         if isinstance(result, ListedFolder):
@@ -130,36 +138,42 @@ class LostFiles:
                 self._unrecorded_keys.add(result.folder.name)
             self._on_progress()
         elif self._is_in_scope(result.line.folder) and self._is_needed(result):
-            self._losses_by_area[area := key_of(result.line.folder)[0]] += 1
+            area, _, _ = key_of(result.line.folder)
+            self._losses_by_area[area] += 1
             if area == ACCOUNTS and result.vacant and len(self.accounts) < MAX_ACCOUNTS:
                 self.accounts.append(result.line.folder)
             if len(self._loss_texts) < MAX_NAMED and result.line.folder not in self._unrecorded_keys:
+                # The loss does concern this restore, so the text need not say for which period it matters.
                 self._loss_texts.append(loss_text(result._replace(until_us=0)))
 
     def _is_needed(self, loss: Loss) -> bool:
-        """Return whether the lost file belongs to the restored time."""
+        """Return whether the restore would have read the lost file."""
         if self._needs_earlier_states:
             return self._at_us is None or loss.line.time_us <= self._at_us
+        # The inventory's line may be out of date. The loss knows until when the file really applied.
         return loss.line._replace(until_us=loss.until_us).spans(self._at_us)
 
-    def _is_in_scope(self, folder: str) -> bool:
+    def _is_in_scope(self, directory: str) -> bool:
         return (
-            not self._single_keys
-            or folder in self._single_keys
-            or any(scope.may_contain(Folder(folder)) for scope in self._folder_scopes)
+            self._checks_everything
+            or directory in self._single_directories
+            or any(scope.may_contain(directory) for scope in self._prefix_scopes)
         )
 
-    def _is_misdated(self, folder: Folder) -> bool:
-        """Return whether a change may be from before the restored time, although a wrong clock dated it much later.
-
-        The target's own modification time can show that. But a backup on a local disk has the same clock as its cluster,
-        so a date that is in the future for this machine counts, too."""
-        return self._at_us is not None and any(
-            folder.entries[file].modified_us <= self._at_us < file.time_us - CLOCK_TOLERANCE_US
-            or max(self._at_us, self._now_us + CLOCK_TOLERANCE_US) < file.time_us
-            for files in folder.slots.values()
-            for file in files
-        )
+    def _is_misdated(self, listing: Folder) -> bool:
+        """Return whether a change of a key may be from before the restored time, although a wrong clock dated it later."""
+        if (at_us := self._at_us) is None:
+            return False
+        for file in chain.from_iterable(
+            listing.slots.values()
+        ):  # each is one change, dated by the cluster's clock
+            was_written_by_then = listing.entries[file].modified_us <= at_us  # by the target's clock
+            is_dated_much_later = file.time_us > at_us + CLOCK_TOLERANCE_US
+            # A backup on a local disk has the same clock as its cluster. There, only this machine's clock can tell.
+            is_dated_in_future = file.time_us > max(at_us, self._now_us + CLOCK_TOLERANCE_US)
+            if (was_written_by_then and is_dated_much_later) or is_dated_in_future:
+                return True
+        return False
 
     @property
     def count(self) -> int:
@@ -186,7 +200,7 @@ class LostFiles:
             yield f"the target has lost {lost} of its inventory: {join_names(areas, MAX_NAMED)}{advice}"
         if self._check.inventory is None and self._check.unreadable:
             yield "no inventory can be read, so the backup may lack anything"
-        elif self._check.inventory is None and self._has_target_at:
+        elif self._check.inventory is None and self._reads_past_of_target:
             yield "the store has no inventory of that time, so any file that was changed or deleted since may be missing"
         if self._misdated_count:
             yield (

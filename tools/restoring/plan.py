@@ -1,8 +1,11 @@
 """Plans a restore: which buckets and keys it includes, at which time, and how much data that is.
 
-A plan has one `Part` for each bucket. Planning lists the file names in the backup, and opens only the files with the
-buckets' settings. The backup has a folder for each key, in which a `Record` file describes each version;
-`VersionDescription` is the content of such a file. Throughout, an `at_us` of None means the newest state.
+A plan has one `Part` for each bucket. Throughout, an `at_us` of None means the newest state.
+
+The backup has a **directory** for each key. It stores each account and each bucket's settings as a key, too. In such a
+directory, a `Record` file describes each version, and reading that file gives a `VersionDescription`. A `Folder` is the
+listing of a directory in memory, and a `History` is the same for an object, which may have too many versions for that.
+Planning needs only these listings, and the records of the buckets' settings.
 
 Two times of a backup matter here:
 
@@ -16,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import NamedTuple
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Span, spans_of
@@ -25,9 +29,9 @@ from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError, Invalid, NotFound
 from tools.restoring.deletions import (
     BucketState,
+    ClassifiedDeletion,
     Deletion,
     DeletionGroup,
-    KeyStatus,
     group_deletions,
     last_deletion,
     versions_before,
@@ -47,14 +51,18 @@ class Scope:
     bucket: str
     name: str = ""
     folder: bool = True
-    """Whether `name` is a prefix rather than a single key."""
+    """Whether `name` is a prefix of keys (empty for the entire bucket) rather than a single key."""
     into: str = ""
     """The destination bucket, if it is a different one."""
     new_name: str = ""
     """If set, this replaces `name` at the beginning of each key."""
 
     def __str__(self) -> str:
-        return f"{self.bucket}/{self.name}".removesuffix("" if self.name else "/")
+        return f"{self.bucket}/{self.name}" if self.name else self.bucket
+
+    @property
+    def is_single_key(self) -> bool:
+        return not self.folder
 
     @property
     def destination(self) -> str:
@@ -64,9 +72,9 @@ class Scope:
     def destination_name(self) -> str:
         return self.new_name or self.name
 
-    def may_contain(self, folder: Folder | History) -> bool:
-        """Return False if the folder's key is certainly outside. The folder of a very long key names only its beginning."""
-        _, key, is_complete = key_of(folder.name)
+    def may_contain(self, directory: str) -> bool:
+        """Return False if the directory's key is certainly outside. For a very long key, it names only the beginning."""
+        _, key, is_complete = key_of(directory)
         name = self.name.encode()
         return key.startswith(name) or (not is_complete and name.startswith(key))
 
@@ -105,38 +113,40 @@ class Part:
     """The part of a restore that concerns one bucket."""
 
     scope: Scope
-    bucket: VersionDescription | AtollError
+    settings: VersionDescription | AtollError
     """The bucket's settings, or the reason why they cannot be read."""
     amount: Amount = field(default_factory=Amount)
-    deleted_us: int = 0
-    """When the last group of deletions before the restored time began. It is 0 if no --at reaches the state before."""
     deleted_count: int = 0
-    """The keys that are not restored because they were deleted before the restored time."""
+    """The number of keys that are not restored because they were deleted before the restored time."""
+    deleted_us: int = 0
+    """When the last burst of those deletions began, so that messages can suggest an --at just before. It is 0 if there
+    were none after the first claim."""
     undeleted: DeletionGroup | None = None
-    """The deletions that --undelete undoes."""
+    """The burst of deletions, from `first_us` to `last_us`, that --undelete undoes."""
     next_stored_us: int = 0
-    """The first time after the restored one at which a key that is missing then gets an object, or 0."""
+    """Some keys may get an object only after the restored time. This is when the first of them does, or 0."""
     changed_us: int = 0
     """The last change of any key. This and the next two fields are set only for a restore of the newest state."""
     recovered_count: int = 0
-    """The keys that lost a content after the covered time, which a full restore recovers."""
+    """The number of keys whose object was deleted or replaced after the covered time."""
     recovered_names: list[str] = field(default_factory=list)
 
     @property
     def created_us(self) -> int:
-        return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, VersionDescription) else 0
+        return (
+            self.settings.state.get("created_us", 0) if isinstance(self.settings, VersionDescription) else 0
+        )
 
     def includes(self, version: VersionDescription) -> bool:
         """Return False for a version from another bucket of the same name, unless that bucket's deletions are undone."""
-        is_undeleted = (
-            self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_created_us
-        )
-        return bool(is_undeleted) or belongs_to(version, self.bucket)
+        if self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_id:
+            return True
+        return belongs_to(version, self.settings)
 
 
-def belongs_to(version: VersionDescription, bucket: VersionDescription | AtollError) -> bool:
+def belongs_to(version: VersionDescription, settings: VersionDescription | AtollError) -> bool:
     """Return False for a version from another bucket of the same name. Their creation times tell such buckets apart."""
-    created_us = bucket.state.get("created_us") if isinstance(bucket, VersionDescription) else None
+    created_us = settings.state.get("created_us") if isinstance(settings, VersionDescription) else None
     return created_us in (None, version.state.get("bucket_created_us"))
 
 
@@ -151,85 +161,100 @@ class RestorePlan:
         self, source: Source, at_us: int | None, claims: ClaimHistory | None, added_us: int = 0
     ) -> None:
         """`added_us` is when the backup was set up. It serves as the covered time of a backup that names none."""
-        self.first_claim_us = claims.first_us if claims else 0
-        self._claim = claims.selected if claims else None
         self.source = source
         self.at_us = at_us
+        self.first_claim_us = claims.first_us if claims else 0
+        self.last_claim_us = claims.last_us if claims else 0
+        self._omissions = claims.selected.left_out if claims else ()
+        """Phrases that name what the backup did not copy at the restored time."""
+        self.cover = source.cover()
+        self.covered_us = self.cover.covered_us or added_us
+
+        # Planning fills these.
         self.parts: list[Part] = []
         self.is_full_restore = False
-        self.tenant = ""
-        """The tenant that gets the objects, if the user has named one."""
-        self.keeps_newer_objects = False
-        """Whether objects in the cluster that are newer than the backup's stay, because the backup may not have them."""
-        self.lost_areas: set[str] = set()
-        """The buckets, and the areas of accounts and settings, in which the backup has lost files."""
-        self.lost_accounts: list[str] = []
-        """The folders of accounts that the backup has lost entirely."""
         self.account_count = 0
         self.deleted_buckets: list[str] = []
         """Buckets that are not restored because they were deleted before the restored time."""
-        self.cover = source.cover()
-        self.covered_us = self.cover.covered_us or added_us
         self.recovered_buckets: list[str] = []
         """The destination names of the buckets that are recovered although they were deleted."""
-        self.withheld_links: set[str] = set()
-        """The folders of the links and shares that are not restored."""
         self.backup_has_changed = False
         """Whether new changes have reached the backup since its keys were counted."""
+
+        # The command sets these, from its options and its own checks.
+        self.tenant = ""
+        """The tenant that gets the objects, if the user has named one."""
+        self.keeps_newer_objects = False
+        """If True, the restore never replaces an object with an older one, as the backup may lack the newer object."""
+        self.lost_areas: set[str] = set()
+        """The top-level directories (a bucket, ACCOUNTS or BUCKETS) in which the backup has lost files."""
+        self.lost_accounts: list[str] = []
+        """The directories of the accounts that the backup has lost entirely."""
+        self.withheld_links: set[str] = set()
+        """The directories of the links and shares that are not restored."""
         self.on_key: Callable[[Part, History], None] = lambda part, history: None
         """This is called for each key that is counted."""
-        self.last_claim_us = claims.last_us if claims else 0
 
     def add_everything(self, on_progress: Callable[[], None]) -> None:
         self.is_full_restore = True
-        self.account_count = sum(
-            bool(folder.at(self.at_us)) for folder in self.source.folders(prefix_of(ACCOUNTS))
-        )
-        settings_by_name = {
-            key_of(folder.name)[1].decode(): folder for folder in self.source.folders(prefix_of(BUCKETS))
-        }
+        accounts = self.source.folders(prefix_of(ACCOUNTS))
+        self.account_count = sum(1 for account in accounts if account.at(self.at_us))
+        settings_by_name = dict(self._settings_of_all_buckets())
         # A bucket may have files although the backup has lost its settings.
         with_files = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
         for name in sorted({*settings_by_name, *with_files}):
             settings = settings_by_name.get(name) or Folder("")
             if self.at_us is None:
                 self._add_recovered_buckets(name, settings, on_progress)
-            if settings.slots and not settings.at(self.at_us):  # the bucket existed only at other times
-                if (
-                    gap_around(partial(spans_of, settings), self.at_us)[0]
-                    and name not in self.recovered_buckets
-                ):
+            if _is_empty(settings) or settings.at(self.at_us):
+                part = self._counted_part(Scope(name), settings.at(self.at_us), on_progress)
+                if part.amount.versions or not _is_empty(settings):
+                    self.parts.append(part)
+            else:  # the bucket existed only at other times
+                gap = gap_around(partial(spans_of, settings), self.at_us)
+                if gap.deleted_us and name not in self.recovered_buckets:
                     self.deleted_buckets.append(name)
-                continue
-            part = self._counted_part(Scope(name), settings.at(self.at_us), on_progress)
-            if settings.slots or part.amount.versions:
-                self.parts.append(part)
+
+    def _settings_of_all_buckets(self) -> Iterator[tuple[str, Folder]]:
+        for settings in self.source.folders(prefix_of(BUCKETS)):
+            _, bucket, _ = key_of(settings.name)
+            yield bucket.decode(), settings
 
     def add_named(
         self, bucket: str, name: str, into: tuple[str, str] | None, on_progress: Callable[[], None]
     ) -> Scope:
         """Add a bucket, or one folder or key of it. Raise NotFound if it does not exist at the restored time."""
-        scope = self.resolve_name(bucket, name)[0]
+        scope, *_ = self.resolve_name(bucket, name)
         settings = self.source.folder(folder_of(BUCKETS, bucket.encode()))
         part = self._counted_part(
             scope.with_destination(*into) if into else scope, settings.at(self.at_us), on_progress
         )
-        if settings.slots and not settings.at(self.at_us):  # the bucket existed only at other times
-            deleted_us, next_stored_us = gap_around(partial(spans_of, settings), self.at_us)
-            emptied_us = min(deleted_us, part.deleted_us or deleted_us)
-            raise _not_found(f"the bucket {bucket}", part, deleted_us, next_stored_us, emptied_us)
-        if not settings.slots and not part.amount.versions:
-            if self._claim and encrypted_bucket_phrase(bucket) in self._claim.left_out:
+        self._require_bucket(part, settings)
+        if name and not part.amount.objects and (part.deleted_us or not part.amount.versions):
+            deleted_us = part.deleted_us
+            if part.deleted_count and not deleted_us:
+                deleted_us = (
+                    self.first_claim_us
+                )  # the files were gone by then, and no --at reaches further back
+            gap = Gap(deleted_us, part.next_stored_us)
+            raise _not_found(f"{bucket}/{name}", part, gap, emptied_us=part.deleted_us)
+        self.parts.append(part)
+        return scope
+
+    def _require_bucket(self, part: Part, settings: Folder) -> None:
+        """Raise NotFound, with advice, if the backup does not have the part's bucket at the restored time."""
+        bucket = part.scope.bucket
+        if not _is_empty(settings) and not settings.at(self.at_us):  # the bucket existed only at other times
+            gap = gap_around(partial(spans_of, settings), self.at_us)
+            emptied_us = min(gap.deleted_us, part.deleted_us or gap.deleted_us)
+            raise _not_found(f"the bucket {bucket}", part, gap, emptied_us)
+        if _is_empty(settings) and not part.amount.versions:
+            if encrypted_bucket_phrase(bucket) in self._omissions:
                 raise NotFound(
                     f"the backup has no bucket {bucket}, as a plain backup leaves out encrypted buckets"
                 )
-            names = [key_of(folder.name)[1].decode() for folder in self.source.folders(prefix_of(BUCKETS))]
+            names = [name for name, _ in self._settings_of_all_buckets()]
             raise NotFound(f"the backup has no bucket {bucket}; it has {join_names(sorted(names)) or 'none'}")
-        if name and not part.amount.objects and (part.deleted_us or not part.amount.versions):
-            deleted_us = part.deleted_us or (self.first_claim_us if part.deleted_count else 0)
-            raise _not_found(f"{bucket}/{name}", part, deleted_us, part.next_stored_us, part.deleted_us)
-        self.parts.append(part)
-        return scope
 
     def resolve_name(self, bucket: str, name: str) -> list[Scope]:
         """Return the scopes that a name may mean, the likely one first.
@@ -241,25 +266,32 @@ class RestorePlan:
         if not name or name.endswith("/"):
             return [Scope(bucket, name)]
         key = Scope(bucket, name, folder=False)
-        is_key = self.source.history(folder_of(bucket, name.encode())).files
+        is_key = self.source.history_of(bucket, name).files > 0
         return [key] if is_key else [Scope(bucket, f"{name}/"), key]
 
     def histories(self, scope: Scope) -> Iterable[History]:
-        if not scope.folder:
-            return [self.source.history(folder_of(scope.bucket, scope.name.encode()))]
-        return filter(scope.may_contain, self.source.histories(prefix_of(scope.bucket, scope.name.encode())))
+        if scope.is_single_key:
+            return [self.source.history_of(scope.bucket, scope.name)]
+        histories = self.source.histories(prefix_of(scope.bucket, scope.name.encode()))
+        return (history for history in histories if scope.may_contain(history.name))
 
     def versions(self, history: History, part: Part | None = None) -> Iterator[ListedVersion]:
-        """Return the versions of a key that are restored. Counting and sending both use this, so they agree."""
+        """Return the versions of a key that are restored. `part` is None for an account.
+
+        Each key comes here when it is counted, and again when it is sent. So this is also where the plan notices that the
+        backup has changed in between."""
         if history.name in self.withheld_links:
             return iter(())
         if deletion := self.undone_deletion(history, part):
             return versions_before(history, deletion)
         may_recover = self.is_full_restore and self.at_us is None
         if part and may_recover and (changed_us := last_change_us(history)) > self.covered_us:
-            self.backup_has_changed |= changed_us > part.changed_us
+            if changed_us > part.changed_us:
+                self.backup_has_changed = True
+            # `_count_recent_changes` has seen this key already. So the count is 0 only if the key had nothing to recover,
+            # or after `skip_recovery`.
             if part.recovered_count:
-                return versions_since(history, self.covered_us)
+                return versions_since(history, self.covered_us)  # the newest state, plus recovered versions
         return versions_at(history, self.at_us)
 
     def undone_deletion(self, history: History, part: Part | None) -> Deletion | None:
@@ -267,17 +299,16 @@ class RestorePlan:
         if part is None or (group := part.undeleted) is None:
             return None
         deletion = last_deletion(history, self.at_us)
-        is_undone = (
-            deletion and not deletion.successor and group.first_us <= deletion.time_us <= group.last_us
-        )
-        return deletion if is_undone else None
+        if deletion is None or deletion.successor:  # the key was never deleted, or has an object again
+            return None
+        return deletion if group.first_us <= deletion.time_us <= group.last_us else None
 
     def bucket_states(self, bucket: str) -> list[BucketState]:
         """Return all settings that buckets of this name have had, oldest first. Damaged settings count as private."""
         spans = spans_of(self.source.folder(folder_of(BUCKETS, bucket.encode())))
         until_us = {span.file: span.until_us for span in spans if isinstance(span.file, Record)}
         states: list[BucketState] = []
-        for record, description in zip(until_us, self.source.describe(list(until_us)), strict=True):
+        for record, description in zip(until_us, self.source.read_records(list(until_us)), strict=True):
             if isinstance(description, VersionDescription):
                 states.append(BucketState(description, record.time_us, until_us[record]))
             elif not isinstance(description, Damaged):
@@ -291,7 +322,8 @@ class RestorePlan:
         """Return whether a full restore would give the same files and rights as this part, which is an entire bucket."""
         if self.is_full_restore:
             return True
-        settings = self.source.history(folder_of(BUCKETS, part.scope.bucket.encode()))
+        settings = self.source.history_of(BUCKETS, part.scope.bucket)
+        # Only a full restore treats changes after the covered time specially, and only in the newest state.
         is_covered = (
             self.at_us is not None or max(part.changed_us, last_change_us(settings)) <= self.covered_us
         )
@@ -304,7 +336,8 @@ class RestorePlan:
             part.amount.add(self.versions(history, part))
 
     def _count_recent_changes(self, part: Part, history: History) -> None:
-        part.changed_us = max(part.changed_us, changed_us := last_change_us(history))
+        changed_us = last_change_us(history)
+        part.changed_us = max(part.changed_us, changed_us)
         if changed_us <= self.covered_us:
             return
         if any(version.recovered for version in versions_since(history, self.covered_us)):
@@ -313,41 +346,41 @@ class RestorePlan:
                 part.recovered_names.append(key_label(history.name))
 
     def _add_recovered_buckets(self, name: str, settings: Folder, on_progress: Callable[[], None]) -> None:
-        """Add the buckets of this name that were deleted after the covered time. If the name is in use, or an even newer
-        one gets it, a bucket becomes `NAME-recovered-N`."""
+        """Add the buckets of this name that were deleted after the covered time.
+
+        If no bucket has the name now, the newest deleted one gets it back. All others become `NAME-recovered-N`."""
         spans = (span for span in spans_of(settings) if span.until_us > self.covered_us)
-        if not (records := [span.file for span in spans if isinstance(span.file, Record)]):
+        if not (superseded := [span.file for span in spans if isinstance(span.file, Record)]):
             return
-        records += (present := settings.at())
+        present = settings.at()  # one record, or none if no bucket has the name now
+        records = superseded + present
         last_record_by_bucket = {
             description.state["created_us"]: record
-            for record, description in zip(records, self.source.describe(records), strict=True)
+            for record, description in zip(records, self.source.read_records(records), strict=True)
             if isinstance(description, VersionDescription)
         }
         deleted = [record for record in reversed(last_record_by_bucket.values()) if record not in present]
-        for number, record in enumerate(deleted, len(present)):
+        for number, record in enumerate(deleted, start=len(present)):  # number 0 has the plain name
             scope = Scope(name, into=derived_bucket_name(name, f"recovered-{number}") if number else "")
             if (part := self._counted_part(scope, [record], on_progress)).amount.versions:
                 self.parts.append(part)
                 self.recovered_buckets.append(scope.destination)
 
-    def _counted_part(self, scope: Scope, settings: list[Record], on_progress: Callable[[], None]) -> Part:
-        description = self.source.describe(settings)
-        part = Part(
-            scope, description[0] if description else Damaged("the target has lost the bucket's record")
-        )
+    def _counted_part(self, scope: Scope, records: list[Record], on_progress: Callable[[], None]) -> Part:
+        """`records` holds the record of the bucket's settings, or nothing if there is none."""
+        settings = self.source.read_records(records)
+        part = Part(scope, settings[0] if settings else Damaged("the target has lost the bucket's record"))
         self.count(part, on_progress)
         return part
 
     def count(self, part: Part, on_progress: Callable[[], None]) -> None:
         """List the part's keys, and fill in its amounts and times."""
         part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
-        groups = group_deletions(
-            (deletion, KeyStatus.STILL_DELETED, 0) for deletion in self._count_keys(part, on_progress)
-        )
-        part.deleted_count = sum(group.deleted for group in groups)
-        is_reachable = groups and groups[-1].last_us > self.first_claim_us
-        part.deleted_us = max(groups[-1].first_us, self.first_claim_us + 1) if is_reachable else 0
+        bursts = group_deletions(map(ClassifiedDeletion, self._count_keys(part, on_progress)))  # oldest first
+        part.deleted_count = sum(burst.deleted_count for burst in bursts)
+        part.deleted_us = 0
+        if bursts and bursts[-1].last_us > self.first_claim_us:
+            part.deleted_us = max(bursts[-1].first_us, self.first_claim_us + 1)
 
     def _count_keys(self, part: Part, on_progress: Callable[[], None]) -> Iterator[Deletion]:
         """Add each key to the part's amounts, and yield the deletions of the keys that get no object."""
@@ -357,7 +390,7 @@ class RestorePlan:
             objects_before = part.amount.objects
             part.amount.add(self.versions(history, part))
             if part.amount.objects == objects_before:
-                next_stored_us = gap_around(history.spans, self.at_us)[1]
+                next_stored_us = gap_around(history.spans, self.at_us).next_stored_us
                 part.next_stored_us = min(filter(None, (part.next_stored_us, next_stored_us)), default=0)
                 if not history.current(self.at_us) and (deletion := last_deletion(history, self.at_us)):
                     yield deletion
@@ -365,11 +398,16 @@ class RestorePlan:
             on_progress()
 
 
-def unrecorded_contents(folder: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
+def _is_empty(settings: Folder) -> bool:
+    """Return whether the backup has no settings of any time for a bucket's name."""
+    return not settings.slots
+
+
+def unrecorded_contents(listing: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
     """Name the key's content files that have no record, and that a restore to `at_us` may therefore miss. Those after the
     last claim do not count, as they may still be being copied."""
     until_us = min(last_claim_us, at_us or last_claim_us)
-    return [content.name for content in folder.unrecorded(at_us) if content.modified_us <= until_us]
+    return [content.name for content in listing.unrecorded(at_us) if content.modified_us <= until_us]
 
 
 def derived_bucket_name(bucket: str, suffix: str) -> str:
@@ -377,19 +415,31 @@ def derived_bucket_name(bucket: str, suffix: str) -> str:
     return f"{bucket[: 62 - len(suffix)].rstrip('.-')}-{suffix}"
 
 
-def gap_around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int, int]:
-    """For a key that does not exist at `at_us`, return when it was deleted before, and when it is stored next (0: never)."""
+class Gap(NamedTuple):
+    """A period in which a key or bucket does not exist."""
+
+    deleted_us: int
+    """When it was deleted, or 0 if it never existed before."""
+    next_stored_us: int
+    """When it is stored next, or 0 for never."""
+
+
+def gap_around(list_spans: Callable[[], Iterable[Span]], at_us: int | None) -> Gap:
+    """Return the gap of a key that does not exist at `at_us`. `list_spans` lists its records and removals."""
+
+    def is_past(time_us: int) -> bool:
+        return at_us is None or time_us <= at_us
+
     last_stored_us = next_stored_us = 0
-    for file, _, _ in spans():
+    for file in (span.file for span in list_spans()):
         if isinstance(file, Record) and not file.is_marker:
-            if at_us is None or file.time_us <= at_us:
+            if is_past(file.time_us):
                 last_stored_us = max(last_stored_us, file.time_us)
             else:
                 next_stored_us = min(next_stored_us or file.time_us, file.time_us)
-    later_times = (file.time_us for file, _, _ in spans() if 0 < last_stored_us < file.time_us)
-    return min(
-        (time_us for time_us in later_times if at_us is None or time_us <= at_us), default=0
-    ), next_stored_us
+    # The first change after the key was last stored is its deletion.
+    later_times = (span.file.time_us for span in list_spans() if 0 < last_stored_us < span.file.time_us)
+    return Gap(min(filter(is_past, later_times), default=0), next_stored_us)
 
 
 class WasDeleted(NotFound):
@@ -403,8 +453,9 @@ class WasDeleted(NotFound):
         )
 
 
-def _not_found(label: str, part: Part, deleted_us: int, next_stored_us: int, emptied_us: int) -> NotFound:
+def _not_found(label: str, part: Part, gap: Gap, emptied_us: int) -> NotFound:
     """`emptied_us` is when the deletion of the files began; for a bucket, that is before its own deletion."""
+    deleted_us, next_stored_us = gap
     if deleted_us:
         return WasDeleted(label, part, deleted_us, emptied_us)
     if next_stored_us:

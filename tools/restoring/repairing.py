@@ -127,4 +127,4 @@ def _find_in_backup(source: Source, version: DamagedVersion) -> tuple[Record, Ve
     record = source.history(folder_of(version["bucket"], version["key"].encode())).copy_of(version["place"])
     if record is None:
         raise NotFound("the backup does not have this version")
-    return record, source.describe_or_raise(record)
+    return record, source.read_record(record)

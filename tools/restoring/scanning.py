@@ -1,4 +1,4 @@
-"""Summarizes one backup, so that `choice` can compare it with the others of a recovery kit.
+"""Summarizes one backup, so that it can be compared with the cluster's other backups.
 
 The result has a checksum and a time of last change for the accounts, and for each bucket's settings and files. It also has
 the backup's **claim**, its cluster's statement that the backup is complete up to a time. The scan reads only file names, so
@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from peer.backup.target.folders import summand_of
 from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
-from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.choice import Aspect, Candidate, Subject, Summary
 from tools.restoring.deletions import newest_content
@@ -24,7 +24,7 @@ from tools.restoring.history import History
 from tools.restoring.source import DAY_US, Source
 
 MAX_CONTENTS = 100_000
-"""For `--undelete`, at most this many files are compared one by one: the newest."""
+"""For `--undelete`, backups are also compared file by file, including deleted files, but only for this many: the newest."""
 
 
 class Selection(NamedTuple):
@@ -41,40 +41,67 @@ class Selection(NamedTuple):
     undeletes: bool = False
 
 
+class _LastVersions:
+    """Collects the id of each key's newest object, for the MAX_CONTENTS newest keys. Version ids sort by age."""
+
+    def __init__(self) -> None:
+        self.heap: list[tuple[str, str]] = []
+        self._omitted_up_to, self._digest = "", 0
+
+    def add(self, key: str, version: str) -> None:
+        heapq.heappush(self.heap, (version, key))
+        self._digest += summand_of(key, version)
+        if len(self.heap) > MAX_CONTENTS:
+            oldest_version, _ = heapq.heappop(self.heap)
+            self._omitted_up_to = max(self._omitted_up_to, oldest_version)
+
+    def added_to(self, summary: Summary) -> Summary:
+        return summary._replace(
+            last_versions={key: version for version, key in self.heap},
+            omitted_up_to=self._omitted_up_to,
+            last_versions_digest=self._digest,
+        )
+
+
 def scan_backup(source: Source, selection: Selection, began_us: int) -> Candidate:
-    """`began_us` is when the scan of the first backup began. A running cluster keeps writing its backups, so later changes
+    """Summarize the selected part of a backup.
+
+    `began_us` is when the scan of the first backup began. A running cluster keeps writing its backups, so later changes
     are ignored; otherwise the backup that is scanned last would seem the newest."""
     marks = source.read(Marks.read)
-    claim, future_us = source.latest_claim()
-    is_clock_slow = future_us or (claim and claim.time_us > now_us())
-    at_us = 0
+    claim, future_claim_us = source.latest_claim()
+    # A claim in the future suggests that this machine's clock is slow. It cannot then tell what changed during the scan.
+    is_clock_slow = future_claim_us != 0 or (claim is not None and claim.time_us > now_us())
+    read_at_us = 0  # in a Candidate, this means the newest state
     if selection.at_us is not None:
-        claim, at_us = _claim_at(source, selection.at_us, claim, marks.pruned_us)
+        claim, read_at_us = _claim_at(source, selection.at_us, claim, marks.pruned_us)
+    summaries = _summarize(source, selection, None if is_clock_slow else began_us)
+    if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in summaries:
+        # An unencrypted backup omits the accounts that hold secrets. None marks its checksum as not comparable.
+        summaries[accounts] = summaries[accounts]._replace(digest=None)
+    writer = marks.writer.cluster if marks.writer else ""
+    return Candidate(str(source.address), claim, future_claim_us, writer, summaries, read_at_us)
+
+
+def _summarize(source: Source, selection: Selection, began_us: int | None) -> dict[Subject, Summary]:
     summaries: dict[Subject, Summary] = {}
-    contents: list[tuple[str, str]] = []  # a heap of (version, key)
-    omitted_up_to, contents_digest = "", 0
+    last_versions = _LastVersions()
     with Steps("compared") as steps:
         for subject, history in _histories(source, selection):
-            key_summary = _summarize_key(history, selection, None if is_clock_slow else began_us)
-            if subject.aspect is Aspect.ACCOUNTS and key_of(history.name)[1].startswith(LINK_PREFIX):
-                key_summary = key_summary._replace(digest=0)  # a backup has only the links to its own buckets
+            key_summary = _summarize_key(history, selection, began_us)
+            _, key, _ = key_of(history.name)
+            if subject.aspect is Aspect.ACCOUNTS and key.startswith(LINK_PREFIX):
+                # A backup has only the links to its own buckets, so links add nothing to the checksum.
+                key_summary = key_summary._replace(digest=0)
             summaries[subject] = _merge(summaries.get(subject, Summary()), key_summary)
-            tracks_contents = selection.undeletes and subject.aspect is Aspect.FILES
-            if tracks_contents and (content := newest_content(history, selection.at_us)):
-                heapq.heappush(contents, (content.version, history.name))
-                contents_digest += summand_of(history.name, content.version)
-                if len(contents) > MAX_CONTENTS:
-                    omitted_up_to = max(omitted_up_to, heapq.heappop(contents)[0])
+            tracks_versions = selection.undeletes and subject.aspect is Aspect.FILES
+            if tracks_versions and (newest := newest_content(history, selection.at_us)):
+                last_versions.add(history.name, newest.version)
             steps.advance(1)
-    if contents and selection.bucket:
-        files, by_key = Subject(Aspect.FILES, selection.bucket), {key: version for version, key in contents}
-        summaries[files] = summaries[files]._replace(
-            contents=by_key, omitted_up_to=omitted_up_to, contents_digest=contents_digest
-        )
-    if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in summaries:
-        summaries[accounts] = summaries[accounts]._replace(digest=None)  # an unencrypted backup omits some
-    writer = marks.writer.cluster if marks.writer else ""
-    return Candidate(str(source.address), claim, future_us, writer, summaries, at_us)
+    if last_versions.heap and selection.bucket:
+        files = Subject(Aspect.FILES, selection.bucket)
+        summaries[files] = last_versions.added_to(summaries[files])
+    return summaries
 
 
 def now_us() -> int:
@@ -84,17 +111,18 @@ def now_us() -> int:
 def _claim_at(
     source: Source, at_us: int, latest: BackupClaim | None, pruned_us: int
 ) -> tuple[BackupClaim | None, int]:
-    """Return a claim that says how far the backup was complete at `at_us`, and the --at with which to read it. If the
-    backup does not reach back that far, there is no claim, and the time is its earliest."""
+    """Return a claim whose time says how much of the state at `at_us` the backup has, and the --at with which to read it.
+
+    If `at_us` is before the backup's earliest state, return no claim and the time of that earliest state."""
     if (claims := source.claims(at_us)) is None or latest is None:
         return None, at_us
     if at_us < (earliest_us := max(claims.first_us, pruned_us)):
         return None, earliest_us
-    if interruption := source.interruption_at(at_us):
-        return claims.selected._replace(time_us=interruption.after_us), at_us
-    is_complete = at_us <= latest.time_us and at_us - claims.selected.time_us <= MAX_CLAIM_GAP_US
-    claim = claims.selected._replace(time_us=at_us) if is_complete else claims.selected
-    return claim, at_us
+    claim_before = claims.selected  # the last one up to `at_us`
+    if interruption := source.interruption_at(at_us):  # it is complete only up to the start of that
+        return claim_before._replace(time_us=interruption.after_us), at_us
+    was_running = at_us <= latest.time_us and at_us - claim_before.time_us <= MAX_CLAIM_GAP_US
+    return (claim_before._replace(time_us=at_us) if was_running else claim_before), at_us
 
 
 def _histories(source: Source, selection: Selection) -> Iterator[tuple[Subject, History]]:
@@ -104,10 +132,11 @@ def _histories(source: Source, selection: Selection) -> Iterator[tuple[Subject, 
         yield from ((Subject(Aspect.ACCOUNTS), account) for account in source.histories(prefix_of(ACCOUNTS)))
         settings = source.histories(prefix_of(BUCKETS))
     else:
-        settings = [source.history(folder_of(BUCKETS, selection.bucket.encode()))]
+        settings = [source.history_of(BUCKETS, selection.bucket)]
     for history in settings:
         if history.files:
-            yield Subject(Aspect.SETTINGS, key_of(history.name)[1].decode(errors="replace")), history
+            _, name, _ = key_of(history.name)
+            yield Subject(Aspect.SETTINGS, name.decode(errors="replace")), history
     for bucket in source.buckets() if selection.files else ():
         if selection.bucket in (None, bucket):
             objects = _object_histories(source, bucket, selection.name)
@@ -118,17 +147,16 @@ def _object_histories(source: Source, bucket: str, name: str) -> Iterable[Histor
     """A name without a final slash selects both the key and the folder of that name."""
     if not name or name.endswith("/"):
         return source.histories(prefix_of(bucket, name.encode()))
-    return chain(
-        [source.history(folder_of(bucket, name.encode()))], _object_histories(source, bucket, f"{name}/")
-    )
+    return chain([source.history_of(bucket, name)], _object_histories(source, bucket, f"{name}/"))
 
 
 def _summarize_key(history: History, selection: Selection, began_us: int | None) -> Summary:
-    """`began_us` is None if this machine's clock may be slow, and so cannot tell which changes came during the scan."""
+    """Summarize one key, without the changes after `began_us`. If that is None, all changes count."""
     at_us = selection.at_us
+    # No scan takes a day, so a change that is dated even later comes from a wrong clock, and stays in the checksum.
     if at_us is None and began_us and began_us < _last_change_us(history, None) < began_us + DAY_US:
         at_us = began_us  # the key changed while the backups were being scanned
-    digest = sum(summand_of(history.name, record.version) for record, _ in history.at(at_us))
+    digest = sum(summand_of(history.name, record.version) for record in history.records_at(at_us))
     changed_us = _last_change_us(history, at_us or began_us)
     return Summary(digest, changed_us)
 

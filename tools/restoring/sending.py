@@ -1,15 +1,22 @@
 """Sends a planned restore to a cluster, or previews it by asking what the cluster would do.
 
-A restore is a sequence of **steps**, each a request to POST /v1/restore that is safe to repeat. A step has a name, entries
-(one for each version, account or bucket), and a `note` with its parameters. A `dry` step changes nothing. The cluster
-answers each entry with "restored", "there" (it has it already), "missing" (still to be restored) or "left" (rejected).
+The plan has a `Part` for each bucket. Its `scope` says which keys are restored (`name` is a key or a prefix) and into which
+bucket. Its `settings` are the bucket's settings from the backup, or the error from reading them. A **full restore** brings
+all buckets and the accounts into an empty cluster. If it is **repeated**, people may have used the cluster in between.
 
-    begin          only in a full restore: checks that the cluster is empty, or that this resumes an earlier run
-    account        only in a full restore: tenants, users, access keys, policies and links
-    bucket         creates a bucket **closed**, so that clients get 503 and do not mistake missing files for deleted ones
-    version        first in batches without contents; then one by one, with the content, for those that are "missing"
-    bucket-done    applies the bucket's last settings, and opens it
-    end            only in a full restore: records that it succeeded
+A restore is a sequence of **steps**, each a request to POST /v1/restore that is safe to repeat. A step has a name, entries
+(one for each version, account or bucket), and parameters, which the API calls its `note`. A `dry` step changes nothing. The
+cluster answers each entry with "restored", "there" (it has it already), "missing" (still to be restored) or "left"
+(rejected). The steps with a star are only for a full restore:
+
+    begin *           checks that the cluster is empty, or that this repeats an earlier run
+    running           starts the reports of progress, which `atoll status` shows
+    account *         tenants, users, access keys, policies and links
+    bucket            creates a bucket **closed**: clients get 503, and so do not mistake missing files for deleted ones
+    accounts-done *   all accounts are sent, so a repeated run must not bring back those that are removed from now on
+    version           first in batches without contents; then one by one, with the content, for those that are "missing"
+    bucket-done       applies the bucket's last settings, and opens it
+    end *             records that the restore succeeded; "stopped" takes its place if something is lost for good
 
 After "end", the cluster may **take over** the backup, which means to continue writing it. That is safe only if the backup
 has not changed since the restore began, so "begin" and "end" carry a **snapshot**, a digest of the backup's file names.
@@ -47,6 +54,7 @@ from peer.errors import (
 from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
+from tools.restoring.deletions import is_being_restored
 from tools.restoring.formatting import join_names, key_label
 from tools.restoring.heartbeat import RestoreHeartbeat
 from tools.restoring.history import History
@@ -58,10 +66,12 @@ from tools.restoring.takeover import has_all_buckets, read_relation, snapshot_of
 MAX_BATCH_RECORDS, MAX_BATCH_BYTES = 200, 1 << 20
 """The limits of one request: its number of versions, and roughly the bytes of their metadata."""
 MAX_BATCH_CONTENT_BYTES = 1 << 30
-"""The cluster reads the versions that it already has to find damage, but only if those of a request are within this size."""
+"""If the cluster already has a version, it checks its copy for damage, but only if the batch's contents fit this limit."""
 RETRY_PAUSES_S = (1.0, 4.0)
 """The pauses before a step is retried, after the client or the backup's store has exhausted its own retries."""
-MAX_DISTINCT_NOTES, MAX_NAMED = 100, 20
+MAX_DISTINCT_REMARKS, MAX_NAMED = 100, 20
+# These three stand in for the cluster's answer when the restore itself decides to keep a newer object. The first is for a
+# cluster whose own backup is "held" (paused), which is the only reason why a restore of one bucket keeps such objects.
 NEWER_WHILE_HELD = EntryResult(
     "left",
     "the object here is newer, and stays while the backup is held; use --into for the backup's, or --at to replace it",
@@ -72,7 +82,6 @@ WRITTEN_SINCE_EARLIER_RUN = EntryResult(
 WRITTEN_DURING_RUN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
-"""These three stand in for the cluster's answer when the restore itself decides to keep a newer object."""
 DESTINATION_CHANGED = "DestinationChanged"
 _ACCOUNT_KIND_NAMES = {
     "key": "access key",
@@ -82,11 +91,9 @@ _ACCOUNT_KIND_NAMES = {
 }
 ALL_ACCOUNTS_LEVEL = SHARES_LEVEL
 """From this format level on, a cluster accepts every kind of account."""
-BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
-"""Accounts are restored in stages, by the first byte of their keys: 1 users, 2 tenants, 3 access keys, groups, policies and
-providers, 4 links. This is the order for a cluster that cannot close buckets."""
-BEFORE_CLOSING, AFTER_CLOSING = (b"2",), (b"1", b"3", b"4")
-"""If it can, only tenants precede the creation of the closed buckets, so that nobody signs in and finds a bucket missing."""
+USERS, TENANTS, PERMISSIONS, LINKS = b"1", b"2", b"3", b"4"
+"""The stages in which accounts are restored, by the first byte of their keys in the backup. PERMISSIONS are access keys,
+groups, policies and providers."""
 VERSION_WEIGHT_BYTES = 200_000
 """In the percentage that `atoll status` shows, each version counts as this many bytes in addition to its size."""
 CANNOT_CLOSE_WARNING = (
@@ -138,7 +145,7 @@ class RestoreSender:
         """The backup is complete up to `last_claim_us`."""
         self.tally = Tally(jobs, print_line)
         """Counts the versions that succeeded, and failures of any kind."""
-        self._notes = Counter[str]()
+        self._remarks = Counter[str]()
         """Remarks to print later, with how often each was made."""
         self.caveats = 0
         """Counts warnings that something may be missing. They do not keep the restore from being finished."""
@@ -151,9 +158,10 @@ class RestoreSender:
         """Whether the user already knows that the bucket accepts neither old versions nor delete markers."""
         self.on_restored: Callable[[Version], None] = lambda version: None
         self._rejections_by_reason = Counter[str]()
-        self._note_if_restored = ""
+        self._remark_if_restored = ""
         """A remark about the current bucket that matters only if a version is restored into it."""
         self._checked_bucket: BucketInfo | None = None
+        """The destination of the current part, as it was when its "bucket" step accepted it."""
         self._destination_token = ""
         """The cluster's token for the current bucket and its tenant as they were checked. Older peers give none."""
         self._plan = plan
@@ -172,10 +180,10 @@ class RestoreSender:
         self.is_refused = False
         """Whether `begin` has found that this run must restore nothing (TAKEOVER-2)."""
         self._snapshot: Snapshot | None = None
-        self._possibly_undeleted_count = 0
+        self._maybe_deleted_count = 0
         self._backup_id = ""
         self._unreadable_accounts = list(plan.lost_accounts)
-        """The folders of the accounts that a later run may still restore, if the backup is repaired."""
+        """The backup's directories for the accounts that are lost or damaged there."""
 
     @cached_property
     def _can_close(self) -> bool:
@@ -193,7 +201,7 @@ class RestoreSender:
         encrypted = [
             part.scope.bucket
             for part in self._plan.parts
-            if isinstance(part.bucket, VersionDescription) and part.bucket.state.get("encrypted")
+            if isinstance(part.settings, VersionDescription) and part.settings.state.get("encrypted")
         ]
         note = {
             "backup": backup_id,
@@ -203,7 +211,7 @@ class RestoreSender:
             "about": str(self._source.address),
         }
         (outcome,) = self._step("begin", [], dry=True, note=note)
-        self._add_note(outcome.why)
+        self._add_remark(outcome.why)
         self.is_repeated = outcome.outcome == "there"
         has_ended = bool(outcome.why)  # the cluster adds a remark only if the earlier run has ended
         if self.is_repeated:
@@ -216,9 +224,11 @@ class RestoreSender:
                     "the backup's buckets have changed just now; nothing was restored, so run this again"
                 )
             self._step_with_snapshot("begin", note)
-        # A resumed restore keeps what people have stored since. If the earlier run had ended, --yes means "replace",
-        # unless the user needs --yes to have deleted files recovered.
-        if self.is_repeated and (not has_ended or any(part.recovered_count for part in self._plan.parts)):
+        # Repeating an unfinished restore must keep what people have stored since. Repeating a finished one replaces that,
+        # if the user agrees or gave --yes. But if the plan recovers files that the backup shows as recently deleted, a
+        # script needs --yes for those, so it cannot be taken as consent to replace anything.
+        recovers_files = any(part.recovered_count for part in self._plan.parts)
+        if self.is_repeated and (not has_ended or recovers_files):
             self._plan.keeps_newer_objects = True
         if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
             self._require_accounts_accepted()
@@ -229,17 +239,18 @@ class RestoreSender:
         if relation.is_writer:  # the cluster has taken the backup over, so the changes are its own
             return
         state = relation.restore or RestoreState(self._plan.at_us or 0)
-        snapshot = state.snapshot and snapshot_of(self._source, state.snapshot)
-        change = (
-            change_between(state.snapshot, snapshot)
-            if state.snapshot and snapshot
-            else TargetChange.NOT_NOTED
-        )
-        repeat = decide_repeat(state, change)
+        snapshot, change = None, TargetChange.NOT_NOTED  # that is the value for "no snapshot was stored"
+        if state.snapshot:
+            snapshot = snapshot_of(self._source, state.snapshot)
+            change = change_between(state.snapshot, snapshot)
+        repeat = decide_repeat(state, change)  # RENEW: go on, and store the new snapshot
         if repeat is not RepeatAction.RENEW:
-            # An older Atoll stored no snapshot. An unfinished restore that it began must still be able to succeed.
-            report = self._add_note if change is TargetChange.NOT_NOTED and not has_ended else self._warn
-            report(repeat_warning(state, change, repeat, str(self._source.address)))
+            text = repeat_warning(state, change, repeat, str(self._source.address))
+            if change is TargetChange.NOT_NOTED and not has_ended:
+                # An older Atoll began this restore. It must still be able to succeed, which a warning would prevent.
+                self._add_remark(text)
+            else:
+                self._warn(text)
         self.may_take_over = repeat in (RepeatAction.RENEW, RepeatAction.RENEW_AND_WARN)
         self.is_refused = repeat is RepeatAction.STOP
         self._snapshot = snapshot if self.may_take_over else None
@@ -247,7 +258,10 @@ class RestoreSender:
     def _check_backup_unchanged(self) -> None:
         """Warn if the old cluster is still alive and has changed the backup during this run."""
         at_start = self._snapshot
-        if at_start is None or self._source.read(read_serial)[0] == at_start.serial:
+        if at_start is None:
+            return
+        serial, _ = self._source.read(read_serial)  # a running cluster keeps advancing this counter
+        if serial == at_start.serial:
             return
         change = change_between(at_start, snapshot_of(self._source, at_start))
         if change is TargetChange.NONE:
@@ -255,7 +269,7 @@ class RestoreSender:
         self.may_take_over = False
         text = outdated_text(RestoreState(self._plan.at_us or 0), change, str(self._source.address))
         if self._plan.at_us and not self.is_repeated:  # the cluster has all that the user asked for
-            self._add_note(text)
+            self._add_remark(text)
         else:
             self._warn(text)
 
@@ -269,7 +283,7 @@ class RestoreSender:
     def _require_accounts_accepted(self) -> None:
         """Raise if the cluster's format level is too low for some account. Damage is left for the real run to report."""
         silent = RestoreSender(self._plan, self._client, self._jobs, lambda _: None, self._last_claim_us)
-        silent._send_accounts((*BEFORE_BUCKETS, *AFTER_BUCKETS), dry=True)
+        silent._send_accounts((USERS, TENANTS, PERMISSIONS, LINKS), dry=True)
 
     def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:
         """Yield what the cluster would do with each version. This changes nothing."""
@@ -282,8 +296,8 @@ class RestoreSender:
     def preview_empty_cluster(self) -> Iterator[tuple[Version, EntryResult]]:
         """Yield what `preview` would for an empty cluster, without asking any."""
         for part in self._plan.parts:
-            if not isinstance(part.bucket, VersionDescription):
-                self._fail(part.scope.bucket, part.bucket)
+            if not isinstance(part.settings, VersionDescription):
+                self._fail(part.scope.bucket, part.settings)
             for batch in self._version_batches(part, None):
                 yield from (
                     (version, EntryResult("missing", wants_content=bool(version.size))) for version in batch
@@ -325,26 +339,29 @@ class RestoreSender:
 
     def _end_full_restore(self) -> None:
         if not self._can_close:
-            self._send_accounts(AFTER_BUCKETS)
+            self._send_accounts((LINKS,))
         if not self.tally.failed:
             self._step_with_snapshot("end", {"backup": self._backup_id})
             self._check_backup_unchanged()
-        elif self._can_close and not self._transient_failures:  # another run could not bring more
+        elif self._can_close and not self._transient_failures:
+            # Another run could not bring more. 100 percent tells `atoll status` that only what is lost for good is missing.
             self._step("stopped", [], note={"everything": True, "percent": 100})
 
     def _restore_accounts_and_create_buckets(self) -> bool:
         """Do what precedes the objects in a full restore. Return False if the run must stop, because buckets would lose
         their tenants, or users would miss buckets."""
         if not self._can_close:
-            return self._restore_accounts(BEFORE_BUCKETS)
-        if not self._restore_accounts(BEFORE_CLOSING):
+            return self._restore_accounts((USERS, TENANTS, PERMISSIONS))  # the links follow at the end
+        # Only the tenants, who own the buckets, come before them. So nobody can sign in and find a bucket missing.
+        if not self._restore_accounts((TENANTS,)):
             return False
         for part in self._plan.parts:
-            if isinstance(part.bucket, VersionDescription):
+            if isinstance(part.settings, VersionDescription):
                 with suppress(Invalid):  # the bucket is refused again when its turn comes, and reported then
-                    self._send_bucket_step("bucket", part, part.bucket)
-        if not self._restore_accounts(AFTER_CLOSING):
+                    self._send_bucket_step("bucket", part, part.settings)
+        if not self._restore_accounts((USERS, PERMISSIONS, LINKS)):
             return False
+        # The entries are the exceptions: a later run may still restore these accounts, once the backup is repaired.
         keys = (key.decode(errors="replace") for _, key, _ in map(key_of, self._unreadable_accounts))
         self._step("accounts-done", [{"area": ACCOUNTS, "key": key, "state": {}} for key in keys])
         return True
@@ -352,15 +369,15 @@ class RestoreSender:
     def _restore_accounts(self, stages: Sequence[bytes]) -> bool:
         """Return whether nothing has failed, apart from damage in the backup."""
         self._send_accounts(stages)
-        for line in self.pop_notes():  # print them now: a second run would not know that a user was renamed
+        for line in self.pop_remarks():  # print them now: a second run would not know that a user was renamed
             self._print(line)
         return self.tally.failed == self.damaged
 
-    def pop_notes(self) -> list[str]:
+    def pop_remarks(self) -> list[str]:
         """Return the remarks that were collected since the last call, as lines to print."""
-        notes, self._notes = self._notes, Counter()
+        remarks, self._remarks = self._remarks, Counter()
         return [
-            f"note: {text}" + (f" ({count:,} times)" if count > 1 else "") for text, count in notes.items()
+            f"note: {text}" + (f" ({count:,} times)" if count > 1 else "") for text, count in remarks.items()
         ]
 
     def _send_accounts(self, stages: Sequence[bytes], *, dry: bool = False) -> None:
@@ -378,12 +395,12 @@ class RestoreSender:
                 self._unreadable_accounts = [*self._unreadable_accounts, *unreadable][:MAX_BATCH_RECORDS]
                 for version, outcome in self._send_entries(versions, step="account", dry=dry):
                     if outcome.outcome == "restored":
-                        self._note_possibly_undeleted(version.name)
+                        self._remark_if_maybe_deleted_on_purpose(version.name)
                     if outcome.outcome == "left":
                         self.rejected_accounts += 1
                         self._warn(f"{version.name} is not restored: {outcome.why}")
                     else:
-                        self._add_note(outcome.why)
+                        self._add_remark(outcome.why)
 
     def _restore_bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
         """After a transient failure, the bucket stays closed and without its last settings, until a later run."""
@@ -392,7 +409,7 @@ class RestoreSender:
             progress.expect(-part.amount.versions, -part.amount.size)
             return
         self._checked_bucket = self._client.bucket(part.scope.destination)
-        if isinstance(part.bucket, VersionDescription) and "restoring" in part.bucket.state.get("more", ()):
+        if isinstance(part.settings, VersionDescription) and is_being_restored(part.settings):
             self._warn(f"{part.scope.bucket} was itself being restored at that time, and may lack anything")
 
         def upload_key(versions: list[Version]) -> list[EntryResult | AtollError]:
@@ -411,20 +428,20 @@ class RestoreSender:
                     raise upload.error
                 for version, outcome in zip(upload.job, upload.result or (), strict=True):
                     self._count(version, outcome, progress)
-        if isinstance(part.bucket, VersionDescription) and self._transient_failures == transient_before:
+        if isinstance(part.settings, VersionDescription) and self._transient_failures == transient_before:
             is_incomplete = (
                 part.scope.bucket in self._plan.lost_areas
                 or self.tally.failed + self.caveats > problems_before
             )
-            self._run_bucket_step("bucket-done", part, part.bucket, dry=False, is_incomplete=is_incomplete)
+            self._run_bucket_step("bucket-done", part, part.settings, dry=False, is_incomplete=is_incomplete)
 
     def _prepare_bucket(self, part: Part, *, dry: bool) -> bool:
         """Create or check the destination bucket, and return whether its versions are to be sent."""
-        self._note_if_restored = ""
-        if isinstance(part.bucket, VersionDescription):
-            return self._run_bucket_step("bucket", part, part.bucket, dry=dry)
-        if not isinstance(part.bucket, Damaged):
-            self._fail(part.scope.bucket, part.bucket)
+        self._remark_if_restored = ""
+        if isinstance(part.settings, VersionDescription):
+            return self._run_bucket_step("bucket", part, part.settings, dry=dry)
+        if not isinstance(part.settings, Damaged):
+            self._fail(part.scope.bucket, part.settings)
             return False
         # The backup has lost the bucket's settings, so its objects can only go into a suitable bucket that exists.
         if not self._bucket_exists(part.scope.destination):
@@ -432,21 +449,23 @@ class RestoreSender:
                 f"create the bucket {part.scope.destination} with the versioning, lock and encryption that "
                 f"{part.scope.bucket if part.scope.into else 'it'} had, and run this again"
             )
-            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {advice}"))
+            self._fail(part.scope.bucket, Damaged(f"{part.settings}; to get its objects, {advice}"))
             return False
         tenant = self._client.bucket(part.scope.destination).tenant
+        # The original owner is unknown. So the bucket must belong to the tenant that the user named, or to the operators.
         if tenant != (self._plan.tenant or "operators"):
             advice = (
                 f"its objects may not be those of the tenant {tenant!r}, who has the name now; use --into"
             )
-            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; {advice}"))
+            self._fail(part.scope.bucket, Damaged(f"{part.settings}; {advice}"))
             return False
-        self._fail(part.scope.bucket, Damaged(f"its settings are not restored: {part.bucket}"))
+        self._fail(part.scope.bucket, Damaged(f"its settings are not restored: {part.settings}"))
         self._destination_token = self._fetch_destination_token(part.scope)
         return True
 
     def _fetch_destination_token(self, scope: Scope) -> str:
-        """The "bucket" step usually returns the token, but needs the bucket's settings. The "readers" step does not."""
+        """Get the token without the bucket's settings, which the "bucket" step would need. The "readers" step, a query for
+        who can read a bucket, returns the token, too."""
         entry = {"area": BUCKETS, "key": scope.destination, "state": {}}
         try:
             return self._step("readers", [entry], dry=True, note={"tenant": self._plan.tenant})[0].destination
@@ -466,7 +485,7 @@ class RestoreSender:
         self,
         step: str,
         part: Part,
-        bucket: VersionDescription,
+        settings: VersionDescription,
         *,
         dry: bool = False,
         is_incomplete: bool = False,
@@ -485,22 +504,28 @@ class RestoreSender:
             if self._plan.matches_full_restore(part):
                 # The cluster records how far the bucket is complete, so that a resumed full restore can skip it.
                 note |= {"backup": self._backup_id, "at_us": self._plan.at_us or 0}
-                note["claimed_us"] = 0 if is_incomplete else max(self._last_claim_us, part.changed_us, 1)
-        (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
+                complete_us = max(
+                    self._last_claim_us, part.changed_us, 1
+                )  # at least 1, as 0 means incomplete
+                note["claimed_us"] = 0 if is_incomplete else complete_us
+        (outcome,) = self._step(step, [entry_of(settings)], dry=dry, note=note)
         if (step, outcome.outcome) == ("bucket", "restored"):
-            self._note_possibly_undeleted(f"the bucket {scope.destination}")
+            self._remark_if_maybe_deleted_on_purpose(f"the bucket {scope.destination}")
         if outcome.is_closed != (scope.destination in self._closed_buckets):
-            self._closed_buckets ^= {scope.destination}
+            if outcome.is_closed:
+                self._closed_buckets.add(scope.destination)
+            else:
+                self._closed_buckets.remove(scope.destination)
             self._heartbeat.send_now()
         return outcome
 
     def _run_bucket_step(
-        self, step: str, part: Part, bucket: VersionDescription, *, dry: bool, is_incomplete: bool = False
+        self, step: str, part: Part, settings: VersionDescription, *, dry: bool, is_incomplete: bool = False
     ) -> bool:
         """Send "bucket" or "bucket-done", report the answer, and return whether to go on with this bucket."""
         scope = part.scope
         try:
-            outcome = self._send_bucket_step(step, part, bucket, dry=dry, is_incomplete=is_incomplete)
+            outcome = self._send_bucket_step(step, part, settings, dry=dry, is_incomplete=is_incomplete)
         except AtollError as error:
             if not self._plan.is_full_restore:
                 raise
@@ -510,14 +535,14 @@ class RestoreSender:
             self._fail(scope.destination, Conflict(outcome.why))
             return False
         if outcome.is_complete:  # its users may have replaced or deleted files since
-            self._add_note("a bucket that an earlier run has completed is left as it is now")
+            self._add_remark("a bucket that an earlier run has completed is left as it is now")
             return False
         self._destination_token = outcome.destination
-        remark = outcome.why and f"{scope.destination}: {outcome.why}"
+        remark = f"{scope.destination}: {outcome.why}" if outcome.why else ""
         if outcome.outcome == "there" and not dry and not outcome.is_closed:
-            self._note_if_restored = remark
+            self._remark_if_restored = remark
         else:
-            self._add_note(remark)
+            self._add_remark(remark)
         return True
 
     def _keys_to_upload(self, part: Part, progress: Transfers, may_replace: bool) -> Iterator[list[Version]]:
@@ -569,7 +594,8 @@ class RestoreSender:
         self._done_weight += VERSION_WEIGHT_BYTES + stored_size(version.listed.record)
         # The bar's totals assumed that every version is uploaded, with its size in the backup. Correct them.
         uploaded_bytes = version.size if is_restored and was_uploaded else 0
-        progress.expect(is_restored - 1, uploaded_bytes - stored_size(version.listed.record))
+        change_of_count = 0 if is_restored else -1
+        progress.expect(change_of_count, uploaded_bytes - stored_size(version.listed.record))
         if isinstance(outcome, AtollError):
             self._fail(version.name + _old_version_suffix(version.listed), outcome)
         elif outcome is WRITTEN_SINCE_EARLIER_RUN:
@@ -579,7 +605,7 @@ class RestoreSender:
             self._count_not_restored(version, outcome)
         else:
             self.tally.count(version.name, None)
-            self._add_note(outcome.why)
+            self._add_remark(outcome.why)
             if is_restored:
                 self._report_restored(version)
                 if not was_uploaded:  # an upload advances the bar itself
@@ -601,13 +627,13 @@ class RestoreSender:
     def _report_restored(self, version: Version) -> None:
         self.on_restored(version)
         if version.entry["area"] not in self._closed_buckets:
-            self._note_possibly_undeleted(version.name)
-        self._add_note(self._note_if_restored)
-        self._note_if_restored = ""
+            self._remark_if_maybe_deleted_on_purpose(version.name)
+        self._add_remark(self._remark_if_restored)
+        self._remark_if_restored = ""
 
     def _exceeds_naming_limit(self, reason: str) -> bool:
         """Count one more version that is rejected for this reason, and return whether enough of them have been named."""
-        if reason in self._rejections_by_reason or len(self._rejections_by_reason) < MAX_DISTINCT_NOTES:
+        if reason in self._rejections_by_reason or len(self._rejections_by_reason) < MAX_DISTINCT_REMARKS:
             self._rejections_by_reason[reason] += 1
         if self._rejections_by_reason[reason] == MAX_NAMED + 1:
             self._print(f"atoll: more versions, which --dry-run lists: {reason}")
@@ -626,7 +652,9 @@ class RestoreSender:
                     )
                 elif progress is not None:
                     progress.expect(-1, -stored_size(listed.record))
-                    if not scope.into and description.state.get("bucket_created_us", 0) > part.created_us > 0:
+                    # A version may come from a later bucket of this name, whose settings the backup never copied.
+                    is_of_later_bucket = description.state.get("bucket_created_us", 0) > part.created_us > 0
+                    if is_of_later_bucket and not scope.into:
                         self._warn(
                             f"{scope.bucket}/{key} is not restored: its bucket was created anew, and is not copied"
                         )
@@ -635,7 +663,7 @@ class RestoreSender:
     def _list_versions(
         self, histories: Iterable[History], part: Part | None = None
     ) -> Iterator[ListedVersion]:
-        """Yield the planned versions of these keys, and warn of contents that have no record."""
+        """Yield the planned versions of these keys. Warn of each content file in the backup that lacks its record."""
         for history in histories:
             newest = None
             for version in self._plan.versions(history, part):
@@ -654,7 +682,7 @@ class RestoreSender:
     ) -> Iterator[tuple[ListedVersion, VersionDescription]]:
         """Yield the versions whose records can be read, and count the others as failures."""
         for listed, result in zip(
-            batch, self._source.describe([listed.record for listed in batch]), strict=True
+            batch, self._source.read_records([listed.record for listed in batch]), strict=True
         ):
             if isinstance(result, VersionDescription):
                 yield listed, result
@@ -688,7 +716,6 @@ class RestoreSender:
         return list(zip(versions, outcomes, strict=True))
 
     def _step(self, step: str, entries: Sequence[dict[str, Any]], **options: Any) -> Sequence[EntryResult]:
-        """Send one step, with retries."""
         for pause_s in (*RETRY_PAUSES_S, None):
             try:
                 if self._checked_bucket and step in ("version", "bucket-done"):
@@ -708,7 +735,8 @@ class RestoreSender:
     def _step_if_bucket_unchanged(
         self, checked: BucketInfo, step: str, entries: Sequence[dict[str, Any]], **options: Any
     ) -> Sequence[EntryResult]:
-        """Raise if the bucket was recreated or given to another tenant since its readers were checked (CATALOG-3).
+        """Send the step, but raise if the bucket was recreated or given to another tenant since it was checked. The files
+        could otherwise reach people whom the user has not agreed to (CATALOG-3).
 
         The cluster enforces that with the token. Peers before 0.18.0 cannot, so then this compares the bucket first."""
         if token := self._destination_token:
@@ -731,18 +759,19 @@ class RestoreSender:
         self.caveats += 1
         self._print(f"atoll: {text}")
 
-    def _note_possibly_undeleted(self, name: str) -> None:
-        """A repeated run cannot tell what an earlier run missed from what somebody has deleted since, so it names both."""
-        self._possibly_undeleted_count += 1
+    def _remark_if_maybe_deleted_on_purpose(self, name: str) -> None:
+        """In a repeated run, name what was just restored. The earlier run may have missed it, but somebody may also have
+        deleted it from the cluster since."""
+        self._maybe_deleted_count += 1
         if self.is_repeated:
-            label = name if self._possibly_undeleted_count <= MAX_NAMED else "more"
-            self._add_note(
+            label = name if self._maybe_deleted_count <= MAX_NAMED else "more"
+            self._add_remark(
                 f"{label} is restored now; if somebody had deleted it here on purpose, delete it again"
             )
 
-    def _add_note(self, text: str) -> None:
-        if text and (text in self._notes or len(self._notes) < MAX_DISTINCT_NOTES):
-            self._notes[text] += 1
+    def _add_remark(self, text: str) -> None:
+        if text and (text in self._remarks or len(self._remarks) < MAX_DISTINCT_REMARKS):
+            self._remarks[text] += 1
 
 
 def _is_entire_bucket(scope: Scope) -> bool:
@@ -779,6 +808,8 @@ def _entry_at_destination(
 ) -> dict[str, Any]:
     key = description.key.decode()
     new_key = scope.destination_key(key)
+    # A `recovered` version comes back although the backup shows it as deleted or replaced, since it may only have been
+    # renamed. If another object has its key, it becomes "NAME (recovered TIME)".
     if listed.needs_new_key and listed.record.content:
         new_key = recovered_key(key, listed.record.content)
     is_moved = (scope.destination, new_key) != (scope.bucket, key)

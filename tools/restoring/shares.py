@@ -1,7 +1,7 @@
 """After the restore of a removed bucket, lists the `atoll share` commands that would recreate its links and shares.
 
 They ended when the bucket was removed, and a restore never shares anything on its own (CATALOG-3). The cluster still knows
-them, and describes each with the fields of `EndedShare`.
+them, and describes each as a `Share`.
 """
 
 from __future__ import annotations
@@ -18,49 +18,60 @@ from peer.errors import AtollError
 from tools.restoring.plan import RestorePlan, Scope
 from tools.restoring.sending import entry_of
 
-_CAUTIONS = {
+Share = Mapping[str, Any]
+"""Who made it ("maker"), what it shows ("key", "is_prefix", "version"), to whom ("to", empty for a link), the remaining
+options of `atoll share`, and the two flags in `_CAUTION_BY_FLAG`."""
+_CAUTION_BY_FLAG = {
+    # It was made with an access key that has policies, and those limited the share, too.
     "is_limited": "use the limited key that made it",
+    # It had ended earlier, when its files were deleted. Other files may have had those names since.
     "lost_files": "it had ended with its files; check that these are the same",
 }
-"""The comment to append to the command, by the flag of a share that calls for it."""
+"""If a share has one of these flags, its command gets this comment."""
 
 
 def share_again_lines(plan: RestorePlan, client: Client) -> Iterator[str]:
     """Yield the lines to print. A full restore needs none, as it restores the shares with the accounts."""
-    if plan.is_full_restore or not isinstance(bucket := plan.parts[0].bucket, VersionDescription):
+    if plan.is_full_restore or not isinstance(settings := plan.parts[0].settings, VersionDescription):
         return
     scope = plan.parts[0].scope
-    general_note = (
+    general_advice = (
         f"note: if {scope.bucket} was removed, its links and shares have ended; their makers must share again"
     )
     try:
-        (outcome,) = client.restore_step("shares", [entry_of(bucket)], dry=True, note={"into": scope.into})
+        # This step of the restore API is only a query. `note` holds its parameters.
+        (outcome,) = client.restore_step("shares", [entry_of(settings)], dry=True, note={"into": scope.into})
         shares = [share for share in outcome.shares if _has_restored_files(plan, scope, share)]
     except AtollError:  # peers before 0.21 lack this step, but the files are restored anyway
-        yield general_note
+        yield general_advice
         return
     for maker, own_shares in groupby(sorted(shares, key=itemgetter("maker")), itemgetter("maker")):
         yield f"links and shares ended when {scope.bucket} was removed; to share again, with new addresses, {maker} runs:"
         yield from (f"  {_share_command(scope, share)}" for share in own_shares)
     if outcome.why:  # the cluster's list may be incomplete
-        yield general_note
+        yield general_advice
 
 
-def _has_restored_files(plan: RestorePlan, scope: Scope, share: Mapping[str, Any]) -> bool:
+def _has_restored_files(plan: RestorePlan, scope: Scope, share: Share) -> bool:
     """Return whether the restore has brought back what the share gave access to."""
-    key, is_prefix = share["key"], share["is_prefix"]
-    if not (key.startswith(scope.name) if scope.folder else key == scope.name):
-        # The share is not within the restored scope. It still counts if it is of a folder around that scope.
-        return is_prefix and scope.name.startswith(key) and not scope.new_name
-    return (is_prefix and not share["lost_files"]) or any(
-        not version.record.is_marker
-        and (version.record.slot == share["version"] if share["version"] else version.current)
-        for history in plan.histories(Scope(scope.bucket, key, folder=is_prefix))
-        for version in plan.versions(history, plan.parts[0])
-    )
+    path, is_folder_share = share["key"], share["is_prefix"]
+    restored_path = scope.name
+    is_within_restored = path == restored_path if scope.is_single_key else path.startswith(restored_path)
+    if not is_within_restored:
+        # A share of an enclosing folder counts, unless the files got a new path and so may have left that folder.
+        return is_folder_share and restored_path.startswith(path) and not scope.new_name
+    if is_folder_share and not share["lost_files"]:
+        return True
+    for history in plan.histories(Scope(scope.bucket, path, folder=is_folder_share)):
+        for version in plan.versions(history, plan.parts[0]):
+            version_id = version.record.slot
+            is_shared = version_id == share["version"] if share["version"] else version.current
+            if is_shared and not version.record.is_marker:
+                return True
+    return False
 
 
-def _share_command(scope: Scope, share: Mapping[str, Any]) -> str:
+def _share_command(scope: Scope, share: Share) -> str:
     path = f"{scope.destination}/{scope.destination_key(share['key'])}"
     if share["is_prefix"] != path.endswith("/") or not path.isprintable():
         # The command line cannot express this share.
@@ -73,4 +84,6 @@ def _share_command(scope: Scope, share: Mapping[str, Any]) -> str:
     words += ["--ask-password"] if share["password"] else []
     hours = share["left_s"] // 3600
     words += ["--for", f"{hours}h" if hours else f"{share['left_s']}s"] if share["left_s"] else ["--forever"]
-    return shlex.join(words) + "".join(f"  # {text}" for name, text in _CAUTIONS.items() if share[name])
+    return shlex.join(words) + "".join(
+        f"  # {text}" for name, text in _CAUTION_BY_FLAG.items() if share[name]
+    )

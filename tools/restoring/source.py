@@ -26,7 +26,7 @@ from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
 from peer.backup.target.listings import Lister
-from peer.backup.target.names import Record, is_area
+from peer.backup.target.names import Record, folder_of, is_area
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import read_serial
@@ -59,7 +59,9 @@ class Damaged(Corrupt):
 
 
 class Source:
-    """It is thread-safe. Call `open` before reading records or contents, and `close` at the end."""
+    """One backup, which several threads may read at once.
+
+    Call `open` before reading records or contents, and `close` at the end."""
 
     def __init__(
         self, address: Address, credentials: Credentials | None, target_at_us: int | None = None
@@ -78,12 +80,16 @@ class Source:
         self._thread.start()
 
     def open(self, identities: Cipher | None) -> marks.Marks:
-        """Read the backup's marks. Raise if there is no backup, or if the private keys in `identities` do not fit it."""
+        """Read the backup's marks. Raise if there is no backup, or if `identities` cannot decrypt it.
+
+        `identities` is a cipher with the private keys that the user gave as --identity."""
         with self._advising_on_damage():
             backup = self._wait(marks.Marks.find(self._store))
         if backup is None and self._has_versions():
-            reason = "was not there at that time; give a later --target-at, or one before it was deleted"
-            reason = f"was deleted; {TARGET_AT_ADVICE}" if self.target_at_us is None else reason
+            if self.target_at_us is None:
+                reason = f"was deleted; {TARGET_AT_ADVICE}"
+            else:
+                reason = "was not there at that time; give a later --target-at, or one before it was deleted"
             raise NotFound(f"the backup at {self.address} {reason}", code="NoBackupThere")
         if backup is None:
             subfolders = [name for name in self.subfolders("") if not name.startswith(".")][:5]
@@ -115,31 +121,44 @@ class Source:
         return self._wait(reader(self._store))
 
     def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
+        """Return the times of the first and the last claim, and as `selected` the last claim up to `at_us` (or else the
+        first). Return None if the backup was never complete."""
         with self._advising_on_damage():
             return self._wait(marks.read_claims(self._store, at_us))
 
     def latest_claim(self) -> tuple[marks.BackupClaim | None, int]:
-        """Return the last claim that is not dated in the future. Also return the date of a future claim that may have been
-        written after it, or 0."""
+        """Return the claim to rely on, even if a wrong clock has dated some claims in the future.
+
+        The second result is the date of the claim that was written last if that date is in the future, and otherwise 0."""
         if (claims := self.claims(None)) is None:
             return None, 0
-        # The cluster also writes numbered marks, the serials. The date of the last one shows which claim was written last,
-        # even if a wrong clock gave an earlier claim a later date.
-        present_us, serial_us = time.time_ns() // 1000 + MAX_CLOCK_SKEW_US, self.read(read_serial)[1]
-        is_misdated = serial_us and claims.last_us > min(present_us, serial_us + DAY_US)
-        written_us = serial_us if is_misdated else claims.last_us
-        until_us = min(written_us, present_us)
-        past = claims if claims.last_us <= until_us else self.claims(until_us)
-        is_past = past is not None and past.selected.time_us <= until_us
-        latest = past.selected if past and is_past else None
-        future_us = written_us if written_us > until_us else 0
-        return latest, future_us
+        present_us = time.time_ns() // 1000 + MAX_CLOCK_SKEW_US
+        written_last_us = self._date_of_claim_written_last(claims.last_us, present_us)
+        future_us = written_last_us if written_last_us > present_us else 0
+        until_us = min(written_last_us, present_us)
+        if claims.last_us > until_us:
+            claims = self.claims(until_us)
+        if claims is None or claims.selected.time_us > until_us:
+            return None, future_us
+        return claims.selected, future_us
+
+    def _date_of_claim_written_last(self, highest_date_us: int, present_us: int) -> int:
+        """Usually the claim with the highest date was written last, but a clock that was ahead may have dated it.
+
+        The cluster also writes a numbered mark, a serial, for each claim, and the numbers give the true order. The last
+        serial is believed if the highest date is in the future, or is more than a day after the serial's."""
+        _, serial_us = self.read(read_serial)
+        if serial_us and highest_date_us > min(present_us, serial_us + DAY_US):
+            return serial_us
+        return highest_date_us
 
     def cover(self) -> marks.Cover:
-        """Return up to when the backup's deletions can be trusted, and when it last had every key exactly as it was."""
+        """Return when the backup last had every key exactly as it was, and up to when its deletions can be trusted. A
+        later deletion may be half of a rename whose new name is not copied yet."""
         return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
 
     def interruption_at(self, at_us: int) -> Interruption | None:
+        """Return the period around `at_us` in which the backup was interrupted or behind, if there is one."""
         return self._wait(interruption_at(self._store, at_us))
 
     def damage_advice(self) -> str:
@@ -154,7 +173,8 @@ class Source:
 
     def _has_versions(self) -> bool:
         with suppress(AtollError):  # a folder has no versions, and the credentials may not allow listing them
-            versioned = open_to_read(self.address, self._credentials, 0)
+            any_time_us = 0  # only a store that is opened at some time can list versions
+            versioned = open_to_read(self.address, self._credentials, any_time_us)
             try:
                 return self._wait(versioned.has_versions(marks.MARKER))
             finally:
@@ -206,6 +226,9 @@ class Source:
     def history(self, name: str) -> History:
         return History(self._wait(self._lister.read(name)), self._iterate)
 
+    def history_of(self, area: str, key: str) -> History:
+        return self.history(folder_of(area, key.encode()))
+
     def histories(self, prefix: str) -> Iterator[History]:
         listings = self._lister.listings_in(self._store.list(prefix))
         for page in self._iterate(_pages(listings, lambda listing: listing.files)):
@@ -221,7 +244,7 @@ class Source:
         )
         return check, (result for page in self._iterate(pages) for result in page)
 
-    def describe(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
+    def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
         semaphore = asyncio.Semaphore(MAX_PARALLEL_RECORDS)
 
@@ -237,8 +260,8 @@ class Source:
 
         return self._wait(read_all())
 
-    def describe_or_raise(self, record: Record) -> VersionDescription:
-        (result,) = self.describe([record])
+    def read_record(self, record: Record) -> VersionDescription:
+        (result,) = self.read_records([record])
         if not isinstance(result, VersionDescription):
             raise result
         return result
@@ -319,8 +342,10 @@ async def _cancel_other_tasks() -> None:
 
 
 def _cli_error(error: TargetError) -> AtollError:
-    """Convert to the error class that gives the right exit code. The status stays that of a target's failure, so that the
-    CLI does not add advice about the cluster's access keys."""
+    """Convert to the error class that gives the right exit code.
+
+    The error keeps its own HTTP status. With the usual status of `Denied`, the CLI would advise the user to check the
+    cluster's access key, although it was the target that refused."""
     return _ERROR_BY_CAUSE.get(error.cause, AtollError)(str(error), code=error.code, status=error.status)
 
 

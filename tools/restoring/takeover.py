@@ -4,6 +4,8 @@ After a takeover, the backup records every file that the new cluster lacks as de
 **snapshot** in the cluster, which is a digest of the file names at the backup's target, and a takeover is refused if the
 backup has changed since. This module gathers those facts for the CLI and formats the warnings. `peer.backup.takeover`
 decides.
+
+The backup has a folder for each key, whose name gives the key. For a very long key, it gives only the beginning.
 """
 
 from __future__ import annotations
@@ -45,7 +47,6 @@ class BackupRelation(NamedTuple):
     restore: RestoreState | None
     """The full restore that the cluster has begun or finished from this backup, if any."""
     is_writer: bool = False
-    """Whether this cluster is the one that writes the backup."""
     is_known: bool = True
     """False for a peer before 0.25.0, which does not report the other fields."""
 
@@ -58,28 +59,25 @@ def check_takeover(source: Source, client: Client) -> str:
     if relation.is_writer:
         # The cluster may still lack files, if its disks were rolled back since it took the backup over.
         return _missing_files_warning(source, client)
+    no_snapshot = TargetChange.NOT_NOTED
     if not relation.is_known:
-        return UNCERTAIN_WARNINGS[TargetChange.NOT_NOTED]
+        return UNCERTAIN_WARNINGS[no_snapshot]
     earlier = relation.restore.snapshot if relation.restore and is_restored(relation.restore) else None
-    change = change_between(earlier, snapshot_of(source, earlier)) if earlier else TargetChange.NOT_NOTED
+    change = change_between(earlier, snapshot_of(source, earlier)) if earlier else no_snapshot
     warning = require_takeover(relation.restore, change, str(source.address))
-    return "; ".join(
-        filter(
-            None,
-            (
-                warning,
-                _earlier_state_warning(source, relation.restore),
-                _missing_files_warning(source, client),
-            ),
-        )
+    warnings = (
+        warning,
+        _earlier_state_warning(source, relation.restore),
+        _missing_files_warning(source, client),
     )
+    return "; ".join(filter(None, warnings))
 
 
 def _earlier_state_warning(source: Source, restore: RestoreState | None) -> str:
     """Warn if the cluster was restored with --at, and name the revoked access that this brought back."""
     if restore is None or not restore.at_us:
         return ""
-    plan = RestorePlan(source, restore.at_us, None)
+    plan = RestorePlan(source, restore.at_us, claims=None)
     plan.add_everything(lambda: None)
     revived = join_names(list(revived_access(plan)), MAX_LISTED)
     detail = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
@@ -138,16 +136,22 @@ def _missing_files_warning(source: Source, client: Client) -> str:
         for page in pages(_current_objects(source, client)):
             entries = [entry for entry, _ in page]
             newest_us = max(newest_us, *(time_us for _, time_us in page))
-            # A dry "delete" is the one step that compares versions without their metadata. It answers "there" if it has
-            # nothing to delete, that is, if the key's object in the cluster is not this version.
-            outcomes = client.restore_step("delete", entries, dry=True)
-            missing = [
-                entry for entry, outcome in zip(entries, outcomes, strict=True) if outcome.outcome == "there"
-            ]
+            missing = _missing_in_cluster(client, entries)
             count += len(missing)
             examples = [*examples, *(f"{entry['area']}/{entry['key']}" for entry in missing)][:MAX_EXAMPLES]
             steps.advance(len(entries))
     return _missing_files_text(source, count, examples, newest_us)
+
+
+def _missing_in_cluster(client: Client, entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the entries whose version is not the current object of its key in the cluster.
+
+    The restore API can compare versions without their metadata in only one way: a dry run of deleting exactly those."""
+    nothing_to_delete = "there"
+    results = client.restore_step("delete", entries, dry=True)
+    return [
+        entry for entry, result in zip(entries, results, strict=True) if result.outcome == nothing_to_delete
+    ]
 
 
 def later_files_warning(source: Source, at_us: int) -> str:
@@ -155,11 +159,10 @@ def later_files_warning(source: Source, at_us: int) -> str:
     count, examples, newest_us = 0, list[str](), 0
     for bucket, history in _object_histories(source):
         now, then = history.current(None), history.current(at_us)
-        if now and (then is None or then[0].version != now[0].version):
-            count, newest_us = count + 1, max(newest_us, now[0].time_us)
-            examples = [*examples, f"{bucket}/{key_of(history.name)[1].decode(errors='ignore')}"][
-                :MAX_EXAMPLES
-            ]
+        if now and (then is None or then.version != now.version):
+            count, newest_us = count + 1, max(newest_us, now.time_us)
+            _, key, _ = key_of(history.name)
+            examples = [*examples, f"{bucket}/{key.decode(errors='ignore')}"][:MAX_EXAMPLES]
     return _missing_files_text(source, count, examples, newest_us)
 
 
@@ -169,9 +172,10 @@ def _object_histories(source: Source) -> Iterator[tuple[str, History]]:
 
 
 def _missing_files_text(source: Source, count: int, examples: list[str], newest_us: int) -> str:
-    """All of the files were copied by `newest_us`. The suggested --at comes from the backup, as this clock may be fast."""
+    """Format the warning about `count` missing files, the last of which reached the backup at `newest_us`."""
     if not count:
         return ""
+    # Suggest the time up to which the backup claims to be complete, rather than now: this machine's clock may be fast.
     claim, _ = source.latest_claim()
     at = at_option(max(newest_us, claim.time_us if claim else 0))
     return (
@@ -185,8 +189,8 @@ def _missing_files_text(source: Source, count: int, examples: list[str], newest_
 def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str, Any], int]]:
     """Yield a request entry for each current object of the backup, with the time at which it was copied.
 
-    The folder of a very long key names only its beginning, and the metadata with the rest may be encrypted. So the key is
-    looked up among the cluster's keys with that beginning. If none fits, the beginning stands in for the missing file."""
+    The rest of a very long key is in its metadata, which may be encrypted. So the key is looked up among the cluster's keys
+    with the same beginning. If none fits, the cluster lacks the file, and the entry just names the beginning."""
     long_keys = lru_cache(1)(partial(_long_keys_by_folder, client))
     for bucket, history in _object_histories(source):
         if current := history.current(None):
@@ -194,15 +198,20 @@ def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str,
             key = beginning.decode(errors="ignore")
             if not is_complete:
                 key = long_keys(bucket, key).get(history.name, f"{key}...")
-            yield {"area": bucket, "key": key, "version": current[0].version, "state": {}}, current[0].time_us
+            yield {"area": bucket, "key": key, "version": current.version, "state": {}}, current.time_us
 
 
 def _long_keys_by_folder(client: Client, bucket: str, prefix: str) -> dict[str, str]:
     """Return the cluster's keys with this prefix whose folder names in a backup are shortened."""
     try:
         keys = (info.key for info in client.list(bucket, prefix) if isinstance(info, ObjectInfo))
-        folders = ((folder_of(bucket, key.encode()), key) for key in keys)
-        return {folder: key for folder, key in folders if not key_of(folder)[2]}
+        long_keys = {}
+        for key in keys:
+            folder = folder_of(bucket, key.encode())
+            _, _, is_complete = key_of(folder)
+            if not is_complete:
+                long_keys[folder] = key
+        return long_keys
     except NotFound:
         return {}
 
@@ -223,19 +232,21 @@ def snapshot_of(source: Source, earlier: Snapshot | None = None) -> Snapshot:
 
 
 def has_all_buckets(plan: RestorePlan) -> bool:
-    """Return whether the plan still has every bucket of the backup, with its present settings. The plan is made before the
-    snapshot, so a change between the two would otherwise go unnoticed."""
-    planned = [part.bucket for part in plan.parts if isinstance(part.bucket, VersionDescription)]
+    """Return whether the plan of a full restore still has every bucket of the backup, with its present settings.
+
+    The buckets are planned before the snapshot is taken, so a change between the two would otherwise go unnoticed."""
+    planned = [part.settings for part in plan.parts if isinstance(part.settings, VersionDescription)]
     states = {(bucket.key, bucket.state["created_us"]): bucket.state for bucket in planned}
     records = [
         record for folder in plan.source.folders(prefix_of(BUCKETS)) for record in folder.at(plan.at_us)
     ]
-    for bucket in plan.source.describe(records):
+    for bucket in plan.source.read_records(records):
         if isinstance(bucket, VersionDescription):
             state = states.get((bucket.key, bucket.state["created_us"]))
             if not state:
                 return False
-            # The planned rights may be narrower than the backup's, because `LateGrants` withholds recent grants.
+            # A restore withholds recently granted access, so the planned rights may allow less than the backup's. They
+            # pass if `narrow_rights`, which drops whatever they allow beyond the backup's, leaves them unchanged.
             rights = narrow_rights(bucket.state["rights"], state["rights"])
             if state != bucket.state | {"rights": rights}:
                 return False

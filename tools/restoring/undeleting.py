@@ -1,10 +1,11 @@
 """`atoll backup restore --undelete`: brings back the files that were deleted last.
 
 Deletions in adjacent minutes form a **group**, which usually is one accident. This module reads the deletions in the
-requested bucket or folder, lets `deletions` choose one group, and adds that to the restore's plan. For the deleted files
+requested bucket or folder, picks a group (usually the latest), and adds that to the restore's plan. For the deleted files
 that it leaves out, it produces the commands that would restore them.
 
-A bucket is identified by its creation time, because the backup may also hold earlier buckets of the same name.
+The backup may also hold earlier buckets of the same name. A `bucket_id`, which is a creation time, tells them apart. A
+`Deletion` has the `record` (the metadata file) of the deleted object, and that of its `successor` if the key was reused.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from peer.backup.target.names import Record, folder_of, key_of
+from peer.backup.target.names import Record, key_of
 from peer.backup.target.records import VersionDescription
 from peer.errors import Conflict, NotFound
 from tools.clikit.common_options import cluster_options
@@ -23,6 +24,8 @@ from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.restoring.deletions import (
     MINUTE_US,
+    NO_BUCKET,
+    ClassifiedDeletion,
     Deletion,
     DeletionGroup,
     KeyStatus,
@@ -33,10 +36,11 @@ from tools.restoring.deletions import (
     last_deletion,
     may_be_meant,
     removal_of_newest_version,
+    settings_at_deletion,
 )
 from tools.restoring.formatting import exact_time, human_time, key_label
-from tools.restoring.grants import states_to_compare
-from tools.restoring.plan import Part, RestorePlan, Scope, derived_bucket_name
+from tools.restoring.grants import last_settings_if_changed
+from tools.restoring.plan import RestorePlan, Scope, derived_bucket_name
 
 MAX_COMMANDS = 5
 
@@ -47,45 +51,52 @@ class Undeletion:
     def __init__(self, plan: RestorePlan, now_us: int, on_progress: Callable[[], None]) -> None:
         self._plan, self._on_progress = plan, on_progress
         self._scope = (part := plan.parts[0]).scope
-        states = plan.bucket_states(self._scope.bucket)
-        self._states = [state for state in states if plan.at_us is None or state.from_us <= plan.at_us]
-        self._bucket_created_us = self._states[-1].created_us if self._states else 0
-        self._name_was_reused = any(state.created_us != self._bucket_created_us for state in self._states)
+        self._bucket_states = [
+            state
+            for state in plan.bucket_states(self._scope.bucket)
+            if plan.at_us is None or state.from_us <= plan.at_us
+        ]
+        """The settings of all buckets of this name up to the restored time, oldest first."""
+        last_bucket_id = self._bucket_states[-1].bucket_id if self._bucket_states else NO_BUCKET
+        self._name_was_reused = any(state.bucket_id != last_bucket_id for state in self._bucket_states)
         self.replaced: list[Deletion] = []
         """The latest deletions that are not undone because their keys have other objects now."""
 
-        groups = group_deletions(self._classified_deletions())
+        groups = group_deletions(
+            self._classified_deletions(last_bucket_id)
+        )  # this also fills `self.replaced`
         self._last_deletion_us = max((group.last_us for group in groups), default=0)
-        self.group = self._choose_group_and_settings(part, groups)
+        # If the present bucket has objects in the scope, the files of an earlier bucket must not be mixed in.
+        bucket_exists = bool(self._bucket_states) and self._bucket_states[-1].covers(plan.at_us)
+        occupied_bucket = last_bucket_id if bucket_exists and part.amount.objects else NO_BUCKET
+        self.group = choose_group(groups, occupied_bucket)
+        self._restored_bucket_id = NO_BUCKET
+        if self._bucket_states:
+            settings = choose_settings(self._bucket_states, self.group, occupied_bucket)
+            part.settings, self._restored_bucket_id = settings.description, settings.bucket_id
 
         # Note what is left out. Keys that were deleted well before the group, and then reused, are not worth naming.
         since_us = self.group.first_us - MINUTE_US if self.group else 0
         self.replaced = [
             deletion for deletion in self.replaced if deletion.time_us > max(since_us, plan.first_claim_us)
         ]
-        self._other_groups = [group for group in reversed(groups) if group != self.group and group.deleted]
-        self.may_be_meant = [group for group in self._other_groups if may_be_meant(group, self.group, now_us)]
+        self._other_groups = [
+            group for group in reversed(groups) if group != self.group and group.deleted_count
+        ]
+        self.other_likely_groups = [
+            group for group in self._other_groups if may_be_meant(group, self.group, now_us)
+        ]
         """The groups that are left out, although the user may have meant them."""
 
-        if self.group and self.group.deleted:
-            self._require_tenant(self.group, part.bucket)
+        if self.group and self.group.deleted_count:
+            self._require_tenant(self.group, part.settings)
             part.undeleted = self.group
             plan.count(part, on_progress)
         if self._scope.name and not (part.amount.versions or groups):
             raise NotFound(f"the backup has no object or folder {self._scope}, of any time that it keeps")
 
-    def _choose_group_and_settings(self, part: Part, groups: Sequence[DeletionGroup]) -> DeletionGroup | None:
-        """Return the group to undo, and give the part the settings of that group's bucket."""
-        is_in_use = part.amount.objects and self._states and self._states[-1].covers(self._plan.at_us)
-        used_bucket_us = self._bucket_created_us if is_in_use else 0
-        group = choose_group(groups, used_bucket_us)
-        if self._states:
-            settings = choose_settings(self._states, group, used_bucket_us)
-            part.bucket, self._bucket_created_us = settings.description, settings.created_us
-        return group
-
-    def _classified_deletions(self) -> Iterator[tuple[Deletion, KeyStatus, int]]:
-        """Yield each key's last deletion, what has happened to the key since, and the creation time of its bucket."""
+    def _classified_deletions(self, last_bucket_id: int) -> Iterator[ClassifiedDeletion]:
+        """Yield each key's last deletion, with what has happened to the key since, and the bucket that it was in."""
         for page in pages(self._last_deletions()):
             # File names usually suffice. A version's record, the file with its metadata, is read only to learn whether a
             # new version has the same content as the deleted one, or which bucket of this name the key was in.
@@ -95,15 +106,15 @@ class Undeletion:
             records += [
                 deletion.successor for deletion in page if deletion.successor and _has_new_version(deletion)
             ]
-            results = zip(records, self._plan.source.describe(records), strict=True)
-            states = {
+            results = zip(records, self._plan.source.read_records(records), strict=True)
+            metadata = {
                 record: result.state for record, result in results if isinstance(result, VersionDescription)
             }
             for deletion in page:
-                created_us = states.get(deletion.record, {}).get("bucket_created_us", self._bucket_created_us)
-                if (status := _key_status(deletion, states)) is KeyStatus.REPLACED:
+                bucket_id = metadata.get(deletion.record, {}).get("bucket_created_us", last_bucket_id)
+                if (status := _key_status(deletion, metadata)) is KeyStatus.REPLACED:
                     self._add_replaced(deletion)
-                yield deletion, status, created_us
+                yield ClassifiedDeletion(deletion, status, bucket_id)
 
     def _add_replaced(self, deletion: Deletion) -> None:
         # One more is kept than is printed, which shows whether there are further ones.
@@ -116,15 +127,18 @@ class Undeletion:
             if deletion := last_deletion(history, self._plan.at_us):
                 yield deletion
             elif removal := removal_of_newest_version(history, self._plan.at_us):
-                self._add_replaced(removal)
+                self._add_replaced(removal)  # the key was never deleted, but fell back to an older version
             self._on_progress()
 
-    def _require_tenant(self, group: DeletionGroup, bucket: object) -> None:
+    def _require_tenant(self, group: DeletionGroup, settings: object) -> None:
         """Demand --tenant if the bucket changed hands since: its new tenant never had the deleted files (CATALOG-3)."""
-        if self._plan.tenant or not isinstance(bucket, VersionDescription):
+        if self._plan.tenant or not isinstance(settings, VersionDescription):
             return
-        for other, _ in states_to_compare(self._states, bucket, group, None):
-            if other.state["tenant"] != bucket.state["tenant"]:
+        other_settings = [then for then, _ in settings_at_deletion(self._bucket_states, group)]
+        if last := last_settings_if_changed(self._bucket_states, settings):
+            other_settings.append(last.description)
+        for other in other_settings:
+            if other.state["tenant"] != settings.state["tenant"]:
                 raise Conflict(
                     f"bucket {self._scope.bucket!r} was given to another tenant after these files were deleted;"
                     " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"
@@ -142,26 +156,28 @@ class Undeletion:
         )
 
     def summary_lines(self) -> Iterator[str]:
-        if (group := self.group) and group.deleted:
-            restored = f", and {group.restored:,} that came back since" if group.restored else ""
-            yield f"  with {count_text(group.deleted, 'file')} deleted on {human_time(group.last_us)}{restored}"
+        if (group := self.group) and group.deleted_count:
+            restored = f", and {group.restored_count:,} that came back since" if group.restored_count else ""
+            yield f"  with {count_text(group.deleted_count, 'file')} deleted on {human_time(group.last_us)}{restored}"
 
     def left_out_lines(self, from_options: Sequence[str]) -> Iterator[str]:
         """List the deleted files that are not restored, with the commands to get them (UNDELETE-2). `from_options` are the
         command line options that open this backup."""
-        unlikely = (group for group in self._other_groups if group not in self.may_be_meant)
+        unlikely = (group for group in self._other_groups if group not in self.other_likely_groups)
         reachable = [
             group
-            for group in (*self.may_be_meant, *unlikely)
+            for group in (*self.other_likely_groups, *unlikely)
             if self._at_us_for(group) >= self._plan.first_claim_us
         ]
         for group in (shown := reachable[:MAX_COMMANDS]):
             yield (
-                f"not restored: {count_text(group.deleted, 'file')} deleted on {human_time(group.last_us)}; for these,"
+                f"not restored: {count_text(group.deleted_count, 'file')} deleted on {human_time(group.last_us)}; for these,"
                 " run:"
             )
             yield _restore_command(self._arguments_for(group), from_options)
-        if rest := sum(group.deleted for group in self._other_groups) - sum(group.deleted for group in shown):
+        if rest := sum(group.deleted_count for group in self._other_groups) - sum(
+            group.deleted_count for group in shown
+        ):
             yield f"not restored: {count_text(rest, 'file')} deleted at other times; undelete them by name, from this list:"
             yield f"  {shlex.join(['atoll', 'backup', 'ls', '-r', str(self._scope), *from_options])}"
         yield from self._replaced_lines(from_options)
@@ -196,23 +212,28 @@ class Undeletion:
         return ["--tenant", self._plan.tenant] if self._plan.tenant else []
 
     def _at_us_for(self, group: DeletionGroup) -> int:
-        """Return an --at for which this group is the latest. It must be before the removal of the bucket, although
-        deletions may be dated after that."""
-        ends = [state.until_us for state in self._states if state.created_us == group.bucket_created_us]
-        return min(group.last_us, ends[-1] - 1) if ends and ends[-1] else group.last_us
+        """Return an --at for which this group is the latest, and at which its bucket still exists.
+
+        A deletion that the backup finds late gets a late date, which can be after the removal of its bucket."""
+        ends = [state.until_us for state in self._bucket_states if state.bucket_id == group.bucket_id]
+        removed_us = ends[-1] if ends else 0
+        return min(group.last_us, removed_us - 1) if removed_us else group.last_us
 
     def _arguments_for(self, group: DeletionGroup) -> list[str]:
         """Return the arguments of a restore that undoes this group, limited to the key or folder that contains it.
 
-        It goes into a spare bucket if it would undo a later change, or if the files were in another bucket of this name."""
+        That restore has an --at, so it would also revert files that were stored again since. If there are any, or if the
+        files were in another bucket of this name, it goes into a spare bucket."""
         scope, time_us = self._scope, self._at_us_for(group)
         name = (group.prefix or b"").decode(errors="ignore")
-        key_history = self._plan.source.history(folder_of(scope.bucket, name.encode()))
-        is_key = group.deleted == 1 and key_history.files > 0 and not name.endswith("/")
-        name = name if is_key else max(name[: name.rfind("/") + 1], scope.name, key=len)
+        key_history = self._plan.source.history_of(scope.bucket, name)
+        is_key = group.deleted_count == 1 and key_history.files > 0 and not name.endswith("/")
+        if not is_key:
+            common_folder = name[: name.rfind("/") + 1]
+            name = max(common_folder, scope.name, key=len)  # never wider than what the user asked for
         histories = self._plan.histories(Scope(scope.bucket, name, folder=not is_key))
         into = f"{scope.destination}/{scope.destination_key(name)}" if scope.new_name else scope.into
-        is_other_bucket = group.bucket_created_us != self._bucket_created_us
+        is_other_bucket = group.bucket_id != self._restored_bucket_id
         if is_other_bucket or any(is_stored_again(history, time_us) for history in histories):
             into = self._spare_bucket(time_us)
         arguments = [f"{scope.bucket}/{name}", "--undelete", "--at", exact_time(time_us)]
@@ -227,10 +248,10 @@ def _has_new_version(deletion: Deletion) -> bool:
     return deletion.successor is not None and deletion.successor.version != deletion.record.version
 
 
-def _key_status(deletion: Deletion, states: dict[Record, dict[str, Any]]) -> KeyStatus:
+def _key_status(deletion: Deletion, metadata: dict[Record, dict[str, Any]]) -> KeyStatus:
     if deletion.successor is None:
         return KeyStatus.STILL_DELETED
     old_etag, new_etag = (
-        states.get(record, {}).get("etag") for record in (deletion.record, deletion.successor)
+        metadata.get(record, {}).get("etag") for record in (deletion.record, deletion.successor)
     )
     return KeyStatus.REPLACED if _has_new_version(deletion) and old_etag != new_etag else KeyStatus.RESTORED

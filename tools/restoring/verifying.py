@@ -1,8 +1,14 @@
 """`atoll backup check --from`: verifies that a backup can be restored. It needs no cluster, and changes nothing.
 
-The check has two passes. The first compares the names and sizes of all files with the backup's **inventory**, the list of
-files that it should have. The second reads a random sample of the keys just as a restore would, with all their earlier
-states: it decrypts and verifies each **record** (the metadata file of a version) and each content.
+The backup has a directory for each key, which a `History` lists. For each state of a version, it holds a **record** (the
+metadata) that refers to a **content** file (the bytes). A `Span` is a record or a removal mark, plus the `following` file of
+the same version, which supersedes it at `until_us` (0: never). **Pruning** deletes the files that were superseded long ago.
+
+The check has two passes:
+
+1. It compares the names and sizes of all files with the backup's **inventory**, the list of files that it should have.
+2. It lists every key again, to see that each record has its content. It reads a random sample of the keys just as a restore
+   would, with all their earlier states, and so decrypts and verifies their records and contents.
 
 The cluster may be writing and pruning the backup during the check, so an apparent loss is confirmed before it is reported.
 """
@@ -40,12 +46,15 @@ SAMPLE_KEYS, SAMPLE_BYTES = 200, 1 << 30
 
 class CheckCommand:
     def __init__(self, source: Source, identities: Cipher | None) -> None:
+        """Open the backup with the private keys in `identities`."""
         self._source = source
         self._pruned_us = source.open(identities).pruned_us
         self._claims = source.claims(None)
         """A claim is the cluster's statement that the backup is complete up to a time."""
         self._last_claim_us = self._claims.last_us if self._claims else 0
-        self._latest_claim, _ = source.latest_claim()
+        trusted_claim, _ = source.latest_claim()
+        self._complete_us = trusted_claim.time_us if trusted_claim else self._last_claim_us
+        """The time to report. It differs from `_last_claim_us` if a wrong clock has dated that claim in the future."""
         self._print = note
         self._read_keys = self._read_bytes = self._unreadable_keys = self._unrecorded_count = 0
         self._reset_listing()
@@ -73,13 +82,16 @@ class CheckCommand:
                     steps.advance(is_new)
 
             self._print = steps.say
-            check = run_inventory_check(self._source, (), add_result, self._reset_listing)
+            check = run_inventory_check(
+                self._source, prefixes=(), on_result=add_result, on_restart=self._reset_listing
+            )
         if share is None:
             share = min(
                 1.0, SAMPLE_KEYS / max(1, self._listed_keys), SAMPLE_BYTES / max(1, self._listed_bytes)
             )
         self._read_sample(share)
-        caveats = list(map(caveat_text, [*self._source.caveats, *time_caveats(None, self._claims, 0)]))
+        incompleteness = time_caveats(at_us=None, claims=self._claims, pruned_us=0)
+        caveats = list(map(caveat_text, [*self._source.caveats, *incompleteness]))
         if check.inventory is None or check.is_stale or check.unreadable:
             caveats.append(
                 "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"
@@ -92,7 +104,8 @@ class CheckCommand:
             caveats.append(
                 f"{count_text(self._unreadable_keys, 'key')} could not be read, for the reasons above"
             )
-        limits = limit_notes(check, max(self._claims.first_us, self._pruned_us) if self._claims else None)
+        earliest_us = max(self._claims.first_us, self._pruned_us) if self._claims else None
+        limits = limit_notes(check, earliest_us)  # the kinds of loss that the inventory cannot reveal
         self._report(list(limits), caveats, check.inventory and check.inventory.time_us)
         if self._finding_count:
             return DEGRADED
@@ -106,8 +119,9 @@ class CheckCommand:
             record for record, span in self._needed_records(history) if not span.folder.is_intact(record)
         }:
             history = self._source.history(history.name)
-            for file, _, folder in history.spans():
-                if isinstance(file, Record) and file in suspects and not folder.is_intact(file):
+            for span in history.spans():
+                file = span.file
+                if isinstance(file, Record) and file in suspects and not span.folder.is_intact(file):
                     self._add_finding(
                         f"{_record_label(file)}: the target has lost a file of it, or a part of one"
                     )
@@ -117,17 +131,23 @@ class CheckCommand:
         return history
 
     def _needed_records(self, history: History) -> Iterator[tuple[Record, Span]]:
-        """Yield the records that some restore may need: not those that are due for pruning, or followed by an equal copy."""
+        """Yield the records that a restore to some time may need."""
         for span in history.spans():
-            is_kept = span.until_us > self._pruned_us and state_of(span.following) != state_of(span.file)
-            if isinstance(span.file, Record) and (is_kept or span.following is None):
+            if not isinstance(span.file, Record):
+                continue
+            is_newest = span.following is None
+            is_due_for_pruning = span.until_us <= self._pruned_us
+            is_followed_by_equal_copy = state_of(span.following) == state_of(span.file)
+            if is_newest or not (is_due_for_pruning or is_followed_by_equal_copy):
                 yield span.file, span
 
-    def _not_pruned(self, folder: str, needed_until_us: dict[Record, int]) -> set[Record]:
-        """Return those of the unreadable records that pruning does not explain.
+    def _not_pruned(self, directory: str, needed_until_us: dict[Record, int]) -> set[Record]:
+        """Return those of a key's unreadable records that pruning does not explain.
 
-        Pruning deletes a record before its content, so a record that is still listed has not been pruned."""
-        listed = {span.file for span in self._source.history(folder).spans() if span.file in needed_until_us}
+        Pruning deletes a record before its content, so a record that is still listed has not been pruned. Nor has one that
+        was still needed after the time up to which the backup is pruned."""
+        spans = self._source.history(directory).spans()
+        listed = {span.file for span in spans if span.file in needed_until_us}
         pruned_us = self._source.pruned_us()
         return {
             record for record, time_us in needed_until_us.items() if record in listed or time_us > pruned_us
@@ -138,7 +158,7 @@ class CheckCommand:
             self._print, tally = progress.say, Tally(JOBS, progress.say)
             progress.expect(count := math.ceil(share * self._listed_keys), round(share * self._listed_bytes))
             jobs = run_parallel(
-                self._draw_sample(count),
+                self._check_keys_and_draw_sample(count),
                 lambda history: self._verify(history, progress),
                 workers=JOBS,
                 stop=self._source.stop,
@@ -155,11 +175,13 @@ class CheckCommand:
                 tally.failed,
             )
 
-    def _draw_sample(self, count: int) -> Iterator[History]:
+    def _check_keys_and_draw_sample(self, count: int) -> Iterator[History]:
         """Check the listing of every key, and yield `count` keys, each with the same probability. If keys were added since
         the first pass, it yields more."""
         remaining = self._listed_keys
-        for area in filter(is_area, self._source.areas()):
+        for area in filter(
+            is_area, self._source.areas()
+        ):  # each bucket, the accounts, and the buckets' settings
             for listed in self._source.histories(f"{area}/"):
                 history = self._check_listing(listed)
                 if remaining <= 0 or random.random() * remaining < count:
@@ -168,7 +190,7 @@ class CheckCommand:
                 remaining -= 1
 
     def _verify(self, history: History, progress: Transfers) -> list[str]:
-        """Read one key's files, and describe the damaged ones. If there are none, raise any other error that occurred."""
+        """Read one key's files, and describe the damaged ones. If none is damaged, but reading failed, raise that error."""
 
         def present_records() -> Iterator[tuple[Record, int]]:
             return (
@@ -183,8 +205,9 @@ class CheckCommand:
         errors: list[tuple[Record, AtollError]] = []
         damaged_until_us: dict[Record, int] = {}
         verified_content = None  # records that share a content are adjacent, so it is read only once
-        for page in map(dict, pages(present_records())):
-            for record, description in zip(page, self._source.describe(list(page)), strict=True):
+        for page in pages(present_records()):
+            descriptions = self._source.read_records([record for record, _ in page])
+            for (record, until_us), description in zip(page, descriptions, strict=True):
                 try:
                     if not isinstance(description, VersionDescription):
                         raise description
@@ -196,8 +219,9 @@ class CheckCommand:
                 except AtollError as error:
                     errors.append((record, error))
                     if isinstance(error, Damaged):
-                        # A current record has no end time, but it was needed at least until the last claim.
-                        damaged_until_us[record] = page[record] or max(self._last_claim_us, 1)
+                        # A newest record has no end time, but was needed at least until the last claim. Without a claim,
+                        # 1 still puts it after the pruning time of a backup that was never pruned, which is 0.
+                        damaged_until_us[record] = until_us or max(self._last_claim_us, 1)
         item.end(worked=True)
         lost = self._not_pruned(history.name, damaged_until_us) if damaged_until_us else set()
         findings = [f"{_record_label(record)}: {error}" for record, error in errors if record in lost]
@@ -215,11 +239,10 @@ class CheckCommand:
 
     def _report(self, limits: list[str], caveats: list[str], inventory_us: int | None) -> None:
         claims, address = self._claims, str(self._source.address)
-        complete_us = self._latest_claim.time_us if self._latest_claim else self._last_claim_us
         left_out = list(claims.selected.left_out) if claims else []
         row = {
             "from": address,
-            "copied_up_to": claims and exact_time(complete_us),
+            "copied_up_to": claims and exact_time(self._complete_us),
             "left_out": left_out,
             "inventory": inventory_us and exact_time(inventory_us),
             "keys": self._listed_keys,
@@ -234,7 +257,9 @@ class CheckCommand:
         result = "no damaged version, but not all is proven" if caveats else "nothing wrong"
         if self._finding_count:
             result = f"{count_text(self._finding_count, 'version')} lost or damaged, named above"
-        lines = [("backup", address + (f", complete up to {human_time(complete_us)}" if claims else ""))]
+        lines = [
+            ("backup", address + (f", complete up to {human_time(self._complete_us)}" if claims else ""))
+        ]
         if self._source.target_at_us is not None:
             lines.append(("as it was", f"on {human_time(self._source.target_at_us)}"))
         lines += [("left out", omission) for omission in left_out] + [("limit", text) for text in limits]

@@ -246,7 +246,7 @@ def test_a_removal_that_arrives_during_the_restore_is_no_success(new, tmp_path: 
         succeed(old, *target.add)
         succeed(old, "backup", "status", "--wait")
         monkeypatch.setattr(
-            "tools.restoring.lagging_backup.LaggingBackup.ask",
+            "tools.restoring.lagging_backup.LaggingBackup.confirm_recovery",
             lambda _: (client.delete("docs", "a"), backed_up(old)),
         )
         ran = new[2](*target.restore)

@@ -105,7 +105,7 @@ def test_the_environment_names_no_tenant(
 def test_the_peer_refuses_another_tenant_also_to_a_command_that_does_not_ask(
     made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tools.restoring.command.tell_readers", lambda *_: False)
+    monkeypatch.setattr("tools.restoring.command.report_readers", lambda *_: False)
     assert restore("ann-files", "--into", "ben-files", "--yes").code == 6
     assert keys(made.ben, "ben-files") == ["in/ben"]
 
@@ -207,7 +207,7 @@ def before_content(monkeypatch: pytest.MonkeyPatch, change: Callable[[], object]
 def test_it_stops_if_the_bucket_becomes_somebody_elses_meanwhile(
     made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
-    bucket, describe = f"midway-{how}", Source.describe
+    bucket, describe = f"midway-{how}", Source.read_records
 
     def change() -> None:
         made.root.restore_step("open", [], note={"into": bucket})
@@ -222,7 +222,7 @@ def test_it_stops_if_the_bucket_becomes_somebody_elses_meanwhile(
 
     if how == "unrecorded":
         made.root.create_bucket(bucket, shards=1)
-        monkeypatch.setattr(Source, "describe", without_buckets)
+        monkeypatch.setattr(Source, "read_records", without_buckets)
     before_content(monkeypatch, change)
     ran = restore("ann-files", "--into", bucket, "--yes")
     assert not keys(made.ben, bucket)

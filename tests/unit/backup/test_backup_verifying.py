@@ -157,7 +157,7 @@ def test_a_doubt_about_the_choice_of_the_target_is_not_lost(
     begin = CheckCommand.__init__
 
     def doubting(proof: CheckCommand, source: Source, identities: None) -> None:
-        source.caveats = [Caveat(CaveatKind.OTHER_HAS_MORE, names=["/other"])]
+        source.caveats = [Caveat(CaveatKind.OTHER_HAS_REQUESTED_FILES, names=["/other"])]
         begin(proof, source, identities)
 
     monkeypatch.setattr(CheckCommand, "__init__", doubting)

@@ -136,7 +136,7 @@ def check(scopes, steps, at, bucket, lost):
 @pytest.fixture(autouse=True)
 def in_memory(tmp_path, monkeypatch):
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path))
-    with commands_in_memory(PLACES), patch("tools.restoring.lagging_backup.LaggingBackup.ask"):
+    with commands_in_memory(PLACES), patch("tools.restoring.lagging_backup.LaggingBackup.confirm_recovery"):
         yield
 
 

@@ -64,7 +64,7 @@ def test_only_a_flawless_restore_succeeds_and_only_a_whole_one_takes_over(
     others, damaged, unfit, caveats, partial, everything
 ):
     result = Result(others + damaged + unfit, damaged, unfit, caveats)
-    assert (exit_code(result, 5, is_partial=partial) == 0) == (not any(result))
+    assert (exit_code(result, 5, any_failure_is_partial=partial) == 0) == (not any(result))
     ending = conclusion_of(result, everything=everything)
     assert (ending is Conclusion.FINISHED, ending is Conclusion.UNFINISHED) == (
         everything and not result.failed,
