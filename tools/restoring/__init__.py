@@ -15,21 +15,37 @@ browsing        `atoll backup ls`
 fetching        `atoll backup get`: writes objects to a local disk
 verifying       `atoll backup check --from`: verifies a backup without a cluster
 base_command    what `restore`, `ls` and `get` share: opens the backup, describes it, and collects warnings
+offline_command  what `ls` and `get` add to that: the faults that they meet, and the exit code
+
+The rows of `ls`:
+rows            a row, and how it is printed
+key_rows        the rows for one key
+folder_rows     the rows for one folder
 
 Reading the target:
 source          blocking, read-only access to the target
 history         the files of one key, in bounded memory
-key_versions    which versions of a key a restore sends
-deletions       when keys were deleted, and which deletions `--undelete` undoes (pure)
+key_versions    the versions that a key had at a time
+recovering      the versions that a full restore recovers, because their deletion may be half of a rename
+deletions       when a key was deleted, and which object it had before
+gaps            the period in which a key or bucket did not exist, and the error that says so
+settings_history  when the buckets of one name existed
+bucket_states   all settings that a bucket has had, and those that `--undelete` uses
 lost_files      finds the files that the target has lost
 
 Running a restore:
 plan            which buckets and keys are restored, and their size
+parts           what the plan has for each bucket
 sending         sends the plan to the cluster, step by step
 heartbeat       reports progress to the cluster
 decisions       the questions to ask, the exit code and the final advice (pure)
 lagging_backup  warnings and questions for a backup that had not caught up with its cluster
 takeover        checks whether a restored cluster can safely continue the old cluster's backup
+
+Undeleting:
+deletion_scan   lists the deletions in a bucket or folder
+deletion_groups  groups them by time, and chooses the group to undo (pure)
+undelete_advice  the commands that restore what is left out
 
 Access:
 grants          withholds recent grants, and finds revoked access that a restore brings back

@@ -21,7 +21,8 @@ from tools.clikit.session import note
 from tools.restoring.caveats import Caveat, CaveatKind, time_caveats, uncopied_bucket_caveats
 from tools.restoring.formatting import at_option, datetime_to_us, human_time, join_names
 from tools.restoring.lost_files import LostFiles
-from tools.restoring.plan import Amount, Part, RestorePlan
+from tools.restoring.parts import Amount, Part
+from tools.restoring.plan import RestorePlan
 from tools.restoring.source import Source
 from tools.restoring.wording import caveat_text
 

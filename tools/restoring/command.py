@@ -54,9 +54,11 @@ from tools.restoring.caveats import (
 from tools.restoring.decisions import Action, Conclusion, Preview, Result, Risks
 from tools.restoring.deleting import delete_later_objects
 from tools.restoring.formatting import at_option, datetime_to_us, join_names
+from tools.restoring.gaps import WasDeleted
 from tools.restoring.grants import revived_access
 from tools.restoring.lagging_backup import LaggingBackup, missing_rename_notes
-from tools.restoring.plan import Part, RestorePlan, WasDeleted
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
 from tools.restoring.readers import FirstNames, RevokedAcls, report_readers, version_is_public
 from tools.restoring.sending import RestoreSender, Version
 from tools.restoring.shares import share_again_lines

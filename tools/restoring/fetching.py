@@ -23,11 +23,11 @@ from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.browsing import JOBS, OfflineCommand
 from tools.restoring.formatting import key_label
 from tools.restoring.history import History
 from tools.restoring.lagging_backup import missing_rename_notes
-from tools.restoring.plan import Scope, belongs_to, stored_size
+from tools.restoring.offline_command import JOBS, OfflineCommand
+from tools.restoring.parts import Scope, belongs_to, stored_size
 from tools.restoring.source import Damaged
 
 NEEDS_KEY = (

@@ -21,10 +21,11 @@ from typing import Any
 
 from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
-from tools.restoring.deletions import BucketState
+from tools.restoring.bucket_states import BucketState
 from tools.restoring.history import History
 from tools.restoring.key_versions import last_change_us
-from tools.restoring.plan import Part, RestorePlan
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
 from tools.restoring.source import Damaged, Source
 
 Fields = dict[str, Any]

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from typing import Protocol, TypeVar
 
+from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing, Span, spans_of
 from peer.backup.target.names import Content, Record
 
@@ -97,3 +98,11 @@ class History:
                 after = page[-1]
 
         return [content for page in self._to_blocking(pages()) for content in page]
+
+
+def unrecorded_contents(listing: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
+    """Name the key's content files that have no record, and that a restore to `at_us` may therefore miss.
+
+    The backup is complete up to `last_claim_us`. Later contents do not count, as they may still be being copied."""
+    until_us = min(last_claim_us, at_us or last_claim_us)
+    return [content.name for content in listing.unrecorded(at_us) if content.modified_us <= until_us]

@@ -26,10 +26,11 @@ from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
 from tools.clikit.session import can_ask, confirm
 from tools.restoring.caveats import Caveat, CaveatKind
-from tools.restoring.deletions import MINUTE_US
+from tools.restoring.deletion_groups import MINUTE_US
 from tools.restoring.formatting import at_option, human_time, join_names
 from tools.restoring.grants import LateGrants
-from tools.restoring.plan import Part, RestorePlan
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
 
 MAX_ROLLBACK_COMMANDS = 10
 

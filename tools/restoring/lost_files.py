@@ -21,9 +21,10 @@ from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Los
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from peer.errors import NotFound
 from tools.clikit.output import count_text
-from tools.restoring.deletions import MINUTE_US
+from tools.restoring.deletion_groups import MINUTE_US
 from tools.restoring.formatting import human_time, join_names, key_label
-from tools.restoring.plan import Scope, unrecorded_contents
+from tools.restoring.history import unrecorded_contents
+from tools.restoring.parts import Scope
 from tools.restoring.source import Source
 
 MAX_NAMED = 20

@@ -1,157 +1,44 @@
-"""Plans a restore: which buckets and keys it includes, at which time, and how much data that is.
+"""Plans a restore: which buckets and keys it includes, and how much data that is.
 
-A plan has one `Part` for each bucket. Throughout, an `at_us` of None means the newest state.
+A plan has a `Part` for each bucket. The part's `scope` is the entire bucket, a folder (a prefix of keys), or one key. Its
+`amount` counts all `versions` to restore, and the `objects`, which are the keys that get a visible version.
 
-The backup has a **directory** for each key. It stores each account and each bucket's settings as a key, too. In such a
-directory, a `Record` file describes each version, and reading that file gives a `VersionDescription`. A `Folder` is the
-listing of a directory in memory, and a `History` is the same for an object, which may have too many versions for that.
-Planning needs only these listings, and the records of the buckets' settings.
+The backup has a directory for each key, and a `History` is the listing of that directory. The plan does not keep the keys.
+It lists them once to count them, and the restore lists them again, through `histories` and `versions`, to send them.
 
-Two times of a backup matter here:
+Three times matter:
 
+- `at_us` is the **restored time**, from --at. None means the newest state.
 - A **claim** is the cluster's statement that the backup is complete up to a time. No --at can be before the first claim.
-- A deletion after the **covered time** may be half of a rename whose new name was never copied. So a full restore of the
-  newest state **recovers** the files and buckets that were deleted or replaced after that time (BACKUP-7).
+- The **covered time** is the time up to which no rename is half copied. It is usually that of the last claim, but earlier if
+  the backup was behind. After it, the backup may have the deletion of a file's old name, and not yet the new name. So a
+  full restore of the newest state **recovers** the files and buckets that were deleted or replaced later (BACKUP-7).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
-from functools import partial
-from typing import NamedTuple
 
-from peer.backup.target.folders import Folder
-from peer.backup.target.listings import Span, spans_of
 from peer.backup.target.marks import ClaimHistory, encrypted_bucket_phrase
-from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
-from peer.backup.target.records import VersionDescription
-from peer.errors import AtollError, Invalid, NotFound
-from tools.restoring.deletions import (
-    BucketState,
-    ClassifiedDeletion,
-    Deletion,
-    DeletionGroup,
-    group_deletions,
-    last_deletion,
-    versions_before,
-)
-from tools.restoring.formatting import at_option, human_time, join_names, key_label
+from peer.backup.target.names import ACCOUNTS, BUCKETS, prefix_of
+from peer.errors import Invalid, NotFound
+from tools.restoring.bucket_states import BucketState, read_bucket_states
+from tools.restoring.deletion_groups import ClassifiedDeletion, KeyStatus, group_deletions
+from tools.restoring.deletions import Deletion, last_deletion, versions_before
+from tools.restoring.formatting import join_names, key_label
+from tools.restoring.gaps import Gap, gap_around, not_found_error
 from tools.restoring.history import History
-from tools.restoring.key_versions import ListedVersion, last_change_us, versions_at, versions_since
-from tools.restoring.source import Damaged, Source
+from tools.restoring.key_versions import ListedVersion, last_change_us, versions_at
+from tools.restoring.parts import Amount, Part, Scope
+from tools.restoring.recovering import versions_since
+from tools.restoring.settings_history import (
+    SettingsHistory,
+    read_all_settings_histories,
+    read_settings_history,
+)
+from tools.restoring.source import Source
 
 MAX_NAMED = 20
-
-
-@dataclass(frozen=True, slots=True)
-class Scope:
-    """The keys to restore from one bucket, and their destination."""
-
-    bucket: str
-    name: str = ""
-    folder: bool = True
-    """Whether `name` is a prefix of keys (empty for the entire bucket) rather than a single key."""
-    into: str = ""
-    """The destination bucket, if it is a different one."""
-    new_name: str = ""
-    """If set, this replaces `name` at the beginning of each key."""
-
-    def __str__(self) -> str:
-        return f"{self.bucket}/{self.name}" if self.name else self.bucket
-
-    @property
-    def is_single_key(self) -> bool:
-        return not self.folder
-
-    @property
-    def destination(self) -> str:
-        return self.into or self.bucket
-
-    @property
-    def destination_name(self) -> str:
-        return self.new_name or self.name
-
-    def may_contain(self, directory: str) -> bool:
-        """Return False if the directory's key is certainly outside. For a very long key, it names only the beginning."""
-        _, key, is_complete = key_of(directory)
-        name = self.name.encode()
-        return key.startswith(name) or (not is_complete and name.startswith(key))
-
-    def destination_key(self, key: str) -> str:
-        return self.new_name + key.removeprefix(self.name) if self.new_name else key
-
-    def with_destination(self, bucket: str, new_name: str) -> Scope:
-        """Apply `--into bucket/new_name`. As with `cp`, a single key keeps its last part if `new_name` ends with a slash."""
-        if new_name and self.folder:
-            new_name = new_name.removesuffix("/") + "/"
-        elif new_name.endswith("/"):
-            new_name += self.name.rpartition("/")[2]
-        return replace(self, into="" if bucket == self.bucket else bucket, new_name=new_name)
-
-
-@dataclass(slots=True)
-class Amount:
-    objects: int = 0
-    """Keys whose newest version is not a delete marker."""
-    versions: int = 0
-    size: int = 0
-    """Bytes as stored in the backup, where encryption adds a little."""
-    current_size: int = 0
-    """The same without old versions."""
-
-    def add(self, versions: Iterable[ListedVersion]) -> None:
-        for version in versions:
-            self.objects += version.current and not version.record.is_marker
-            self.versions += 1
-            self.current_size += stored_size(version.record) if version.current else 0
-            self.size += stored_size(version.record)
-
-
-@dataclass(slots=True)
-class Part:
-    """The part of a restore that concerns one bucket."""
-
-    scope: Scope
-    settings: VersionDescription | AtollError
-    """The bucket's settings, or the reason why they cannot be read."""
-    amount: Amount = field(default_factory=Amount)
-    deleted_count: int = 0
-    """The number of keys that are not restored because they were deleted before the restored time."""
-    deleted_us: int = 0
-    """When the last burst of those deletions began, so that messages can suggest an --at just before. It is 0 if there
-    were none after the first claim."""
-    undeleted: DeletionGroup | None = None
-    """The burst of deletions, from `first_us` to `last_us`, that --undelete undoes."""
-    next_stored_us: int = 0
-    """Some keys may get an object only after the restored time. This is when the first of them does, or 0."""
-    changed_us: int = 0
-    """The last change of any key. This and the next two fields are set only for a restore of the newest state."""
-    recovered_count: int = 0
-    """The number of keys whose object was deleted or replaced after the covered time."""
-    recovered_names: list[str] = field(default_factory=list)
-
-    @property
-    def created_us(self) -> int:
-        return (
-            self.settings.state.get("created_us", 0) if isinstance(self.settings, VersionDescription) else 0
-        )
-
-    def includes(self, version: VersionDescription) -> bool:
-        """Return False for a version from another bucket of the same name, unless that bucket's deletions are undone."""
-        if self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_id:
-            return True
-        return belongs_to(version, self.settings)
-
-
-def belongs_to(version: VersionDescription, settings: VersionDescription | AtollError) -> bool:
-    """Return False for a version from another bucket of the same name. Their creation times tell such buckets apart."""
-    created_us = settings.state.get("created_us") if isinstance(settings, VersionDescription) else None
-    return created_us in (None, version.state.get("bucket_created_us"))
-
-
-def stored_size(record: Record) -> int:
-    return record.content_sent.size if record.content_sent else 0
 
 
 class RestorePlan:
@@ -160,7 +47,7 @@ class RestorePlan:
     def __init__(
         self, source: Source, at_us: int | None, claims: ClaimHistory | None, added_us: int = 0
     ) -> None:
-        """`added_us` is when the backup was set up. It serves as the covered time of a backup that names none."""
+        """`added_us` is when the backup was set up. It is the covered time if the backup does not state one."""
         self.source = source
         self.at_us = at_us
         self.first_claim_us = claims.first_us if claims else 0
@@ -168,6 +55,7 @@ class RestorePlan:
         self._omissions = claims.selected.left_out if claims else ()
         """Phrases that name what the backup did not copy at the restored time."""
         self.cover = source.cover()
+        """What the last claim states about the covered time, and about times that are consistent snapshots."""
         self.covered_us = self.cover.covered_us or added_us
 
         # Planning fills these.
@@ -191,76 +79,97 @@ class RestorePlan:
         self.lost_accounts: list[str] = []
         """The directories of the accounts that the backup has lost entirely."""
         self.withheld_links: set[str] = set()
-        """The directories of the links and shares that are not restored."""
+        """The directories of the public links and shares (grants of access, stored among the accounts) to leave out."""
         self.on_key: Callable[[Part, History], None] = lambda part, history: None
         """This is called for each key that is counted."""
 
     def add_everything(self, on_progress: Callable[[], None]) -> None:
         self.is_full_restore = True
-        accounts = self.source.folders(prefix_of(ACCOUNTS))
-        self.account_count = sum(1 for account in accounts if account.at(self.at_us))
-        settings_by_name = dict(self._settings_of_all_buckets())
-        # A bucket may have files although the backup has lost its settings.
+        account_listings = self.source.folders(prefix_of(ACCOUNTS))  # a directory for each account
+        self.account_count = sum(1 for account in account_listings if account.at(self.at_us))
+        settings_by_name = dict(read_all_settings_histories(self.source))
+        # A bucket may have files although the backup has lost its settings. So look at the top-level directories, too.
+        # Those that begin with a dot are not buckets.
         with_files = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
         for name in sorted({*settings_by_name, *with_files}):
-            settings = settings_by_name.get(name) or Folder("")
+            settings = settings_by_name.get(name) or SettingsHistory(self.source)
             if self.at_us is None:
                 self._add_recovered_buckets(name, settings, on_progress)
-            if _is_empty(settings) or settings.at(self.at_us):
-                part = self._counted_part(Scope(name), settings.at(self.at_us), on_progress)
-                if part.amount.versions or not _is_empty(settings):
-                    self.parts.append(part)
-            else:  # the bucket existed only at other times
-                gap = gap_around(partial(spans_of, settings), self.at_us)
+            if settings.exists_only_at_other_times(self.at_us):
+                gap = settings.gap(self.at_us)  # the period in which the bucket does not exist
                 if gap.deleted_us and name not in self.recovered_buckets:
                     self.deleted_buckets.append(name)
+                continue
+            part = Part(Scope(name), settings.read(self.at_us))
+            self.count(part, on_progress)
+            if not _is_unknown_bucket(part, settings):
+                self.parts.append(part)
 
-    def _settings_of_all_buckets(self) -> Iterator[tuple[str, Folder]]:
-        for settings in self.source.folders(prefix_of(BUCKETS)):
-            _, bucket, _ = key_of(settings.name)
-            yield bucket.decode(), settings
+    def _add_recovered_buckets(
+        self, name: str, settings: SettingsHistory, on_progress: Callable[[], None]
+    ) -> None:
+        """Add the buckets of this name that were deleted after the covered time. They get new names if theirs is taken."""
+        for new_name, last_settings in settings.buckets_deleted_after(self.covered_us, name):
+            part = Part(Scope(name, into=new_name), last_settings)
+            self.count(part, on_progress)
+            if part.amount.versions:
+                self.parts.append(part)
+                self.recovered_buckets.append(part.scope.destination)
 
     def add_named(
         self, bucket: str, name: str, into: tuple[str, str] | None, on_progress: Callable[[], None]
     ) -> Scope:
-        """Add a bucket, or one folder or key of it. Raise NotFound if it does not exist at the restored time."""
+        """Add a bucket, or the folder or key `name` in it. Raise NotFound if it does not exist at the restored time.
+
+        `into` is another destination, as a bucket and a path."""
         scope, *_ = self.resolve_name(bucket, name)
-        settings = self.source.folder(folder_of(BUCKETS, bucket.encode()))
-        part = self._counted_part(
-            scope.with_destination(*into) if into else scope, settings.at(self.at_us), on_progress
-        )
+        settings = read_settings_history(self.source, bucket)
+        part = Part(scope.with_destination(*into) if into else scope, settings.read(self.at_us))
+        self.count(part, on_progress)
         self._require_bucket(part, settings)
-        if name and not part.amount.objects and (part.deleted_us or not part.amount.versions):
-            deleted_us = part.deleted_us
-            if part.deleted_count and not deleted_us:
-                deleted_us = (
-                    self.first_claim_us
-                )  # the files were gone by then, and no --at reaches further back
-            gap = Gap(deleted_us, part.next_stored_us)
-            raise _not_found(f"{bucket}/{name}", part, gap, emptied_us=part.deleted_us)
+        if name:
+            self._require_files(part, label=f"{bucket}/{name}")
         self.parts.append(part)
         return scope
 
-    def _require_bucket(self, part: Part, settings: Folder) -> None:
+    def _require_bucket(self, part: Part, settings: SettingsHistory) -> None:
         """Raise NotFound, with advice, if the backup does not have the part's bucket at the restored time."""
         bucket = part.scope.bucket
-        if not _is_empty(settings) and not settings.at(self.at_us):  # the bucket existed only at other times
-            gap = gap_around(partial(spans_of, settings), self.at_us)
-            emptied_us = min(gap.deleted_us, part.deleted_us or gap.deleted_us)
-            raise _not_found(f"the bucket {bucket}", part, gap, emptied_us)
-        if _is_empty(settings) and not part.amount.versions:
+        if settings.exists_only_at_other_times(self.at_us):
+            gap = settings.gap(self.at_us)
+            # A bucket is emptied before it is deleted. The error suggests an --at from before both.
+            bucket_deleted_us, files_deleted_us = gap.deleted_us, part.deleted_us
+            emptied_us = min(bucket_deleted_us, files_deleted_us) if files_deleted_us else bucket_deleted_us
+            raise not_found_error(f"the bucket {bucket}", part, gap, emptied_us)
+        if _is_unknown_bucket(part, settings):
             if encrypted_bucket_phrase(bucket) in self._omissions:
                 raise NotFound(
                     f"the backup has no bucket {bucket}, as a plain backup leaves out encrypted buckets"
                 )
-            names = [name for name, _ in self._settings_of_all_buckets()]
+            names = [name for name, _ in read_all_settings_histories(self.source)]
             raise NotFound(f"the backup has no bucket {bucket}; it has {join_names(sorted(names)) or 'none'}")
+
+    def _require_files(self, part: Part, label: str) -> None:
+        """Raise NotFound, with advice, if the part's folder or key has nothing to restore.
+
+        The advice comes from a `Gap`: when the files were deleted, and when the next one is stored (0: never)."""
+        if part.amount.objects:
+            return
+        if part.deleted_us:  # the files were deleted after the first claim, so an earlier --at has them
+            raise not_found_error(
+                label, part, Gap(part.deleted_us, part.next_stored_us), emptied_us=part.deleted_us
+            )
+        if part.amount.versions:  # no earlier --at has the files, but their old versions can be restored
+            return
+        # If there ever were files, all that is known is that they were gone by the first claim.
+        deleted_by_us = self.first_claim_us if part.deleted_count else 0
+        raise not_found_error(label, part, Gap(deleted_by_us, part.next_stored_us), emptied_us=0)
 
     def resolve_name(self, bucket: str, name: str) -> list[Scope]:
         """Return the scopes that a name may mean, the likely one first.
 
-        A name without a final slash means a key if the backup has that key at any time, and otherwise a folder. In that
-        case the key follows as a second scope, because the backup may have lost it."""
+        A name without a final slash means a key if the backup has that key at any time. Otherwise it means a folder, or
+        less likely a key that the backup has lost."""
         if bucket.startswith("."):
             raise Invalid(f"{bucket!r} is not the name of a bucket")
         if not name or name.endswith("/"):
@@ -276,10 +185,9 @@ class RestorePlan:
         return (history for history in histories if scope.may_contain(history.name))
 
     def versions(self, history: History, part: Part | None = None) -> Iterator[ListedVersion]:
-        """Return the versions of a key that are restored. `part` is None for an account.
+        """Return the versions of a key that are restored. Accounts are stored as keys, too; their `part` is None.
 
-        Each key comes here when it is counted, and again when it is sent. So this is also where the plan notices that the
-        backup has changed in between."""
+        This also sets `backup_has_changed` if the key has a change that the backup did not have when it was counted."""
         if history.name in self.withheld_links:
             return iter(())
         if deletion := self.undone_deletion(history, part):
@@ -288,14 +196,13 @@ class RestorePlan:
         if part and may_recover and (changed_us := last_change_us(history)) > self.covered_us:
             if changed_us > part.changed_us:
                 self.backup_has_changed = True
-            # `_count_recent_changes` has seen this key already. So the count is 0 only if the key had nothing to recover,
-            # or after `skip_recovery`.
-            if part.recovered_count:
+            bucket_has_files_to_recover = part.recovered_count > 0  # False after `skip_recovery`
+            if bucket_has_files_to_recover:
                 return versions_since(history, self.covered_us)  # the newest state, plus recovered versions
         return versions_at(history, self.at_us)
 
     def undone_deletion(self, history: History, part: Part | None) -> Deletion | None:
-        """Return the key's last deletion if --undelete undoes it."""
+        """Return the key's last deletion if it is in the group of deletions that --undelete undoes, `part.undeleted`."""
         if part is None or (group := part.undeleted) is None:
             return None
         deletion = last_deletion(history, self.at_us)
@@ -304,19 +211,8 @@ class RestorePlan:
         return deletion if group.first_us <= deletion.time_us <= group.last_us else None
 
     def bucket_states(self, bucket: str) -> list[BucketState]:
-        """Return all settings that buckets of this name have had, oldest first. Damaged settings count as private."""
-        spans = spans_of(self.source.folder(folder_of(BUCKETS, bucket.encode())))
-        until_us = {span.file: span.until_us for span in spans if isinstance(span.file, Record)}
-        states: list[BucketState] = []
-        for record, description in zip(until_us, self.source.read_records(list(until_us)), strict=True):
-            if isinstance(description, VersionDescription):
-                states.append(BucketState(description, record.time_us, until_us[record]))
-            elif not isinstance(description, Damaged):
-                raise description
-            elif states:
-                private = states[-1].description._replace(state=states[-1].description.state | {"rights": {}})
-                states.append(BucketState(private, record.time_us, until_us[record]))
-        return states
+        """Return all settings that buckets of this name have had, oldest first."""
+        return read_bucket_states(self.source, bucket)
 
     def matches_full_restore(self, part: Part) -> bool:
         """Return whether a full restore would give the same files and rights as this part, which is an entire bucket."""
@@ -335,7 +231,41 @@ class RestorePlan:
         for history in self.histories(part.scope):
             part.amount.add(self.versions(history, part))
 
+    def count(self, part: Part, on_progress: Callable[[], None]) -> None:
+        """List the part's keys, and fill in its amounts and times.
+
+        `deleted_count` is the number of keys that stay deleted. `deleted_us` is when the last burst of them began, or 0."""
+        part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
+        deletions = self._count_keys(part, on_progress)
+        # A group is a burst of deletions, such as one `rm -r`. The oldest group comes first.
+        groups = group_deletions(
+            ClassifiedDeletion(deletion, KeyStatus.STILL_DELETED) for deletion in deletions
+        )
+        part.deleted_count = sum(group.deleted_count for group in groups)
+        # Messages suggest an --at just before `deleted_us`, and that must not be before the first claim.
+        part.deleted_us = 0
+        if groups and groups[-1].last_us > self.first_claim_us:
+            part.deleted_us = max(groups[-1].first_us, self.first_claim_us + 1)
+
+    def _count_keys(self, part: Part, on_progress: Callable[[], None]) -> Iterator[Deletion]:
+        """Add each key to the part's amounts, and yield the deletions of the keys that get no object."""
+        for history in self.histories(part.scope):
+            if self.at_us is None:
+                self._count_recent_changes(part, history)  # first, as `versions` depends on it
+            objects_before = part.amount.objects
+            part.amount.add(self.versions(history, part))
+            gets_no_object = part.amount.objects == objects_before
+            if gets_no_object:
+                gap = gap_around(history.spans, self.at_us)
+                if stored_us := gap.next_stored_us:  # the key gets an object at a later time
+                    part.next_stored_us = min(part.next_stored_us or stored_us, stored_us)
+                if not history.current(self.at_us) and (deletion := last_deletion(history, self.at_us)):
+                    yield deletion
+            self.on_key(part, history)
+            on_progress()
+
     def _count_recent_changes(self, part: Part, history: History) -> None:
+        """Note when the key last changed, and count it if it has something to recover."""
         changed_us = last_change_us(history)
         part.changed_us = max(part.changed_us, changed_us)
         if changed_us <= self.covered_us:
@@ -345,122 +275,6 @@ class RestorePlan:
             if len(part.recovered_names) < MAX_NAMED:
                 part.recovered_names.append(key_label(history.name))
 
-    def _add_recovered_buckets(self, name: str, settings: Folder, on_progress: Callable[[], None]) -> None:
-        """Add the buckets of this name that were deleted after the covered time.
 
-        If no bucket has the name now, the newest deleted one gets it back. All others become `NAME-recovered-N`."""
-        spans = (span for span in spans_of(settings) if span.until_us > self.covered_us)
-        if not (superseded := [span.file for span in spans if isinstance(span.file, Record)]):
-            return
-        present = settings.at()  # one record, or none if no bucket has the name now
-        records = superseded + present
-        last_record_by_bucket = {
-            description.state["created_us"]: record
-            for record, description in zip(records, self.source.read_records(records), strict=True)
-            if isinstance(description, VersionDescription)
-        }
-        deleted = [record for record in reversed(last_record_by_bucket.values()) if record not in present]
-        for number, record in enumerate(deleted, start=len(present)):  # number 0 has the plain name
-            scope = Scope(name, into=derived_bucket_name(name, f"recovered-{number}") if number else "")
-            if (part := self._counted_part(scope, [record], on_progress)).amount.versions:
-                self.parts.append(part)
-                self.recovered_buckets.append(scope.destination)
-
-    def _counted_part(self, scope: Scope, records: list[Record], on_progress: Callable[[], None]) -> Part:
-        """`records` holds the record of the bucket's settings, or nothing if there is none."""
-        settings = self.source.read_records(records)
-        part = Part(scope, settings[0] if settings else Damaged("the target has lost the bucket's record"))
-        self.count(part, on_progress)
-        return part
-
-    def count(self, part: Part, on_progress: Callable[[], None]) -> None:
-        """List the part's keys, and fill in its amounts and times."""
-        part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
-        bursts = group_deletions(map(ClassifiedDeletion, self._count_keys(part, on_progress)))  # oldest first
-        part.deleted_count = sum(burst.deleted_count for burst in bursts)
-        part.deleted_us = 0
-        if bursts and bursts[-1].last_us > self.first_claim_us:
-            part.deleted_us = max(bursts[-1].first_us, self.first_claim_us + 1)
-
-    def _count_keys(self, part: Part, on_progress: Callable[[], None]) -> Iterator[Deletion]:
-        """Add each key to the part's amounts, and yield the deletions of the keys that get no object."""
-        for history in self.histories(part.scope):
-            if self.at_us is None:
-                self._count_recent_changes(part, history)
-            objects_before = part.amount.objects
-            part.amount.add(self.versions(history, part))
-            if part.amount.objects == objects_before:
-                next_stored_us = gap_around(history.spans, self.at_us).next_stored_us
-                part.next_stored_us = min(filter(None, (part.next_stored_us, next_stored_us)), default=0)
-                if not history.current(self.at_us) and (deletion := last_deletion(history, self.at_us)):
-                    yield deletion
-            self.on_key(part, history)
-            on_progress()
-
-
-def _is_empty(settings: Folder) -> bool:
-    """Return whether the backup has no settings of any time for a bucket's name."""
-    return not settings.slots
-
-
-def unrecorded_contents(listing: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
-    """Name the key's content files that have no record, and that a restore to `at_us` may therefore miss. Those after the
-    last claim do not count, as they may still be being copied."""
-    until_us = min(last_claim_us, at_us or last_claim_us)
-    return [content.name for content in listing.unrecorded(at_us) if content.modified_us <= until_us]
-
-
-def derived_bucket_name(bucket: str, suffix: str) -> str:
-    """Return `BUCKET-SUFFIX`, shortened to the 63 characters that a bucket's name may have."""
-    return f"{bucket[: 62 - len(suffix)].rstrip('.-')}-{suffix}"
-
-
-class Gap(NamedTuple):
-    """A period in which a key or bucket does not exist."""
-
-    deleted_us: int
-    """When it was deleted, or 0 if it never existed before."""
-    next_stored_us: int
-    """When it is stored next, or 0 for never."""
-
-
-def gap_around(list_spans: Callable[[], Iterable[Span]], at_us: int | None) -> Gap:
-    """Return the gap of a key that does not exist at `at_us`. `list_spans` lists its records and removals."""
-
-    def is_past(time_us: int) -> bool:
-        return at_us is None or time_us <= at_us
-
-    last_stored_us = next_stored_us = 0
-    for file in (span.file for span in list_spans()):
-        if isinstance(file, Record) and not file.is_marker:
-            if is_past(file.time_us):
-                last_stored_us = max(last_stored_us, file.time_us)
-            else:
-                next_stored_us = min(next_stored_us or file.time_us, file.time_us)
-    # The first change after the key was last stored is its deletion.
-    later_times = (span.file.time_us for span in list_spans() if 0 < last_stored_us < span.file.time_us)
-    return Gap(min(filter(is_past, later_times), default=0), next_stored_us)
-
-
-class WasDeleted(NotFound):
-    """The requested bucket, folder or key was deleted. A restore with --undelete catches this, and goes on with `part`."""
-
-    def __init__(self, label: str, part: Part, deleted_us: int, emptied_us: int) -> None:
-        self.summary, self.part = f"{label} was deleted on {human_time(deleted_us)}", part
-        advice = f"; to get it as it was before, give {at_option(emptied_us - 1)}" if emptied_us else ""
-        super().__init__(
-            f"{self.summary}; `atoll backup restore --undelete` gives each file its last content{advice}"
-        )
-
-
-def _not_found(label: str, part: Part, gap: Gap, emptied_us: int) -> NotFound:
-    """`emptied_us` is when the deletion of the files began; for a bucket, that is before its own deletion."""
-    deleted_us, next_stored_us = gap
-    if deleted_us:
-        return WasDeleted(label, part, deleted_us, emptied_us)
-    if next_stored_us:
-        return NotFound(
-            f"the backup has {label} only from {human_time(next_stored_us)}; give {at_option(next_stored_us)}"
-            " or a later time"
-        )
-    return NotFound(f"the backup has no object or folder {label}, of any time that it keeps")
+def _is_unknown_bucket(part: Part, settings: SettingsHistory) -> bool:
+    return settings.is_empty and not part.amount.versions

@@ -24,12 +24,13 @@ from peer.client.sync import Client
 from peer.errors import Conflict, Invalid, NotFound
 from ring.levels import SERIALS_LEVEL
 from tools.restoring.base_command import print_notes
-from tools.restoring.deletions import settings_at_deletion
+from tools.restoring.bucket_states import settings_at_deletion
 from tools.restoring.formatting import join_names, key_label
 from tools.restoring.grants import allows_more, last_settings_if_changed
 from tools.restoring.history import History
 from tools.restoring.key_versions import later_records
-from tools.restoring.plan import Part, RestorePlan
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
 from tools.restoring.sending import MAX_BATCH_RECORDS, Version, entry_of
 
 MAX_LINKS = 999

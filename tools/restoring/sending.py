@@ -54,12 +54,14 @@ from peer.errors import (
 from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.deletions import is_being_restored
+from tools.restoring.bucket_states import is_being_restored
 from tools.restoring.formatting import join_names, key_label
 from tools.restoring.heartbeat import RestoreHeartbeat
-from tools.restoring.history import History
-from tools.restoring.key_versions import ListedVersion, recovered_key
-from tools.restoring.plan import Part, RestorePlan, Scope, stored_size, unrecorded_contents
+from tools.restoring.history import History, unrecorded_contents
+from tools.restoring.key_versions import ListedVersion
+from tools.restoring.parts import Part, Scope, stored_size
+from tools.restoring.plan import RestorePlan
+from tools.restoring.recovering import recovered_key
 from tools.restoring.source import Damaged, Source
 from tools.restoring.takeover import has_all_buckets, read_relation, snapshot_of
 

@@ -15,7 +15,8 @@ from typing import Any
 from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import AtollError
-from tools.restoring.plan import RestorePlan, Scope
+from tools.restoring.parts import Scope
+from tools.restoring.plan import RestorePlan
 from tools.restoring.sending import entry_of
 
 Share = Mapping[str, Any]

@@ -1,257 +1,143 @@
 """`atoll backup restore --undelete`: brings back the files that were deleted last.
 
-Deletions in adjacent minutes form a **group**, which usually is one accident. This module reads the deletions in the
-requested bucket or folder, picks a group (usually the latest), and adds that to the restore's plan. For the deleted files
-that it leaves out, it produces the commands that would restore them.
+Deletions in adjacent minutes form a **group**, which usually is one accident. This module picks one group in the requested
+bucket or folder, and adds its files to the restore's plan. It also notes which deleted files that leaves out.
 
-The backup may also hold earlier buckets of the same name. A `bucket_id`, which is a creation time, tells them apart. A
-`Deletion` has the `record` (the metadata file) of the deleted object, and that of its `successor` if the key was reused.
+Everything here comes from the backup, not from the live cluster. "Now" is the restored time: `plan.at_us`, or the newest
+state if that is None. A bucket may have been removed and its name used again. A `bucket_id` tells such buckets apart.
 """
 
 from __future__ import annotations
 
-import heapq
-import re
-import shlex
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
 
-from peer.backup.target.names import Record, key_of
 from peer.backup.target.records import VersionDescription
-from peer.errors import Conflict, NotFound
-from tools.clikit.common_options import cluster_options
+from peer.errors import AtollError, Conflict, NotFound
 from tools.clikit.output import count_text
-from tools.clikit.parallel import pages
-from tools.restoring.deletions import (
+from tools.restoring.bucket_states import choose_settings, settings_at_deletion
+from tools.restoring.deletion_groups import (
     MINUTE_US,
     NO_BUCKET,
-    ClassifiedDeletion,
-    Deletion,
+    BucketId,
     DeletionGroup,
-    KeyStatus,
     choose_group,
-    choose_settings,
-    group_deletions,
-    is_stored_again,
-    last_deletion,
     may_be_meant,
-    removal_of_newest_version,
-    settings_at_deletion,
 )
-from tools.restoring.formatting import exact_time, human_time, key_label
+from tools.restoring.deletion_scan import DeletionScan
+from tools.restoring.deletions import Deletion, last_deletion
+from tools.restoring.formatting import human_time
 from tools.restoring.grants import last_settings_if_changed
-from tools.restoring.plan import RestorePlan, Scope, derived_bucket_name
-
-MAX_COMMANDS = 5
+from tools.restoring.plan import RestorePlan
+from tools.restoring.undelete_advice import UndeleteAdvice
 
 
 class Undeletion:
-    """Constructing it adds the chosen group to the plan, which has exactly one part."""
-
     def __init__(self, plan: RestorePlan, now_us: int, on_progress: Callable[[], None]) -> None:
-        self._plan, self._on_progress = plan, on_progress
-        self._scope = (part := plan.parts[0]).scope
+        """Choose a group, and add it to the plan. `now_us` is this machine's clock.
+
+        A plan has a `Part` for each bucket, and this plan has exactly one. Its `scope` is the bucket, folder or key that
+        the user named. Its `amount` has counted what a restore without --undelete would send."""
+        self._plan, self._part = plan, plan.parts[0]
+        self._scope = self._part.scope
         self._bucket_states = [
             state
             for state in plan.bucket_states(self._scope.bucket)
             if plan.at_us is None or state.from_us <= plan.at_us
         ]
-        """The settings of all buckets of this name up to the restored time, oldest first."""
-        last_bucket_id = self._bucket_states[-1].bucket_id if self._bucket_states else NO_BUCKET
-        self._name_was_reused = any(state.bucket_id != last_bucket_id for state in self._bucket_states)
-        self.replaced: list[Deletion] = []
-        """The latest deletions that are not undone because their keys have other objects now."""
+        """The settings that buckets of this name have had up to now, oldest first."""
+        scan = DeletionScan(plan, self._scope, self._bucket_states, on_progress)
+        self._last_deletion_us = max((group.last_us for group in scan.groups), default=0)
 
-        groups = group_deletions(
-            self._classified_deletions(last_bucket_id)
-        )  # this also fills `self.replaced`
-        self._last_deletion_us = max((group.last_us for group in groups), default=0)
-        # If the present bucket has objects in the scope, the files of an earlier bucket must not be mixed in.
-        bucket_exists = bool(self._bucket_states) and self._bucket_states[-1].covers(plan.at_us)
-        occupied_bucket = last_bucket_id if bucket_exists and part.amount.objects else NO_BUCKET
-        self.group = choose_group(groups, occupied_bucket)
+        occupied_bucket = self._occupied_bucket()
+        self.group = choose_group(scan.groups, occupied_bucket)
+        """The latest group, unless undoing it would mix an earlier bucket's files into the occupied bucket."""
         self._restored_bucket_id = NO_BUCKET
         if self._bucket_states:
             settings = choose_settings(self._bucket_states, self.group, occupied_bucket)
-            part.settings, self._restored_bucket_id = settings.description, settings.bucket_id
+            self._part.settings, self._restored_bucket_id = settings.description, settings.bucket_id
 
-        # Note what is left out. Keys that were deleted well before the group, and then reused, are not worth naming.
-        since_us = self.group.first_us - MINUTE_US if self.group else 0
-        self.replaced = [
-            deletion for deletion in self.replaced if deletion.time_us > max(since_us, plan.first_claim_us)
-        ]
+        self.replaced = self._worth_naming(scan.replaced)
+        """Recent deletions that are not undone because their keys have another content now."""
         self._other_groups = [
-            group for group in reversed(groups) if group != self.group and group.deleted_count
+            group for group in reversed(scan.groups) if group != self.group and group.deleted_count
         ]
         self.other_likely_groups = [
             group for group in self._other_groups if may_be_meant(group, self.group, now_us)
         ]
-        """The groups that are left out, although the user may have meant them."""
+        """The other groups that the user may have meant, for example because they are larger than the chosen one."""
 
-        if self.group and self.group.deleted_count:
-            self._require_tenant(self.group, part.settings)
-            part.undeleted = self.group
-            plan.count(part, on_progress)
-        if self._scope.name and not (part.amount.versions or groups):
+        if self.group and self.group.deleted_count:  # some of its files are still deleted
+            self._add_to_plan(self.group, on_progress)
+        is_folder_or_key = bool(self._scope.name)
+        if is_folder_or_key and not self._part.amount.versions and not scan.groups:
             raise NotFound(f"the backup has no object or folder {self._scope}, of any time that it keeps")
 
-    def _classified_deletions(self, last_bucket_id: int) -> Iterator[ClassifiedDeletion]:
-        """Yield each key's last deletion, with what has happened to the key since, and the bucket that it was in."""
-        for page in pages(self._last_deletions()):
-            # File names usually suffice. A version's record, the file with its metadata, is read only to learn whether a
-            # new version has the same content as the deleted one, or which bucket of this name the key was in.
-            records = [
-                deletion.record for deletion in page if self._name_was_reused or _has_new_version(deletion)
-            ]
-            records += [
-                deletion.successor for deletion in page if deletion.successor and _has_new_version(deletion)
-            ]
-            results = zip(records, self._plan.source.read_records(records), strict=True)
-            metadata = {
-                record: result.state for record, result in results if isinstance(result, VersionDescription)
-            }
-            for deletion in page:
-                bucket_id = metadata.get(deletion.record, {}).get("bucket_created_us", last_bucket_id)
-                if (status := _key_status(deletion, metadata)) is KeyStatus.REPLACED:
-                    self._add_replaced(deletion)
-                yield ClassifiedDeletion(deletion, status, bucket_id)
+    def _occupied_bucket(self) -> BucketId:
+        """Return the bucket that has the name now if it has objects in the scope, and otherwise NO_BUCKET."""
+        if not self._bucket_states:
+            return NO_BUCKET
+        last_state = self._bucket_states[-1]
+        exists_now = last_state.covers(self._plan.at_us)
+        return last_state.bucket_id if exists_now and self._part.amount.objects else NO_BUCKET
 
-    def _add_replaced(self, deletion: Deletion) -> None:
-        # One more is kept than is printed, which shows whether there are further ones.
-        self.replaced = heapq.nlargest(
-            MAX_COMMANDS + 1, [*self.replaced, deletion], key=lambda replaced: replaced.time_us
-        )
+    def _worth_naming(self, deletions: Sequence[Deletion]) -> list[Deletion]:
+        """Drop the deletions from well before the chosen group, and those that no restore can go back beyond."""
+        since_us = self.group.first_us - MINUTE_US if self.group else 0
+        earliest_restorable_us = self._plan.first_claim_us
+        return [
+            deletion for deletion in deletions if deletion.time_us > max(since_us, earliest_restorable_us)
+        ]
 
-    def _last_deletions(self) -> Iterator[Deletion]:
-        for history in self._plan.histories(self._scope):
-            if deletion := last_deletion(history, self._plan.at_us):
-                yield deletion
-            elif removal := removal_of_newest_version(history, self._plan.at_us):
-                self._add_replaced(removal)  # the key was never deleted, but fell back to an older version
-            self._on_progress()
+    def _add_to_plan(self, group: DeletionGroup, on_progress: Callable[[], None]) -> None:
+        self._require_tenant(group, self._part.settings)
+        self._part.undeleted = group
+        self._plan.count(self._part, on_progress)  # updates the part's amount, now with the group's files
 
-    def _require_tenant(self, group: DeletionGroup, settings: object) -> None:
-        """Demand --tenant if the bucket changed hands since: its new tenant never had the deleted files (CATALOG-3)."""
+    def _require_tenant(self, group: DeletionGroup, settings: VersionDescription | AtollError) -> None:
+        """Demand --tenant if it is unclear which tenant should get the files (CATALOG-3).
+
+        Without that option, they go to the tenant in `settings`. Say that tenant A deleted the files, and the bucket was
+        then given to B. B never had them, and must not get them by accident."""
         if self._plan.tenant or not isinstance(settings, VersionDescription):
             return
-        other_settings = [then for then, _ in settings_at_deletion(self._bucket_states, group)]
+        to_compare = [
+            settings_then for settings_then, _time_us in settings_at_deletion(self._bucket_states, group)
+        ]
+        # The restored settings are not always the bucket's last ones, so the change of tenant may also come after them.
         if last := last_settings_if_changed(self._bucket_states, settings):
-            other_settings.append(last.description)
-        for other in other_settings:
-            if other.state["tenant"] != settings.state["tenant"]:
-                raise Conflict(
-                    f"bucket {self._scope.bucket!r} was given to another tenant after these files were deleted;"
-                    " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"
-                )
+            to_compare.append(last.description)
+        if any(other.state["tenant"] != settings.state["tenant"] for other in to_compare):
+            raise Conflict(
+                f"bucket {self._scope.bucket!r} was given to another tenant after these files were deleted;"
+                " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"
+            )
 
     def count_late_deletions(self) -> int:
-        """Count the files whose deletion reached the backup only after the group was chosen."""
-        if self._plan.at_us is not None:
+        """List the scope again, and count the deletions that the backup has copied since the group was chosen."""
+        if self._plan.at_us is not None:  # a past state does not change
             return 0
-        deletions = (last_deletion(history, None) for history in self._plan.histories(self._scope))
-        return sum(
-            deletion.time_us > self._last_deletion_us and not deletion.successor
-            for deletion in deletions
-            if deletion
-        )
+        count = 0
+        for history in self._plan.histories(self._scope):  # one for each key
+            if deletion := last_deletion(history, at_us=None):
+                is_still_deleted = deletion.successor is None
+                if is_still_deleted and deletion.time_us > self._last_deletion_us:
+                    count += 1
+        return count
 
     def summary_lines(self) -> Iterator[str]:
         if (group := self.group) and group.deleted_count:
-            restored = f", and {group.restored_count:,} that came back since" if group.restored_count else ""
-            yield f"  with {count_text(group.deleted_count, 'file')} deleted on {human_time(group.last_us)}{restored}"
+            already_back = (
+                f", and {group.restored_count:,} that came back since" if group.restored_count else ""
+            )
+            yield f"  with {count_text(group.deleted_count, 'file')} deleted on {human_time(group.last_us)}{already_back}"
 
     def left_out_lines(self, from_options: Sequence[str]) -> Iterator[str]:
-        """List the deleted files that are not restored, with the commands to get them (UNDELETE-2). `from_options` are the
-        command line options that open this backup."""
-        unlikely = (group for group in self._other_groups if group not in self.other_likely_groups)
-        reachable = [
-            group
-            for group in (*self.other_likely_groups, *unlikely)
-            if self._at_us_for(group) >= self._plan.first_claim_us
-        ]
-        for group in (shown := reachable[:MAX_COMMANDS]):
-            yield (
-                f"not restored: {count_text(group.deleted_count, 'file')} deleted on {human_time(group.last_us)}; for these,"
-                " run:"
-            )
-            yield _restore_command(self._arguments_for(group), from_options)
-        if rest := sum(group.deleted_count for group in self._other_groups) - sum(
-            group.deleted_count for group in shown
-        ):
-            yield f"not restored: {count_text(rest, 'file')} deleted at other times; undelete them by name, from this list:"
-            yield f"  {shlex.join(['atoll', 'backup', 'ls', '-r', str(self._scope), *from_options])}"
-        yield from self._replaced_lines(from_options)
+        """List the deleted files that are not restored, with the commands to get them (UNDELETE-2).
 
-    def _replaced_lines(self, from_options: Sequence[str]) -> Iterator[str]:
-        for deletion in self.replaced[:MAX_COMMANDS]:
-            # For a very long key, the backup's file names give only the beginning, so the command names its folder.
-            bucket, key, is_complete = key_of(deletion.record.folder)
-            name = key.decode(errors="ignore")
-            name = f"{bucket}/{name if is_complete else name[: name.rfind('/') + 1]}"
-            yield (
-                f"not restored: what {key_label(deletion.record.folder)} was until {human_time(deletion.time_us)}, as it has"
-                " another content now; for a copy, run:"
-            )
-            at = exact_time(max(deletion.existed_us, self._plan.first_claim_us))
-            yield _restore_command(
-                [name, "--at", at, "--into", self._spare_bucket(deletion.time_us), *self._tenant_option],
-                from_options,
-            )
-        if len(self.replaced) > MAX_COMMANDS:
-            at = exact_time(self.group.first_us - 1) if self.group else "TIME"
-            yield f"more deleted files have another content now; to get them all, restore with --at {at} --into a new bucket"
-
-    def _spare_bucket(self, time_us: int) -> str:
-        """Return a name such as `photos-deleted-202601311830`."""
-        return derived_bucket_name(
-            self._scope.destination, "deleted-" + re.sub(r"\D", "", exact_time(time_us))[:12]
+        `from_options` are the command line options that open this backup."""
+        advice = UndeleteAdvice(
+            self._plan, self._scope, self._bucket_states, self._restored_bucket_id, from_options
         )
-
-    @property
-    def _tenant_option(self) -> list[str]:
-        return ["--tenant", self._plan.tenant] if self._plan.tenant else []
-
-    def _at_us_for(self, group: DeletionGroup) -> int:
-        """Return an --at for which this group is the latest, and at which its bucket still exists.
-
-        A deletion that the backup finds late gets a late date, which can be after the removal of its bucket."""
-        ends = [state.until_us for state in self._bucket_states if state.bucket_id == group.bucket_id]
-        removed_us = ends[-1] if ends else 0
-        return min(group.last_us, removed_us - 1) if removed_us else group.last_us
-
-    def _arguments_for(self, group: DeletionGroup) -> list[str]:
-        """Return the arguments of a restore that undoes this group, limited to the key or folder that contains it.
-
-        That restore has an --at, so it would also revert files that were stored again since. If there are any, or if the
-        files were in another bucket of this name, it goes into a spare bucket."""
-        scope, time_us = self._scope, self._at_us_for(group)
-        name = (group.prefix or b"").decode(errors="ignore")
-        key_history = self._plan.source.history_of(scope.bucket, name)
-        is_key = group.deleted_count == 1 and key_history.files > 0 and not name.endswith("/")
-        if not is_key:
-            common_folder = name[: name.rfind("/") + 1]
-            name = max(common_folder, scope.name, key=len)  # never wider than what the user asked for
-        histories = self._plan.histories(Scope(scope.bucket, name, folder=not is_key))
-        into = f"{scope.destination}/{scope.destination_key(name)}" if scope.new_name else scope.into
-        is_other_bucket = group.bucket_id != self._restored_bucket_id
-        if is_other_bucket or any(is_stored_again(history, time_us) for history in histories):
-            into = self._spare_bucket(time_us)
-        arguments = [f"{scope.bucket}/{name}", "--undelete", "--at", exact_time(time_us)]
-        return [*arguments, *(["--into", into] if into else []), *self._tenant_option]
-
-
-def _restore_command(arguments: Sequence[str], from_options: Sequence[str]) -> str:
-    return "  " + shlex.join(["atoll", "backup", "restore", *arguments, *from_options, *cluster_options()])
-
-
-def _has_new_version(deletion: Deletion) -> bool:
-    return deletion.successor is not None and deletion.successor.version != deletion.record.version
-
-
-def _key_status(deletion: Deletion, metadata: dict[Record, dict[str, Any]]) -> KeyStatus:
-    if deletion.successor is None:
-        return KeyStatus.STILL_DELETED
-    old_etag, new_etag = (
-        metadata.get(record, {}).get("etag") for record in (deletion.record, deletion.successor)
-    )
-    return KeyStatus.REPLACED if _has_new_version(deletion) and old_etag != new_etag else KeyStatus.RESTORED
+        unlikely_groups = [group for group in self._other_groups if group not in self.other_likely_groups]
+        yield from advice.group_lines([*self.other_likely_groups, *unlikely_groups])
+        yield from advice.replaced_lines(self.replaced, self.group)

@@ -34,9 +34,9 @@ from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import note
 from tools.restoring.caveats import time_caveats
 from tools.restoring.formatting import exact_time, human_time, key_label
-from tools.restoring.history import History
+from tools.restoring.history import History, unrecorded_contents
 from tools.restoring.lost_files import MAX_NAMED, limit_notes, loss_text, run_inventory_check
-from tools.restoring.plan import stored_size, unrecorded_contents
+from tools.restoring.parts import stored_size
 from tools.restoring.source import Damaged, Source
 from tools.restoring.wording import caveat_text
 

@@ -22,7 +22,7 @@ from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
-from tools.restoring import browsing
+from tools.restoring import folder_rows
 from tools.restoring.formatting import datetime_to_us
 
 Run = Callable[..., Ran]
@@ -245,7 +245,7 @@ def test_a_listing_reads_one_key_of_each_subfolder(
         return real(store, prefix)
 
     monkeypatch.setattr(FolderStore, "list", noting)
-    monkeypatch.setattr(browsing, "MAX_PROBED", 0)
+    monkeypatch.setattr(folder_rows, "MAX_PROBED", 0)
     assert states(run, "simple")["left/"] == "unknown"
     keys = {f"simple/{key}@/" for key in ("changed", "gone", "kept/a", "left/a", "new/large")}
     assert {name for name in listed if not name.startswith(".") or "inventory" in name} == keys

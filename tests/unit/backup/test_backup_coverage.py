@@ -19,7 +19,7 @@ from peer.backup.target.names import LAST_US, Content, Record, Removal, SizeAndH
 from peer.backup.target.store import Entry
 from tools.restoring.grants import narrow_rights
 from tools.restoring.history import History
-from tools.restoring.key_versions import recovered_key, versions_since
+from tools.restoring.recovering import recovered_key, versions_since
 
 MINUTE_US = 60_000_000
 
