@@ -27,7 +27,9 @@ Planning
     triage            decides which directories get a peer
     disk_sharing      finds directories that share a physical disk, and must not
     exclusions        the messages for directories that get no peer
-    peer_options      chooses the names, ports and other options of the peers
+    peer_options      builds the configuration of each peer
+    zone              chooses the machine's zone
+    numbering         chooses the names and peer ports
 
 Adding new disks
     enrollment        makes all new disks members of a cluster

@@ -41,9 +41,9 @@ from peer.machine.children import Child, Children, Task
 from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
 from peer.machine.first_epoch import code_problem
 from peer.machine.outage import Outage
-from peer.machine.peer_options import default_machine_name
 from peer.machine.planner import Planner
 from peer.machine.settings import MachineConfig
+from peer.machine.zone import default_machine_name
 from peer.reports.disk_fault import DiskFault
 from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options

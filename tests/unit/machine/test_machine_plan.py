@@ -16,7 +16,7 @@ from peer.errors import Invalid, StartupError
 from peer.machine import disks
 from peer.machine.disks import MachinePlan
 from peer.machine.network_identity import NetworkIdentity
-from peer.machine.peer_options import new_name, trailing_number
+from peer.machine.numbering import new_name, trailing_number
 from peer.machine.roster import NOTE_FILE
 from peer.runtime.cluster_file import Known
 from peer.runtime.settings import PeerConfig
