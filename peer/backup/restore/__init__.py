@@ -3,11 +3,18 @@
 The catalog is everything in a backup besides objects: accounts and bucket settings. Versions of objects are restored by
 `peer.objects.versions.from_backup` instead.
 
-steps     the requests and responses of the restore API
-catalog   runs the steps that do not concern objects
-accounts  restores users, tenants, keys, links and policies
-buckets   creates buckets, and restores their settings
-readers   finds who can read the destination but could not read the source
-shares    finds the links and shares that ended when a bucket was removed
-monitor   reports to status which buckets are closed for a restore, and whether it still runs
+steps           the requests and responses of the restore API
+catalog         runs the steps that do not concern objects
+batches         processes the entries of a step, a few at a time
+full_restore    begins and ends the restore of a whole backup
+account_window  decides when accounts may be written
+accounts        restores users, tenants, keys, links and policies
+buckets         creates buckets, and restores their settings
+desired_bucket  decodes a saved bucket, and adapts it to another name or tenant
+destination     checks that a bucket may receive the objects
+principals      converts the ids in a bucket policy to those of this cluster
+access_views    collects the tenant, policy and ACL of the source and of the destination
+readers         finds who can read the destination but could not read the source
+shares          finds the links and shares that ended when a bucket was removed
+monitor         reports to status which buckets are closed for a restore, and whether it still runs
 """
