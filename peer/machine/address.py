@@ -104,9 +104,8 @@ class AdvertisedAddress:
     def _find_successor(self, interface_of: Mapping[str, str]) -> str:
         """Choose a replacement for the lost address (ADDRESS-2)."""
         interfaces: list[str | None] = [self._interface]
-        if (
-            not self._interface
-        ):  # the address was lost before this start: try the interfaces towards the other machines
+        if not self._interface:
+            # The address was lost before this start. Try the interfaces towards the other machines.
             interfaces = [interface_of.get(source_towards(ip)) for ip in self._other_machines]
         candidates = [ip for name in interfaces for ip in interface_of if interface_of[ip] == name]
         if not is_virtual(self._interface):

@@ -13,13 +13,13 @@ FOUND-4  All of them have the same options for the new cluster, and the same lis
     answer at their entries, not by their spelling.
 FOUND-5  A machine stores its acceptance durably before it answers.
 FOUND-6  A machine accepts one epoch, and no other. If any machine has accepted an epoch, the lowest machine proposes that
-    one, even if some of its members have since been lost: it may have been decided.
+    one, even if some of its disks have since been lost: it may have been decided.
 FOUND-7  A machine accepts a proposal only with the ticket that it issued last. So a late proposal from a process that has
     died cannot split the machines between two epochs.
 FOUND-8  A machine that knows an epoch, or shows signs of having been a member, makes no offer and accepts nothing.
 
-So a second cluster can arise only if no machine of the list holds any trace of the first. What counts is the time between
-the last ticket and the first acceptance.
+So a second cluster can arise only if no machine of the list holds any trace of the first, at some time between the last
+ticket and the first acceptance.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ WaitReason = str
 # There are three requests: these two, and a proposal, which has an epoch and a ticket.
 # `tag` identifies the sender's epoch, and is 0 because there is none yet.
 _ASK_FOR_OFFER = messages.Founding(tag=0, ticket=0, epoch=None)
-_ASK_FOR_TICKET = messages.Founding(tag=0, ticket=1, epoch=None)
+_ASK_FOR_TICKET = messages.Founding(tag=0, ticket=1, epoch=None)  # without an epoch, 1 is only a flag
 
 
 class Offer(NamedTuple):
@@ -99,6 +99,7 @@ class Candidate:
     terms: Mapping[str, str]
     """The options in which all machines must agree, under the names that the operator knows."""
     may_bootstrap: bool
+    """False if the machine shows signs of having been a member."""
     accepted: Epoch | None
     store_accepted: Callable[[Epoch], Awaitable[None]]
     """Stores an accepted epoch durably, so that it is `accepted` after a restart."""

@@ -32,7 +32,7 @@ class DiskSharing:
         self._replicas = max([machine.given.get("replicas", 3), *(ring.replicas for ring in rings)])
         machine_count = len(set(machine.join)) + (0 if is_listed else 1)
         zones = max([machine_count, *(ring.zones for ring in rings)])
-        codes = [ring.code for ring in rings] or [machine.code]
+        codes = [ring.code for ring in rings] or [machine.code]  # `--code` is only for a new cluster
         self._must_separate_fragments = not machine.trial and any(code not in ("", OFF) for code in codes)
         self._must_separate_copies = not machine.trial and zones < self._replicas
         self._data_on: dict[str, Path] = {}
@@ -41,7 +41,9 @@ class DiskSharing:
             self._record(path, _disks(scan.location), _disks(scan.rows))
 
     def members_at_risk(self, served: Collection[Path]) -> dict[Path, Path]:
-        """Among the members that get a peer (`served`), map each that wrongly shares a disk to the first on that disk."""
+        """Among the members that get a peer (`served`), find those that wrongly share a disk.
+
+        Each is mapped to the first path, in sorted order, of the group of members that are connected by shared disks."""
         if not (self._must_separate_fragments or self._must_separate_copies):
             return {}
         first_on: dict[str, Path] = {}
@@ -56,7 +58,7 @@ class DiskSharing:
     def add(self, path: Path, scan: DiskScan) -> Exclusion | None:
         """Add a new directory, or return why it must not be used."""
         data_disks = _disks(scan.location)
-        rows_disks = [] if scan.mirrored_rows else _disks(scan.rows)
+        rows_disks = [] if scan.mirrored_rows else _disks(scan.rows)  # databases may share a mirror
         if self._must_separate_fragments and (other := _first_user(data_disks, self._data_on)):
             return exclusions.fragments_share_disk(other)
         if self._must_separate_copies:

@@ -65,9 +65,9 @@ class DiskPlan(NamedTuple):
     record: DiskRecord | None = None
     """What to write to DIR/machine.json."""
     absent: bool = False
-    """Whether `member` is at none of the paths, and no process uses this path."""
+    """Whether the member's disk is gone: it was found at none of the paths, and no process uses this path."""
     stamp: MountStamp | None = None
-    """For a path without a peer: the mount on which it was scanned."""
+    """For a path without a peer: identifies the mount on which it was scanned, so that a remount is noticed."""
     hardware: str = ""
     """Model and serial number of the disk of `member`."""
     shares: str = ""
@@ -95,7 +95,7 @@ class MachinePlan(NamedTuple):
     peer: PeerConfig
     """The options that all peers share."""
     outdated: tuple[DiskPlan, ...]
-    """The running or failed disks that need `prepare`. For a peer that is about to start, it is called in any case."""
+    """The running or failed disks that need `prepare`. A disk whose peer is about to start is prepared in any case."""
     warnings: tuple[str, ...]
     machine: MachineConfig
     roster: Roster
@@ -116,7 +116,7 @@ def make_plan(
     A scan is None if it timed out. For each peer that met an I/O error, `failed` has the scan from which it was started.
     The `previous` plan supplies the latest roster, which the scans of the `running` paths may be too old to have.
 
-    Unless a peer is running, this raises if the machine should not start: a new path is bad input, or every disk needs a
+    While no peer is running, this raises if a path that was never used is unsuitable, or if every disk needs a
     decision by the operator. The error is StartupError if the cause may pass by itself, and otherwise Invalid.
     """
     for path, count in Counter(machine.paths).items():

@@ -1,7 +1,7 @@
 """Makes a machine's new disks members of a cluster. They create a new cluster, or join an existing one.
 
-This runs in a child of the supervisor, before the disks have peers. It obtains an epoch (one version of the ring) that has
-the disks as members, and stores that epoch and the cluster key on each. `bootstrap` and `admission` hold the protocols;
+This runs in a child of the supervisor, before each disk gets its peer process. It obtains an epoch (one version of the ring)
+that has the disks as members, and stores it and the cluster key on each. `bootstrap` and `admission` hold the protocols;
 this module connects them to real sockets and directories. `machine.code` is the erasure code that the operator asks for.
 """
 
@@ -64,7 +64,7 @@ async def enroll(
 
     A new disk may replace a dead member of this machine. `mount_warning` is a message that the new directories may be just
     the mount points of unmounted disks. If it is given, they replace nobody until the operator creates DIR/use-this-disk.
-    If that file appears, or a disk is mounted at one of the paths, the process exits, and the supervisor plans again.
+    Whenever that file appears, or a disk is mounted at a path, the process exits, and the supervisor plans again.
 
     On return at least one of `new` is a member. The supervisor calls again for the rest. These are disks that were added
     after the first epoch was agreed, or disks that a cluster of version 0.8.0 or older admits only one at a time.
@@ -290,7 +290,8 @@ async def newest_ring_at(addresses: Sequence[HostPort], keys: Sequence[bytes]) -
 def _port_count_at(machine: MachineConfig, entry: HostPort) -> int:
     """How many consecutive ports to probe at another machine.
 
-    Only the ports after the default one are surely Atoll's. Elsewhere, assume that it has as many disks as this machine.
+    Each disk has one port. Only those after the default port are surely Atoll's, so that more of them can be probed.
+    Otherwise, assume that the other machine has as many disks as this one.
     """
     return max(len(machine.paths), PORTS_TO_PROBE if entry[1] == FIRST_PEER_PORT else 0)
 

@@ -1,7 +1,7 @@
-"""The messages that tell the operator why a directory gets no peer, and what to do. `triage` decides which one applies.
+"""The messages that tell the operator why no peer process is started for a data directory, and what to do.
 
 Most functions are named after the problem that they describe. "Rows" are a peer's database, which `--rows` can put on
-another disk. Older peers recognise some of these texts by their words (`peer.base.uncoded`).
+another disk. Do not reword the texts that `peer.base.uncoded` matches: older peers recognise them by their words.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def with_last_resort(exclusion: Exclusion) -> Exclusion:
 def approval_command(path: Path, *, create: bool = False, key_from: Path | None = None) -> str:
     """Return the command by which the operator accepts a directory as it is.
 
-    The command can first create the directory, or add the cluster keys of the disk at `key_from` to its key file.
+    The command can first create the directory. If it has missed a key rotation, it gets the cluster keys of `key_from`.
     """
     preparation = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
     if key_from is not None:
@@ -133,7 +133,7 @@ def replaced(peer_name: str) -> Exclusion:
 
 def diverged(path: Path, scan: DiskScan) -> Exclusion:
     """The cluster has continued without this disk, which may hold writes of its own. The remedy is to export them."""
-    was_only_member = scan.known.members == {scan.member}
+    was_only_member = scan.known.members == {scan.member}  # in the ring that this disk last saw
     problem, remedy = left_behind(path, alone=was_only_member)
     return Exclusion("waiting", problem, remedy)
 

@@ -1,8 +1,8 @@
 """Finds this machine in the list of `--join`, and chooses the addresses that it listens on and advertises.
 
 A machine runs one peer for each disk, on consecutive ports. The list names each machine by its host and its *first* peer
-port, and all machines may be given the same list. An entry is this machine if it has its first port, and the host that
-`--advertise` or `--host` gives. Without these options, the host must resolve to an address of the machine, or be the
+port, and all machines may be given the same list. This machine's entry has the machine's first port, and the host from
+`--advertise` or `--host`. Without these options, the entry's host must resolve to an address of the machine, or be the
 machine's host name.
 
 Nothing is sent to other machines. A wrong result does no harm to data: before the machine creates a cluster, it calls
@@ -27,7 +27,7 @@ from peer.status.local.interface import interfaces, is_virtual, stable_addresses
 
 log = logging.getLogger("atoll.machine")
 
-FIRST_PEER_PORT = DEFAULT_PORT + 2
+FIRST_PEER_PORT = DEFAULT_PORT + 2  # after the S3 port and the API port
 MAX_NAME_LENGTH = 48
 """Leaves space for a disk's number in the name of a peer."""
 
@@ -47,11 +47,10 @@ class NetworkIdentity(NamedTuple):
     """Whether the list has an entry for this machine."""
 
     def option_overrides(self, stored: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
-        """Return the values of `host` and `advertise` that replace those `stored` on a disk."""
+        """Return the values of `host` and `advertise` that replace those `stored` on a disk. `given` is the command line."""
         overrides = {"host": self.host, "advertise": self.advertise}
-        if (
-            not self.listed
-        ):  # the values are only guesses, so they must not replace an earlier choice of the operator
+        if not self.listed:
+            # The values are only guesses, so they must not replace an earlier choice of the operator.
             stored_host, stored_advertise = stored.get("host", "localhost"), stored.get("advertise", "")
             keeps_stored_host = not given.get("host") and not is_loopback(stored_host)
             if keeps_stored_host:
@@ -68,7 +67,9 @@ def first_port(machine: MachineConfig) -> int:
 
 
 def find_identity(machine: MachineConfig) -> NetworkIdentity:
-    """Blocks for seconds if a name server is silent. Raises Invalid if several loopback entries could be this machine."""
+    """Return the machine's addresses and name, from its options and its entry in the list.
+
+    Blocks for seconds if a name server is silent. Raises Invalid if several loopback entries could be this machine."""
     host, advertise = (str(machine.given.get(name, "")) for name in ("host", "advertise"))
     given_address = advertise or ("" if is_wildcard(host) else host)
     listed_hosts = [listed_host for listed_host, _ in machine.join]
@@ -81,9 +82,8 @@ def find_identity(machine: MachineConfig) -> NetworkIdentity:
     if entry is not None:
         own_host, _ = entry
         host = host or (own_host if all_loopback else _wildcard(addresses))
-        if (
-            not advertise
-        ):  # use `--host` if that is a specific address, and otherwise the spelling of the list
+        if not advertise:
+            # Use `--host` if that is a specific address, and otherwise the spelling of the list.
             advertise = host if host == given_address else own_host
         return NetworkIdentity(host, advertise, _machine_name(entry, machine.join), listed=True)
     if not all_loopback:

@@ -34,7 +34,7 @@ class RosterCheck:
     ) -> None:
         """`running` are the paths that have a peer process.
 
-        `own_copies` are rosters that surely belong to this machine, because they were not read from a data disk.
+        `own_copies` are rosters that surely belong to this machine: from its state directory, or from memory.
         """
         self.running = running
         machine_id, self.is_machine_certain = _identify_machine(scans, own_copies)
@@ -97,7 +97,7 @@ class RosterCheck:
             return True
         if scan.known.left:  # the disk itself says that it was removed; the operator may approve its return
             return not scan.approved
-        # If it has a new id, the operator has joined it to the cluster again, with `atoll peer`.
+        # It stays retired unless it has a new id, which means that the operator has joined it again, with `atoll peer`.
         has_same_id = entry is not None and entry.member == scan.member
         return was_retired and has_same_id
 
@@ -127,8 +127,8 @@ class RosterCheck:
     def updated_roster(self, zone: str, ports: tuple[int, int, int], rows: Path | None) -> Roster:
         """Return the next roster. Its serial rises only if something has changed.
 
-        `rows` is the directory on a separate disk that holds the peers' databases, if there is one. The roster remembers
-        its mount point like those of the data directories.
+        `ports` are the S3, API and first peer port. `rows` is the directory on a separate disk that holds the peers'
+        databases, if there is one. The roster remembers its mount point like those of the data directories.
         """
         previous = self.previous
         if not self.present:
@@ -185,7 +185,7 @@ def _expected_path(absent: RosterEntry, former_path_of: Mapping[str, str]) -> st
     """Return the path at which an absent disk should turn up, or "" if there is none.
 
     `former_path_of` maps the path of each present disk to the path that it had before ("" for a new disk). If B has moved
-    to the path of the absent A, then A is expected where B was. If C has moved there, A is expected where C was, and so on.
+    to the path of the absent A, then A is expected at B's former path. If C has taken that one, at C's, and so on.
     """
     path, unvisited = absent.path, dict(former_path_of)
     while path in unvisited and not absent.retired:

@@ -9,8 +9,9 @@ killed. It touches neither disks nor network, because either may hang. Such work
 
 MACHINE-1  A peer starts only after a new scan of its directory, so never on the mount point of a disk that has vanished.
 MACHINE-2  At the start nothing is written until options, directories and ports have passed their checks.
-MACHINE-3  A starting machine is ready only when the file of `--apply` is applied, and each of its peers is ready, has ended,
-    or is LATE_S behind the first. So machines that restart one after the other never lack a majority.
+MACHINE-3  A starting machine is ready only when the file of `--apply` is applied, and each of its peers is ready,
+    has ended, or is LATE_S behind the first. So if each machine restarts only when the previous one is ready, the cluster
+    never lacks a majority.
 MACHINE-4  With a wildcard `--host` the peers call each other at loopback, so they need neither an address nor a name server.
 """
 
@@ -226,7 +227,7 @@ class MachineSupervisor:
         self._carry_out_plan()
 
     def _wanted_paths(self) -> tuple[Path, ...]:
-        """An unlisted path is dropped once its peer has left the ring."""
+        """Return the planned paths. One that the operator has unlisted stays among them until its peer has left the ring."""
         return tuple(
             disk.path for disk in self._plan.disks if disk.state != "left" or disk.path not in self._unlisted
         )
@@ -475,7 +476,7 @@ class MachineSupervisor:
 
     def _problems_to_alert(self) -> list[str]:
         """Return the problems of the disks, but only if no peer here or on another machine can send the alert."""
-        # The peers have set this byte while they still ran.
+        # Before they ended, the peers noted on the board whether another machine can send alerts.
         other_machines_alert = bool(self._board.others_alert[0])
         if self._running_paths() or other_machines_alert:
             return []

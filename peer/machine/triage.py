@@ -40,7 +40,7 @@ class Triage:
     ) -> None:
         """`state_file` is the copy of the roster outside the data disks, if one exists.
 
-        `is_listed` says whether the list of machines in `--join` includes this one, which is needed to count the machines.
+        `is_listed` says whether the list of machines in `--join` includes this one, so that it is not counted twice.
         """
         self._machine, self._check, self._is_listed, self._state_file = machine, check, is_listed, state_file
         self.served = dict(check.scans)
@@ -85,10 +85,9 @@ class Triage:
         self.served.pop(path, None)
 
     def _refuse(self, path: Path, exclusion: Exclusion, *, always_fatal: bool = False) -> None:
-        """Exclude a path as bad input, which keeps the machine from starting.
+        """Exclude a path as bad input. If it has never been served, that keeps the machine from starting.
 
-        If the path has been served before, a faulty disk is likelier than a typing error. Then the other disks start, as
-        one disk must not stop the rest (DISK-5).
+        Otherwise a faulty disk is likelier than a typing error, and one disk must not stop the rest (DISK-5).
         """
         self._refused.add(path)
         if always_fatal or not self._check.was_used(path):
@@ -153,7 +152,7 @@ class Triage:
             self._exclude(path, exclusions.io_error(path, scan))
 
     def _rows_on_other_disks(self, scan: DiskScan) -> Literal["all", "some", "none"]:
-        """Return how many of the rows in a member's lost database the rest of the cluster surely has."""
+        """A member has lost its database. Return how much of it the rest of the cluster surely has."""
         ring = scan.known
         without_rows = ring.members & {
             other.member for other in self._check.scans.values() if other.lost_rows
@@ -209,7 +208,7 @@ class Triage:
         # The ring that is answering clients wins, or else the newest one.
         winner = rings[max(rings, key=lambda path: (path in answering_clients, rings[path].order))]
         for path, ring in rings.items():
-            # Another ring is merely stale if it has no majority here, and no ring was ever forced.
+            # A side can have accepted writes of its own only if it has a majority here, or if a ring was forced.
             may_diverge = path in with_majority or ring.generation > 0 or winner.generation > 0
             if may_diverge and path not in running and ring.members.isdisjoint(winner.members):
                 self._exclude(path, exclusions.diverged(path, self._check.scans[path]))
@@ -222,7 +221,7 @@ class Triage:
         dead = check.missing_at(path)  # the member that the roster expects here
         pending_join = scan.pending_join  # a note that this directory has begun to join, and whom it replaces
         if pending_join and dead and not pending_join.replaces:
-            # A real replacement would name the dead disk. So this is an old note, in the bare mount point below that disk.
+            # A real replacement would name the dead disk. So this note is old, and was hidden while that disk was mounted.
             pending_join = None
         is_intended = scan.approved or pending_join is not None
         if not is_intended and (mount_point := check.missing_mount(path, scan.location)):
@@ -294,7 +293,7 @@ class Triage:
             self._fatal += self._paths_in_state("not_mounted")
         elif not self.served:
             self._add_advice_to_restore()
-        # A disk that is not mounted or has failed may come back. One that is "waiting" needs a decision by the operator.
+        # A disk that is not mounted or has failed may come back. The state "waiting" means that the operator must decide.
         all_need_operator = self._paths_in_state("waiting") == list(self.excluded)
         if not self.served and all_need_operator:
             self._fatal += self.excluded

@@ -1,9 +1,9 @@
 """Restores account records from a backup: users, tenants, keys, links, groups, policies, providers and webhook targets.
 
-Each key of the backup's `.accounts` area has a state, a JSON object with one or more rows of the table for its `Kind`. A row
-is a record under a **column**, its id within that table. This module encrypts ("seals") the records' secrets with this
-cluster's key, writes the rows, and rebuilds the indexes of names and e-mail addresses.
-With few exceptions, a row that the cluster already has is kept. `CatalogRestore` decides when accounts may be written.
+The backup stores each account under a name (`key`), as a JSON object (`state`) with one or more rows of one table. `Kind`
+describes that table. A row's id within its table is called its `column`. This module encrypts ("seals") the records'
+secrets for this cluster, writes the rows, and rebuilds the indexes of names and e-mail addresses.
+With few exceptions, a row that the cluster already has is kept. The caller decides when accounts may be written.
 
 Each result is an `Outcome`: "restored", "there" (it existed), "missing" (a dry run did not find it), or "left" (left out).
 """
@@ -86,7 +86,7 @@ class AccountsRestore:
         with reject_malformed(description):
             kind, rows = kind_of(key), state["rows"]
             records = dict(self._decode_row(kind, key, *row) for row in rows.items())
-            first_row = rows[min(rows)]  # a user has only this row; a state without rows is malformed
+            first_row = rows[min(rows)]  # a user's only row; `min` raises if there is none
         assert kind is not None  # or `_decode_row` would have raised
         outcomes = [await self._restore_row(kind, column, record, dry) for column, record in records.items()]
         notes = [outcome.why for outcome in outcomes if outcome.why]
@@ -159,7 +159,7 @@ class AccountsRestore:
                 column, lambda current: record if current is None or overwrites else current
             )
 
-        if conflict := _describe_conflict(record, stored):
+        if conflict := _describe_conflict(record, stored):  # the cluster's own row has stayed
             return Outcome("left", conflict)
         if is_new and _lacks_sign_in_secret(record):
             return Outcome(
@@ -186,15 +186,15 @@ class AccountsRestore:
 
     async def _should_overwrite(self, kind: Kind, record: Any) -> bool:
         if kind is SUBJECTS:
-            # This row maps a single sign-on identity to a user. Someone who signed in here before the restore returns
-            # to their former account.
+            # This row maps a single sign-on identity to a user. If the person has already signed in to this cluster,
+            # they got a new user. Point the row back at their restored user (`record.id`).
             return await self._tables.users.get(record.id) is not None
         return isinstance(record, Tenant) and record.id == OPERATORS  # every cluster starts with this tenant
 
     async def _admit_credential(self, record: AccessKey | Proof | Link) -> str:
         """Return why a key, second factor or link cannot be restored, or "" if it can.
 
-        A "given" key has an id that a person chose. That id is reserved for the key's user here (GIVEN-1)."""
+        If a person chose the key's id (`is_given`), this also reserves that id for the key's user."""
         if record.user != ROOT_USER and await self._tables.users.get(record.user) is None:
             return "a key, link or second factor belongs to a user who was deleted"
         if not (isinstance(record, AccessKey) and record.is_given):
@@ -280,6 +280,7 @@ async def _rename(names: Index, table: Table[Any], other: User | Tenant) -> str:
     # Normally a record is written before its index entry (NAME-1). Here the index can come first: after a crash in
     # between, the record still has its old name, which still signs in.
     for number in range(1, MAX_RENAME_ATTEMPTS):
+        # Six characters leave space for "-new99".
         name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
         if await names.claim(name, other.id):
             break

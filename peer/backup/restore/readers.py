@@ -4,9 +4,9 @@ Access can come from the bucket's tenant, its policy and ACL, share links, or a 
 and prefixes to which an access key is limited). The `Condition` blocks of policies are only compared for equality, not
 evaluated, so the result errs towards "new". The restore command asks before it admits new readers.
 
-CATALOG-3  A restore does not widen read access without asking. A reader is new unless it could read the source at the
-    restored time and, if that bucket still exists, can read it now. Another user's tenant receives objects only if the
-    restore names that tenant.
+CATALOG-3  A restore does not widen read access without asking. A reader is new if it could not read the source at the
+    restored time. It is also new if the source bucket still exists, and it cannot read there now. Another user's tenant
+    receives objects only if the restore names that tenant.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class AccessView(NamedTuple):
             # The public access block voids its Allows.
             return [rule for rule in rules if rule.effect == DENY]
         if obeys_acls(self.rights) and CANNED[acl := self.rights.get(ACL, "private")]:
-            # A public bucket ACL lets everybody list the keys.
+            # CANNED is non-empty for a public ACL, which lets everybody list the keys.
             rules.append(
                 Rule(
                     effect=ALLOW,
@@ -141,7 +141,7 @@ class ReaderFinder:
     ) -> Reader:
         """The reader is new unless one of its `source_links` exposes the same keys, and already did at the restored time."""
         for source_link, source_keys in source_links:
-            # Another link whose files are being moved or deleted may be about to lose this access.
+            # If another link's files are being moved or deleted, it may lose its access while `link` keeps its own.
             is_reliable = source_link.id == link.id or source_link.moving is None
             if is_reliable and _includes(source_keys, keys):
                 backup_key = LINKS.prefix.decode() + (source_link.user + source_link.id).hex()
@@ -223,7 +223,7 @@ def _after_restore(link: Link) -> Link:
 
 
 def _is_unchanged(link: Link, saved_state: CatalogState | None) -> bool:
-    """Whether the link still has its saved path, has not been extended, and has not lost its password."""
+    """Whether the link still has its saved path, has its saved expiry time if it had one, and has not lost its password."""
     if saved_state is None:
         return False
     with reject_malformed("a link"):

@@ -1,26 +1,13 @@
 """The requests and responses of the restore API, through which `atoll backup restore` sends a backup to the cluster.
 
-The command reads the backup itself, and sends it as a series of `Step` requests. Each has a kind (`Step.step`), a list of
-`Entry` items from the backup, and its parameters (`Note`). The response has an `Outcome` for each entry, or a single one
-for a step that is not about its entries one by one. With `dry`, a step only reports what it would do. The kinds are:
+The command reads the backup itself, and sends it as a series of `Step` requests. Each has a kind, a list of `Entry` items
+from the backup, and parameters (`Note`). The cluster answers with `Outcomes`.
 
-    begin, end        start and complete a restore of everything, which requires an empty cluster
-    account           restores users, access keys, links (URLs that share files) and other account records
-    accounts-done     declares that all accounts have been sent
-    readers           asks who could read the destination, the bucket or folder that receives the objects
-    bucket            creates or checks the destination bucket; a closed one answers 503 to clients
-    version, mend     restore versions of objects; `mend` only repairs the bytes of existing ones
-    delete            deletes objects that did not exist at the restored time
-    bucket-done       gives the bucket its remaining settings, and opens it
-    open              opens a closed bucket without finishing it
-    shares            asks which links, and which shares with named people, ended when the bucket was removed
-    running, stopped  report the progress, for the cluster's status
+A *full restore* brings a whole backup into an empty cluster. If it is interrupted, the operator runs the command again.
+Other restores bring one bucket, folder or key. The *destination* is the place in the cluster that receives the objects. A
+*link* is a URL that shares files, and a *share* gives a named user or group access to them.
 
-An outcome is "restored", "there" (there was nothing to do), "missing" (still to be restored), or "left" (left out).
-
-The docstrings below are the published text of the OpenAPI document, and are terse. The comments above them explain each
-field in full. A docstring that starts with kinds of steps, such as "begin, end:", describes a field of only those steps.
-The "target" is the place where the backup is stored, and a "claim" is a time up to which the backup is complete.
+The docstrings of the classes are published in the OpenAPI document.
 """
 
 from __future__ import annotations
@@ -36,83 +23,74 @@ MAX_ENTRIES: Final = 1000
 
 
 class Entry(Struct):
-    """One version of a key, as its record in the backup has it."""
+    """One item of the backup: a version of an object, a bucket's configuration, or an account record."""
 
     area: str
-    """A bucket, or .accounts or .buckets."""
+    """The object's bucket; or ".buckets" for a bucket's configuration; or ".accounts" for an account record."""
     key: str
+    """The object's key, the bucket's name, or the name under which the backup stores the account record."""
     state: dict[str, Any]
+    """The JSON that the backup has saved: the object's metadata, the bucket's configuration, or the account record."""
     version: str = ""
+    """The id of the object's version."""
     null: bool = False
+    """Whether it is the null version of S3, which is written while versioning is not enabled."""
     hash: str = ""
     """BLAKE3 of the content, in hex. Without it only the size is checked."""
     size: Annotated[int, Meta(ge=0, le=2**62)] | None = None
     """Null if it has no content."""
     current: bool = False
     """Whether it was the newest version of its key."""
-    # True if the version is restored under another bucket or key than it has in the backup. It then loses its ACL.
     elsewhere: bool = False
-    """Whether it had another bucket or key."""
+    """Whether it is restored under another bucket or key than it has in the backup. It then loses its ACL."""
 
 
 class Note(Struct):
-    """What a step needs besides its entries."""
+    """The parameters of a step. Each description begins with the kinds of step (see `Step.step`) that use it."""
 
-    # The backup's id, from the marker file at its target. If a bucket-done sends the `backup` and `at_us` of an unfinished
-    # restore of everything, it asserts that it has restored the bucket just as that restore would, and so may finish it.
     backup: Annotated[str, Meta(max_length=100)] = ""
-    """begin, end: the id in the target's marker. bucket-done, with `at_us`: the bucket is as that restore of
-    everything would leave it."""
+    """For `begin`, `end` and `bucket-done`: the backup's id. A bucket that a full restore has created can be completed by
+    another restore only if that one sends the same `backup` and `at_us`."""
     at_us: Annotated[int, Meta(ge=0, le=2**57)] = 0
-    """begin: the time that is restored; 0 for the newest state."""
-    # The key of the hashes in the target's file names. The cluster needs it if it is to continue this backup later.
+    """For `begin` and `bucket-done`: the point in time that is restored, or 0 for the newest state."""
     salt: Annotated[str, Meta(max_length=256)] = ""
-    """begin: the target's, in hex."""
+    """For `begin`: the salt of the hashes in the backup's file names, in hex. It is needed to continue the backup."""
     encrypted: list[str] = []
-    """begin: the names of the backup's encrypted buckets."""
+    """For `begin`: the names of the backup's encrypted buckets."""
     about: str = ""
-    """begin: the target's address, for the audit log."""
+    """For `begin`: the address at which the backup is stored, for the audit log."""
     into: str = ""
-    """bucket, bucket-done: the bucket that takes the objects, if it is another."""
-    # The prefix of the keys that the destination receives, or "" for all keys. `readers` and bucket-done use it too.
+    """For `readers`, `bucket`, `bucket-done` and `shares`: the destination bucket, or "" if it has the same name as in the
+    backup. For `open`: the bucket to open."""
     prefix: str = ""
-    """bucket: how the keys begin that it is to take."""
+    """For `readers`, `bucket` and `bucket-done`: the folder or key in the destination bucket, or "" for all of it."""
     everything: bool = False
-    """bucket, bucket-done: whether all of the backup is being restored."""
-    # The key or folder in the backup that is being restored. In the destination, its name becomes `prefix`.
+    """For `bucket`, `bucket-done`, `running` and `stopped`: whether this is a full restore."""
     source: str = ""
-    """readers: the key or folder that `prefix` replaces."""
+    """For `readers`: the folder or key in the backup that is restored as `prefix`."""
     tenant: Annotated[str, Meta(max_length=200)] = ""
-    """readers, bucket, bucket-done: the name of the tenant that gets the objects, if it is not the one that had them."""
-    # The token from `Outcome.destination`, sent back so that the objects go only into the bucket that was checked.
+    """For `readers`, `bucket` and `bucket-done`: the name of the tenant that gets the objects, or "" for the former."""
     destination: Annotated[str, Meta(max_length=200)] = ""
-    """version, bucket-done: that of an earlier outcome. The step is refused with DestinationChanged if the bucket was
-    given to another tenant since, or created anew."""
+    """For `version` and `bucket-done`: the token `destination` from an earlier outcome. The step fails with
+    DestinationChanged if the bucket has since been given to another tenant, or deleted and created again."""
     close: bool = False
-    """bucket: if it is created, it answers 503 until its bucket-done. Needs format level 14."""
-    # Lets a repeated restore skip finished buckets. bucket-done sends it if all objects up to that claim were restored, and
-    # the cluster stores it in the bucket. If a later `bucket` step sends the same value, its outcome has `is_complete`.
+    """For `bucket`: create the bucket closed, so that it answers 503 to clients until `bucket-done`. The cluster's storage
+    format must have level 14 or higher."""
     claimed_us: Annotated[int, Meta(ge=0, le=2**62)] = 0
-    """The backup's last claim. bucket-done: the bucket lacks nothing of it. bucket: see `is_complete`."""
-    # The progress. A final 100 means that another run would gain nothing: all that is still absent is lost in the backup.
+    """For `bucket` and `bucket-done`: the time up to which the backup is complete. With `bucket-done` it is stored in
+    the bucket; the command sends 0 there if it could not restore all objects. If the next run of a full restore sends the
+    stored time with `bucket`, the outcome has `is_complete`, and that run skips the bucket."""
     percent: Annotated[int, Meta(ge=0, le=100)] = 0
-    """running: how much is done. stopped: 100 if a restore of everything lacks only what is lost for good."""
-    # Digests of the target's file names. In a takeover, the restored cluster becomes the backup's writer. That is unsafe if
-    # the old cluster has written to the target since this snapshot.
+    """For `running` and `stopped`: how much is done. A full restore stops with 100 only if another run would gain nothing,
+    because the backup itself has lost whatever is still absent."""
     snapshot: Snapshot | None = None
-    """begin, end: what the target held before this run sent anything. A takeover is refused if it has changed since."""
+    """For `begin` and `end`: a fingerprint of the backup's files at the start of this run. The restored cluster may later
+    continue the backup only if the old cluster has not changed those files since."""
 
 
 class Step(Struct):
     """A step of a restore."""
 
-    # Details of some kinds:
-    # - delete removes an object only if its version is the entry's. Otherwise the outcome is "there".
-    # - mend takes the same entries as `version`, but creates no version. It rewrites the bytes of those that exist.
-    # - readers takes the source bucket as its first entry, with an empty state if the backup has lost its settings. Further
-    #   entries are links as the backup has them.
-    # - After accounts-done, repeating the restore does not bring back an account or link that someone has deleted since.
-    #   Its entries are the accounts that the command could not read from the backup.
     step: Literal[
         "begin",
         "account",
@@ -129,15 +107,25 @@ class Step(Struct):
         "open",
         "delete",
     ]
-    """delete: deletes each entry's object if it is that version; there: it is not.
-    shares: changes nothing; its entry is a bucket.
-    mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
-    has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
-    of the restore, at least once a minute. open: opens the closed bucket `into` as it is. accounts-done: a further run
-    brings back no account or link that is removed from now on; its entries are those that could not be read."""
+    """The kind of step:
+
+    - `begin` and `end` start and complete a full restore.
+    - `account` restores users, access keys, links and other account records.
+    - `accounts-done` declares that all accounts have been sent, so that a later run brings back none that is deleted from
+      now on. Its entries are the accounts that the command could not read.
+    - `readers` asks who can read the destination. Its first entry is the source bucket, with an empty `state` if the backup
+      has lost that. Further entries are links.
+    - `bucket` creates the destination bucket, or checks the existing one.
+    - `version` restores versions of objects.
+    - `mend` rewrites the bytes of versions that exist but are damaged.
+    - `delete` deletes objects that did not exist at the restored time, unless they now have another version than the entry.
+    - `bucket-done` completes the bucket: it applies the saved settings, and lets clients in.
+    - `open` lets clients into a closed bucket without completing it.
+    - `shares` asks which links and shares ended when a bucket was removed. Its entry is that bucket.
+    - `running` and `stopped` report the command's progress, at least once a minute. The cluster's status shows it."""
     entries: Annotated[list[Entry], Meta(max_length=MAX_ENTRIES)] = []
     dry: bool = False
-    """Only say what it would do."""
+    """Change nothing, and only report what the step would do."""
     note: Note = field(default_factory=Note)
 
 
@@ -147,66 +135,67 @@ class Reader(Struct):
     who: str
     is_new: bool
     """Whether they may have been unable to read the source."""
-    # For a reader who has access through a link: that link's key in the backup. The command can repeat the step with the
-    # backed-up link as an entry. If that shows that the link already gave this access, the reader is no longer new.
     link: str = ""
-    """A key of .accounts. With its state as a further entry, they may turn out not to be new."""
+    """If they have access through a link: its key in ".accounts". The command can repeat the step with the saved link as an
+    entry. If that link already gave them this access, they no longer count as new."""
 
 
 class EndedShare(Struct):
-    """A link or share that ended when its bucket was removed. Numbers say what was left; 0 if there was no limit."""
+    """A link or share that would still be valid if its bucket had not been removed."""
 
-    maker: str  # the user who created it
+    maker: str
+    """The user who created it."""
     key: str
     is_prefix: bool
     version: str
     to: str
-    """A user, or group:TENANT/NAME; empty for a link."""
-    edit: bool  # whether the recipient could also change the files
-    left_s: int  # the time until it would have expired
-    downloads: int  # the remaining downloads
-    receive: int  # for a link that accepts uploads: the remaining bytes
-    password: bool  # whether it had one
-    # True if it was created with a restricted access key, whose policies then limited what it could do.
+    """The recipient of a share: a user, or group:TENANT/NAME. Empty for a link."""
+    edit: bool
+    """Whether the recipient could also change the files."""
+    left_s: int
+    """The seconds until it would expire, or 0 if it never would."""
+    downloads: int
+    """The remaining downloads, or 0 if they were unlimited."""
+    receive: int
+    """The bytes that could still be uploaded through it, or 0 if it accepted no uploads."""
+    password: bool
+    """Whether it had a password."""
     is_limited: bool
-    """Whether the policies of an access key bound it."""
-    # True if it had already stopped working before the bucket was removed, because its files had been deleted.
+    """Whether it was created with a restricted access key, whose policies then limited it, too."""
     lost_files: bool
-    """Whether it had ended before, with a deletion of its files."""
+    """Whether it had already stopped working before the bucket was removed, because its files had been deleted."""
 
 
 class Outcome(Struct):
-    """What became of an entry."""
+    """What became of an entry, or of a step as a whole."""
 
     outcome: Literal["restored", "there", "missing", "left"]
-    """missing: it is still to be restored. left: it cannot be."""
-    why: str = ""  # a message for the user: why the entry was left out, or a warning
+    """The work was done ("restored"), or there was nothing to do ("there"), or it is still to be done ("missing"), as after
+    a dry step. "left" means that the entry was left out, because it cannot be restored."""
+    why: str = ""
+    """A message for the user: why the entry was left out, or a warning."""
     wants_content: bool = False
-    """Send it again with its content."""
-    # True if restoring this version displaces what the key has now.
+    """Whether the command must send the entry again, followed by the object's bytes."""
     replaces: bool = False
-    """Whether something newer gives way to it."""
+    """Whether restoring this version displaces anything that the key has now: its object, or only its tags or ACL."""
     readers: list[Reader] | UnsetType = UNSET
-    # A token made of the ids of the destination bucket and its tenant. Later steps send it back as `Note.destination`.
     destination: str | UnsetType = UNSET
-    """readers, bucket: stands for the bucket and the tenant that were checked, if the bucket exists."""
-    # Only together with `replaces` and the outcome "missing": the version to be restored is older than the key's object.
+    """From `readers` and `bucket`, if the bucket exists: a token of its id and its tenant, which later steps send back."""
     is_older: bool | UnsetType = UNSET
-    """With `replaces`, while it is missing: the key's object was stored after this version."""
+    """Narrows `replaces` for a "missing" version: the key's current object was stored later than this version."""
     is_closed: bool | UnsetType = UNSET
-    """bucket, bucket-done: it answers 503 to clients."""
+    """From `bucket` and `bucket-done`: the bucket answers 503 to clients."""
     is_complete: bool | UnsetType = UNSET
-    """bucket: an earlier run of this unfinished restore of everything has completed it, with the same `claimed_us`."""
+    """From `bucket`: an earlier run of this full restore has completed the bucket, so its objects need not be sent."""
     shares: list[EndedShare] | UnsetType = UNSET
-    # The last two fields answer the step `end` with `dry` set, by which the command asks for the state of the restore.
     cluster: str | UnsetType = UNSET
-    """A dry end: the id of this cluster."""
+    """From a dry `end`, by which the command asks for the state of the restore: the id of this cluster."""
     restore: RestoreState | UnsetType = UNSET
-    """A dry end: the restore of everything from that backup, if one was begun."""
+    """From a dry `end`: how far the full restore of that backup has come, if one was begun."""
 
 
 class Outcomes(Struct):
     """The answer to a step."""
 
     outcomes: list[Outcome]
-    """One for each entry."""
+    """One for each entry after `account`, `bucket`, `bucket-done`, `version`, `mend` and `delete`. Otherwise exactly one."""
