@@ -21,7 +21,19 @@ from peer.backup.target import ciphers
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.machine.disk_scan import DiskScan
 from peer.objects.encryption.masters import fingerprint_of
-from tools.cli.setup import checks, command, facts, messages, run, state, steps, system, verify
+from tools.cli.setup import (
+    checks,
+    command,
+    facts,
+    messages,
+    recovery,
+    run,
+    state,
+    steps,
+    summary,
+    system,
+    verify,
+)
 from tools.cli.setup import kit as kits
 from tools.cli.setup.host import Host
 from tools.cli.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
@@ -256,6 +268,10 @@ class Edges:
             run: {
                 "observe_cluster": self._cluster,
                 "observe_place": self._look,
+                "asyncio": SimpleNamespace(run=nothing),
+            },
+            summary: {"links_url": str},
+            recovery: {
                 "check_takeover": self._check_takeover,
                 "compare": lambda *_, **__: Comparison(Verdict([], [])),
                 "choose_target": lambda kit, *_: (self._newest(kit), Verdict([], [])),
@@ -263,8 +279,6 @@ class Edges:
                 "opened_target": self._opened,
                 "RestoreCommand": self._restore,
                 "local_client": lambda *_: nullcontext(SimpleNamespace(encryption=nothing)),
-                "asyncio": SimpleNamespace(run=nothing),
-                "links_url": str,
                 "note": nothing,
             },
             run.SetupRun: {"_waits_for_others": False},
@@ -414,7 +428,7 @@ class Edges:
         plan.state.edition = plan.kit.edition
         plan.state.save()
 
-    def _start(self, plan, _directories) -> Host:
+    def _start(self, plan, directories) -> Host:
         machine = self.machine
         plan.state.save()
         for name in filter(plan.secret_files.__contains__, SECRET_FILES):

@@ -25,6 +25,9 @@ from tools.cli.setup.host import Host, observe_host
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, KitTarget, is_kit, parse, read
 from tools.cli.setup.kit_rules import KitAdvice, choose_advice, earlier_keys
 from tools.cli.setup.plan import Answers, SetupPlan
+from tools.cli.setup.plan_answers import apply_answers
+from tools.cli.setup.plan_backups import apply_backup_option
+from tools.cli.setup.plan_kit import decide_kit
 from tools.cli.setup.run import SetupRun
 from tools.cli.setup.state import SetupState, Task
 
@@ -145,13 +148,13 @@ class Machine:
             observe(observe_host([self.disk]), state, kit, answers.get("kit"), answers.get("advertise")),
             state,
         )
-        plan.apply_answers(Answers({}, **answers))
+        apply_answers(plan, Answers({}, **answers))
         if existing:
             plan.apply_cluster(
                 ClusterFacts({name: plan.kit.backups[name] for name in existing}, {}, None, {})
             )
-        plan.apply_backup_option()
-        plan.decide_kit()
+        apply_backup_option(plan)
+        decide_kit(plan)
         return plan
 
     def begin(self, plan):
@@ -301,7 +304,7 @@ def test_a_kit_without_the_newest_master_key_displaces_none_and_is_refused(machi
     assert plan.secret_files[MASTER].split() == [kit.secrets[MASTER], NEWER]
     plan.apply_cluster(ClusterFacts({}, {}, "the fingerprint of a third key", {}))
     with pytest.raises(AtollError, match="newer master key"):
-        plan.decide_kit()
+        decide_kit(plan)
 
 
 def test_the_disks_of_another_cluster_are_refused_even_if_their_keys_are_unreadable():
@@ -316,7 +319,7 @@ def test_no_kit_is_written_without_the_private_key_of_a_backup(machine):
     plan.apply_cluster(ClusterFacts(kit.backups, {}, None, {}))
     plan.state.work.backup, plan.answers.kit = "main", machine.etc / "kit"
     with pytest.raises(AtollError, match="needs the private key"):
-        plan.decide_kit()
+        decide_kit(plan)
 
 
 def test_a_backup_that_begins_anew_keeps_its_settings_through_an_interruption(machine):

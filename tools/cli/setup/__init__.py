@@ -6,31 +6,40 @@ cluster, join one, start old disks on a reinstalled system, restore a backup, or
 A *recovery kit* is a text file with a cluster's keys and the locations of its backups. An *invitation* has the same
 format, and lets a further machine join. A *drill* is a restored cluster that only reads the backup and sends no alerts.
 
-command    the command and its flags; start reading here
-questions  asks for the answers that no flag gave
-run        runs setup: plan, confirm, apply, verify
+command        the command and its flags; start reading here
+questions      asks for the answers that no flag gave
+run            runs setup: plan, confirm, apply, verify
+recovery       restores a backup, and takes it over when the drill ends
 
 Observe:
-host       reads this machine's options, keys and disks
-facts      collects the inputs of a plan: host, kits, date, fresh keys, and what the cluster reports
-state      setup.json, in which setup keeps its progress between runs
-kit        reads and writes recovery kits and invitations
-unwrap     repairs a kit that a mail program has wrapped or quoted
-options    reads, converts and edits the options of `atoll serve` in atoll.toml
+host           reads this machine's options, keys and disks
+facts          collects the inputs of a plan: host, kits, date, fresh keys, and what the cluster reports
+state          setup.json, in which setup keeps its progress between runs
+kit            reads and writes recovery kits and invitations
+unwrap         repairs a kit that a mail program has wrapped or quoted
+options        reads, converts and edits the options of `atoll serve` in atoll.toml
 
 Decide, without I/O:
-rules      decides the task, address, zone, drill phase and keys, and what --backup does
-kit_rules  decides whether and where a kit is written, and which old kits the user must keep
-left_out   updates the saved warnings about data that a restored cluster lacks
-plan       applies the rules to compute the options, secrets and kit that the machine should have
+rules          decides the task, address and zone
+key_rules      decides which keys the machine has
+backup_rules   decides what --backup does
+drill_rules    decides when a drill ends, and what is checked before that
+kit_rules      decides whether and where a kit is written, and which old kits the user must keep
+left_out       updates the saved warnings about data that a restored cluster lacks
+plan           holds the options, secrets and kit that the machine should have; the next four fill it in
+plan_answers   applies the user's answers
+plan_from_kit  copies options and secrets from the given kit
+plan_backups   applies --backup, and assigns backup folders
+plan_kit       completes the new kit
 
 Report and apply:
-messages   the error messages and advice for the rules' decisions
-checks     preflight checks, and a prediction of the resulting ring
-firewall   finds the ports that ufw or firewalld blocks
-steps      the steps that change the machine and the cluster
-verify     tests the result
-system     the service's user, files and systemd unit
+messages       the error messages and advice for the rules' decisions
+summary        the summary of the plan, and the closing hints
+checks         preflight checks, and a prediction of the resulting ring
+firewall       finds the ports that ufw or firewalld blocks
+steps          the steps that change the machine and the cluster
+verify         tests the result
+system         the service's user, files and systemd unit
 
 SETUP-1  Nothing changes until all answers are valid and all checks have passed.
 SETUP-2  A kit is written and read back before any of its keys is used. No kit is overwritten, and no key is replaced.

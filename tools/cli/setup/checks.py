@@ -121,10 +121,10 @@ class Preflight:
         """Fetch the ring of the cluster that this machine is to join, which also shows that it is reachable."""
         plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
         # A machine's zone is named after it, and two machines may share a zone only if that was chosen with --zone.
-        namesake_address = None if plan.has_chosen_zone else plan.input_kit.machines.get(plan.host.name)
+        namesake_address = None if plan.has_chosen_zone else plan.input_kit.machines.get(plan.host.zone)
         if namesake_address and not self.is_running and fetch_ring([namesake_address], keys):
             raise Conflict(
-                f"the cluster has a machine named {plan.host.name} already;"
+                f"the cluster has a machine named {plan.host.zone} already;"
                 " rename this one: hostnamectl set-hostname NAME"
             )
         if not (ring := fetch_ring(seeds := plan.options.get("join", ()), keys)):
@@ -132,7 +132,7 @@ class Preflight:
                 f"the cluster does not answer at {', '.join(seeds)}; open its ports from 7402 on, TCP and UDP,"
                 " or make a new invitation"
             )
-        if len(zones := {member.zone for member in ring.members}) == 1 and plan.host.name not in zones:
+        if len(zones := {member.zone for member in ring.members}) == 1 and plan.host.zone not in zones:
             self._warn(_TWO_MACHINES_WARNING)
         return ring
 
@@ -256,7 +256,7 @@ class Preflight:
             return first_epoch(self.new_peers[0], code, members) if is_new_cluster else None
         ring = balanced_ring(self.ring)
         if self._plan.changes_zone:
-            own_ids, zone = {scan.member for scan in scans.values()}, self._plan.host.name
+            own_ids, zone = {scan.member for scan in scans.values()}, self._plan.host.zone
             moved = (
                 replace(member, zone=zone) if member.id in own_ids else member for member in ring.members
             )

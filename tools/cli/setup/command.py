@@ -33,9 +33,11 @@ from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.cli.setup.messages import INVITE_COMMAND, RESTORE_REFUSED
 from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD
 from tools.cli.setup.plan import Answers, SetupPlan
+from tools.cli.setup.plan_answers import apply_answers
 from tools.cli.setup.questions import RETRY_HINT, Questions, receivers
 from tools.cli.setup.run import SetupRun
 from tools.cli.setup.state import SetupState, Task
+from tools.cli.setup.summary import file_previews
 from tools.clikit.common_options import Folder, confirms, current
 from tools.clikit.exits import UnsafeRefusal, sentence
 from tools.clikit.moments import PastTime
@@ -130,7 +132,7 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
         if source == "-" and can_ask():
             # An extra Enter after the pasted kit must not answer a question.
             termios.tcflush(sys.stdin, termios.TCIFLUSH)
-        is_interactive = can_ask() and not (current().yes or plan.is_repeated)
+        is_interactive = can_ask() and not (current().yes or plan.continues_interrupted_run)
         if is_interactive and plan.task is Task.RESTORE and answers.drill is None:
             question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
             answers.drill = not click.confirm(question, err=True)
@@ -149,7 +151,8 @@ def _interview(
     up."""
 
     def check(answers: Answers) -> None:
-        (plan := start_plan(answers)).apply_answers(answers)
+        plan = start_plan(answers)
+        apply_answers(plan, answers)
         with SetupRun(plan) as run:
             run.check()
 
@@ -169,11 +172,11 @@ def _interview(
 
 def _prepare(plan: SetupPlan, answers: Answers, dry_run: bool) -> SetupRun:
     """Check the plan, show it, and ask for confirmation. The caller must close the returned run."""
-    plan.apply_answers(answers)
+    apply_answers(plan, answers)
     with ExitStack() as on_failure:
         run = on_failure.enter_context(SetupRun(plan))
         run.check()
-        click.echo(clean_lines("\n".join([*run.summary_lines(), *(run.file_previews() if dry_run else ())])))
+        click.echo(clean_lines("\n".join([*run.summary_lines(), *(file_previews(plan) if dry_run else ())])))
         if not dry_run:
             confirm("Go on?")
             run.run_live_checks()
@@ -201,7 +204,7 @@ def _start_plan(
     if source and os.path.isfile(source):
         _remember_kit(plan, Path(source).resolve())
     # Two clusters must not write one backup. So the old cluster has to be down for a real restore, or to end a drill.
-    starts_restore = plan.task is Task.RESTORE and not plan.is_repeated
+    starts_restore = plan.task is Task.RESTORE and not plan.continues_interrupted_run
     ends_drill = plan.state.drill and answers.drill is False  # None means that neither flag was given
     was_ending_drill = plan.state.is_drill_ending  # an interrupted run has begun to
     if starts_restore or ends_drill or was_ending_drill:
@@ -270,7 +273,7 @@ def _invite() -> int:
         raise Conflict(f"this machine cannot read its {secret_name}; run `atoll setup` here first")
     if sys.stdout.isatty():
         raise Invalid(
-            f"an invitation holds keys, and is not shown. On the new machine, run:\n{INVITE_COMMAND.format(host.name)}"
+            f"an invitation holds keys, and is not shown. On the new machine, run:\n{INVITE_COMMAND.format(host.zone)}"
         )
     if stat.S_ISREG(os.fstat(1).st_mode):  # standard output is redirected to a file
         os.fchmod(1, 0o600)

@@ -62,8 +62,11 @@ class Facts:
     kit_addresses_here: frozenset[str] = frozenset()
     """Of the machine addresses that the two kits list, those that point to this machine."""
     present_ips: frozenset[str] = frozenset()
-    """Has the IP address given as --advertise, and the one advertised so far, each only if this machine has it now."""
+    """Some of this machine's IP addresses. Only two are looked for: that of --advertise, and the one advertised so far."""
     hostname: str = ""
+
+    def has_ip(self, address: str) -> bool:
+        return address in self.present_ips
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,7 +50,7 @@ def warnings(host: Host, peer: PeerConfig, *, has_other_machines: bool) -> Itera
         last = min(peer.peer_port + max(PEER_PORT_COUNT, len(host.disks)) - 1, EVERY_PORT.last)
         ports = [Ports(peer.peer_port, last, protocol) for protocol in ("tcp", "udp")]
         if command := _command_to_open(ports, len(host.disks), peer.advertised_host, for_peers=True):
-            yield f"the firewall of {host.name} has no rule that lets the other machines in; add one there: {command}"
+            yield f"the firewall of {host.zone} has no rule that lets the other machines in; add one there: {command}"
 
 
 def _command_to_open(

@@ -45,8 +45,8 @@ PATIENCE_S = 60.0
 
 @dataclass(frozen=True)
 class Host:
-    name: str
-    """The machine's zone, which by default is its host name."""
+    zone: str
+    """The group of disks that can fail together with this machine's. By default it is the host name."""
     disks: Mapping[Path, DiskScan]
     """What was found in each data directory."""
     configured_dirs: Sequence[Path] = ()
@@ -145,13 +145,13 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
     member_dir = max((path for path in disks if disks[path].member), key=rank, default=None)
     member = disks[member_dir] if member_dir else DiskScan()
     merged = options.overlay(options.from_disk(member.options), configured)
-    name, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
+    zone, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
     # A zone that was chosen with --zone counts even before the ring has it.
     if (chosen_zone := SetupState.read().zone) and chosen_zone == configured.get("zone"):
-        name = chosen_zone
+        zone = chosen_zone
     return _with_secrets(
         Host(
-            name=name,
+            zone=zone,
             disks=disks,
             configured_dirs=configured_dirs,
             member_dir=member_dir,

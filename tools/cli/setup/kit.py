@@ -35,6 +35,7 @@ CLUSTER, MASTER, ROOT = "cluster-key", "master-key", "root-key"
 KEYS = CLUSTER, MASTER, ROOT
 """The names of a cluster's keys: for traffic between its machines, for encrypting data, and for administration."""
 CERTIFICATE: Final = "tls-cert", "tls-key"
+"""The names of two secrets that are never written to a kit: the user's TLS certificate and its key."""
 RENEW_ADVICE: Final = "if you keep a recovery kit, renew it now on a server: sudo atoll setup --from OLD-KIT"
 _INSTRUCTIONS: Final = {
     KIT: """\
@@ -114,6 +115,9 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
 
     def keys(self, name: str) -> list[str]:
         return self.secrets.get(name, "").splitlines()
+
+    def drop_certificate(self) -> None:
+        self.secrets = {name: text for name, text in self.secrets.items() if name not in CERTIFICATE}
 
     @property
     def checksum(self) -> str:

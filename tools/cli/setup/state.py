@@ -101,6 +101,11 @@ class SetupState(msgspec.Struct, omit_defaults=True):
     """The last --zone. As long as atoll.toml names the same zone, `atoll serve` moves the disks into it."""
 
     @property
+    def unfinished_task(self) -> Task | None:
+        """The task of an interrupted run. An UPDATE does not count, because that is also the value between runs."""
+        return None if self.work.task is Task.UPDATE else self.work.task
+
+    @property
     def drill_phase(self) -> DrillPhase:
         if self.drill:
             return DrillPhase.RUNNING
@@ -113,6 +118,13 @@ class SetupState(msgspec.Struct, omit_defaults=True):
     @property
     def is_drill_ending(self) -> bool:
         return self.work.resumes
+
+    def start_drill(self, restored_from: Kit) -> None:
+        self.source, self.drill = restored_from.checksum, True
+
+    @property
+    def is_restored_cluster(self) -> bool:
+        return bool(self.source)
 
     def was_restored_from(self, kit: Kit) -> bool:
         return kit.checksum == self.source

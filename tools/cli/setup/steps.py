@@ -71,10 +71,10 @@ def retry_if_unavailable(step: Callable[P, T]) -> Callable[P, T]:
 
 def wait_until_safe_to_stop(host: Host) -> None:
     if wait_while(
-        lambda: "" if may_stop(host.peer) else f"waiting until the other machines can spare {host.name}"
+        lambda: "" if may_stop(host.peer) else f"waiting until the other machines can spare {host.zone}"
     ):
         raise Unavailable(
-            f"the other machines cannot spare {host.name}; see `atoll status`."
+            f"the other machines cannot spare {host.zone}; see `atoll status`."
             " To go on at the cost of an outage, run `systemctl stop atoll` first"
         )
 
@@ -217,8 +217,8 @@ def wait_for_zone(host: Host) -> str:
 
     def obstacle() -> str:
         ring = host.ring()
-        has_moved = ring and all(member.zone == host.name for member in ring.members if member.id in own_ids)
-        return "" if has_moved else f"not all disks are in the zone {host.name} yet"
+        has_moved = ring and all(member.zone == host.zone for member in ring.members if member.id in own_ids)
+        return "" if has_moved else f"not all disks are in the zone {host.zone} yet"
 
     problem = wait_while(obstacle, ZONE_TIMEOUT_S)
     return problem and f"{problem}; `atoll status` says what Atoll waits for"

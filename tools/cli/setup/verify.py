@@ -40,8 +40,8 @@ def check_storage(host: Host, kit: Kit | None) -> int:
     bucket, body = f"atoll-setup-{host.cluster[:8]}", os.urandom(TEST_OBJECT_BYTES)
     with host.client() as client:
         client.create_bucket(bucket, shards=1)
-        client.put(bucket, host.name, body)
-        if client.get(bucket, host.name).read() != body:
+        client.put(bucket, host.zone, body)
+        if client.get(bucket, host.zone).read() != body:
             raise AtollError("a trial object came back changed; run `atoll doctor`")
         names = [backup.name for backup in client.backups() if kit and backup.name in kit.backups]
     note("ok: an object was stored and read")
@@ -52,7 +52,7 @@ def check_storage(host: Host, kit: Kit | None) -> int:
         )
     exit_codes = {name: _check_backup(host, kit, name) for name in names if kit and name not in absent}
     with host.client() as client:
-        client.delete(bucket, host.name)
+        client.delete(bucket, host.zone)
         with suppress(Conflict):  # another machine is being set up
             client.delete_bucket(bucket)
         for backup in client.backups():
@@ -64,12 +64,12 @@ def check_storage(host: Host, kit: Kit | None) -> int:
 def _is_disk_absent(host: Host, target: KitTarget) -> bool:
     """Whether the backup's folder is on this machine but its disk is not there, as with disks that are used in
     rotation."""
-    return target.machine == host.name and not os.path.exists(os.path.join(target.place, MARKER))
+    return target.machine == host.zone and not os.path.exists(os.path.join(target.place, MARKER))
 
 
 def _check_backup(host: Host, kit: Kit, name: str) -> int:
     target, advice = kit.backups[name], "run `atoll backup check --from KIT`"
-    if target.machine not in ("", host.name):
+    if target.machine not in ("", host.zone):
         note(f"warning: the backup {name} was not read; {advice} on {target.machine}")
         return DONE
     try:
