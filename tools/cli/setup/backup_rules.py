@@ -97,10 +97,8 @@ def _choose_for_new_place(
         # The backup to restore has moved. Prefer one of the same kind: a folder begins with "/", and a URL with "h".
         same_kind = [name for name, target in backups.items() if target.place[0] == requested.place[0]]
         return BackupChoice(BackupChange.MOVE, (same_kind or list(backups))[0])
-    may_add_backup = task in (
-        Task.UPDATE,
-        Task.CREATE,
-    )  # the machine is in service, or starts an empty cluster
+    # Only a machine that is in service, or creates an empty cluster, can add a backup.
+    may_add_backup = task in (Task.UPDATE, Task.CREATE)
     if not may_add_backup:
         return Refusal.BACKUP_NOT_IN_KIT
     unused_name = next(name for name in numbered_names("main") if name not in backups)

@@ -4,8 +4,9 @@ They cover the machine, its disks and options, the backup's location, and the pa
 the cluster's keys). This module also predicts the resulting *ring*, the cluster's disks and the placement of data on
 them, so that setup can show capacity and fault tolerance in advance.
 
-`plan.input_kit` is the kit that the run started from, and `plan.kit` the new one. A *drill* is a cluster that was restored
-as a test, and sends no alerts. The option `trial` marks a test installation, whose directories may share a disk.
+`plan.input_kit` is the kit that the run started from, and `plan.kit` the new one. `plan.options` are the service's options
+after the run, and `host.configured` those in its files now. The service runs one process, a *peer*, for each disk. A *drill*
+is a cluster restored as a test, and sends no alerts. The option `trial` lets a test installation's directories share a disk.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class Preflight:
         disk_plan = self._check_disks()
         self.directories = [disk.path for disk in disk_plan.disks if disk.peer]
         self.new_peers = [disk.peer for disk in disk_plan.disks if disk.peer and disk.state == "new"]
-        self._peer = disk_plan.peer
+        self._peer = disk_plan.peer  # the configuration that all peers share; above, each disk's own
         self._check_options()
         self.planned_ring = self._predict_ring(disk_plan.machine.code)
         plan.warnings += firewall.warnings(plan.host, self._peer, has_other_machines=self._has_other_machines)
@@ -120,7 +121,7 @@ class Preflight:
     def _ring_to_join(self) -> Epoch:
         """Fetch the ring of the cluster that this machine is to join, which also shows that it is reachable."""
         plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
-        # A machine's zone is named after it, and two machines may share a zone only if that was chosen with --zone.
+        # Two machines with one host name would be in one zone (failure domain). Only --zone may put them there.
         namesake_address = None if plan.has_chosen_zone else plan.input_kit.machines.get(plan.host.zone)
         if namesake_address and not self.is_running and fetch_ring([namesake_address], keys):
             raise Conflict(
@@ -190,6 +191,7 @@ class Preflight:
         fstab_mount = location.listed_mount  # where /etc/fstab mounts the disk of `path`, or ""
         fstab_name = str(mount).replace(" ", r"\040")
         if mount == Path("/"):
+            # A disk is expected here if /etc/fstab names a mount other than /, or if the path is a usual mount point.
             looks_unmounted = fstab_mount.strip("/") or re.match("/(mnt|media)/", str(path))
             if (needs_own_disk or looks_unmounted) and not self._is_lenient:
                 problem = (
@@ -239,7 +241,7 @@ class Preflight:
             raise Invalid(f"--tls-cert: {error}") from None
         if not leaf.not_valid_before_utc.timestamp() <= time.time() < leaf.not_valid_after_utc.timestamp():
             raise Invalid("the certificate has expired, or is not valid yet; give a valid one as --tls-cert")
-        name = self._plan.answers.name
+        name = self._plan.answers.name  # --name: a host name or a URL
         if name and "://" not in name and not covers(names_in(leaf), self._peer.public_url):
             raise Invalid(f"the certificate is for {', '.join(names_in(leaf))}, not for {name}")
 
@@ -279,20 +281,20 @@ class Preflight:
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
 
     def check_replaceable(self, used_folders: Collection[str]) -> None:
-        """Check that the service's disks can be replaced while it runs. A disk that is mounted directly below / cannot:
-        it is *pinned*, which means that the service keeps it open after `umount`. `used_folders` are the backup folders
-        from earlier runs."""
-        is_used_by_pinned_mount: dict[Path, bool] = {}
-        for path, is_used in self._is_used_by_directory(used_folders).items():
+        """Check that the service's disks can be replaced while it runs. The service's sandbox keeps a disk that is mounted
+        directly below / open after `umount`. Such a *pinned* mount is refused, but gets only a warning if it is in use
+        already. `used_folders` are the backup folders from earlier runs."""
+        pinned_mounts: dict[Path, bool] = {}  # whether each is in use
+        for path, is_used in self._directory_usage(used_folders).items():
             with suppress(OSError):  # a disk that has failed
                 if system.is_pinned(mount := system.mount_point(location_of(path))):
-                    is_used_by_pinned_mount[mount] = is_used_by_pinned_mount.get(mount) or is_used
-        for mount, is_used in is_used_by_pinned_mount.items():
+                    pinned_mounts[mount] = pinned_mounts.get(mount) or is_used
+        for mount, is_used in pinned_mounts.items():
             if not (is_used or self._is_lenient):
                 raise Invalid(messages.pinned_mount_text(mount, is_refused=True))
             self._warn(messages.pinned_mount_text(mount, is_refused=False))
 
-    def _is_used_by_directory(self, used_folders: Collection[str]) -> dict[Path, bool]:
+    def _directory_usage(self, used_folders: Collection[str]) -> dict[Path, bool]:
         """For each directory that the service will write to, whether it was already in use before this run."""
         plan, host = self._plan, self._plan.host
         is_used = {
@@ -324,6 +326,7 @@ class Preflight:
             "Trial: setup reaches you", ["Atoll is being set up. The service sends a second trial."]
         )
         config = self._config_with_secrets()
+        # With SMTP_LOG, mails are only written to the log, so there is nothing to test.
         for receiver in receivers_of(config, None) if config.smtp != SMTP_LOG else ():
             if problem := await receiver.send(message, time.time_ns() // 1000):
                 raise Unavailable(f"a trial alert has not reached {receiver.name}: {problem}")

@@ -4,7 +4,8 @@
 restore a backup, or an invitation, which --invite prints so that a further machine can join.
 
 A restored cluster starts as a *drill*: a test, during which the old cluster may keep running. A drill only reads the
-backup, and sends no alerts. With --no-drill the new cluster replaces the old one, and begins to write the backup.
+backup, sends no alerts, and gets a kit of its own. With --no-drill the new cluster replaces the old one, and begins
+to write the backup.
 """
 
 from __future__ import annotations
@@ -206,7 +207,7 @@ def _start_plan(
     # Two clusters must not write one backup. So the old cluster has to be down for a real restore, or to end a drill.
     starts_restore = plan.task is Task.RESTORE and not plan.continues_interrupted_run
     ends_drill = plan.state.drill and answers.drill is False  # None means that neither flag was given
-    was_ending_drill = plan.state.is_drill_ending  # an interrupted run has begun to
+    was_ending_drill = plan.state.is_drill_ending  # an interrupted run began to end it
     if starts_restore or ends_drill or was_ending_drill:
         checks.refuse_if_old_cluster_runs(plan, answers.drill)
     # A drill's kit does not list the old cluster's machines. The saved state does, unless a reinstallation erased it.
@@ -277,8 +278,8 @@ def _invite() -> int:
         )
     if stat.S_ISREG(os.fstat(1).st_mode):  # standard output is redirected to a file
         os.fchmod(1, 0o600)
-    # A machine needs no root key, the administrator's, to join. If a command supplies the master key, which encrypts
-    # the data, the new machine gets that command instead.
+    # ROOT is the key of the cluster's administrator, which a machine does not need in order to join. MASTER encrypts
+    # the data; if a command supplies it, the new machine gets that command instead.
     withheld = (ROOT, MASTER) if KEY_COMMAND in host.options else (ROOT,)
     with host.client() as client:
         invitation = Kit(INVITATION, str(date.today()), host.cluster, machine_addresses(client))

@@ -45,6 +45,7 @@ PROBE_TIMEOUT_S = 30.0
 @dataclass(frozen=True, slots=True)
 class Facts:
     host: Host
+    """This machine's disks, options and secrets."""
     given_kit: Kit | None
     """The kit that --from names."""
     unfinished_kit: Kit | None
@@ -130,7 +131,7 @@ def observe(
         },
         fresh_backup_key=(str(identity), str(identity.to_public())),
         existing_files=frozenset(filter(os.path.lexists, paths)),
-        kit_addresses_here=frozenset(filter(_is_own_address, kit_addresses)),
+        kit_addresses_here=frozenset(filter(_leads_to_this_machine, kit_addresses)),
         present_ips=frozenset(ip for ip in advertised_ips if ip and is_own(ip)),
         hostname=socket.gethostname(),
     )
@@ -168,8 +169,8 @@ def observe_cluster(host: Host, patience_s: float) -> ClusterFacts:
 
 
 def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPlace:
-    """Probe a backup's place without writing to it. `is_trial` is the option `trial`, which permits a backup on the
-    system's disk."""
+    """Probe a backup's place without writing to it. `is_trial` marks a test installation, which may have its backup on
+    the system's disk."""
     address = Address.parse(target.place)
 
     async def read_marks() -> Marks | None:
@@ -205,8 +206,8 @@ def _is_missing(folder: str) -> bool:
 
 
 def _is_mounted(folder: Path, is_trial: bool) -> bool:
-    """Whether the backup's disk is mounted. An unmounted mount point looks like an empty disk, but is on the parent
-    file system."""
+    """Whether the folder is on the disk that it is meant for. An unmounted mount point looks like an empty disk, but is on
+    the parent file system. A path in /mnt or /media is never meant for the system's disk, even in a test installation."""
     location = location_of(folder)
     fstab_mount = Path(location.listed_mount)  # where /etc/fstab mounts the folder's disk
     is_on_parent_file_system = len(location.mount.parts) < len(fstab_mount.parts)
@@ -226,7 +227,7 @@ def observe_kits(state: SetupState) -> dict[str, Kit | None]:
     return kit_by_path
 
 
-def _is_own_address(address: str) -> bool:
+def _leads_to_this_machine(address: str) -> bool:
     with suppress(Invalid):
         host, _ = parse_address(address)
         return source_towards(host) == host

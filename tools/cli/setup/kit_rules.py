@@ -76,7 +76,8 @@ def make_request(
     """`path` is the value of --kit. `continues_run` is true if this run continues an interrupted one."""
     known_paths, work = state.kits, state.work
     is_new_path = path is not None and path not in known_paths
-    # If a kit was there before and has been moved away, the user wants another, unless this merely finishes that run.
+    # The user has moved the kit at `path` away, and names that path again. That asks for another kit, unless the command
+    # is only repeated to finish the interrupted run that wrote the first one.
     is_file_absent = path is not None and path not in facts.existing_files
     changes_keys_or_backups = work.task.creates_cluster or bool(work.backup) or state.is_drill_ending
     return KitRequest(
@@ -91,7 +92,8 @@ class KitAction(Enum):
     NONE = auto()
     """The user's kit is up to date."""
     POSTPONE = auto()
-    """The kit given after a reinstallation of the system is outdated, but the user may have a newer one."""
+    """The kit given after a reinstallation of the system is outdated. The user may have a newer one, so this run writes
+    none, and the next run does."""
     ASK_FOR_OLD_KIT = auto()
     """Keys or backups have changed, and only the old kit has the backups' private keys."""
     SKIP_INCOMPLETE = auto()
@@ -111,7 +113,7 @@ def choose_action(
         if current and state.work.task is Task.REINSTALL:
             return KitAction.POSTPONE
         has_kit_elsewhere = current is None and bool(state.edition)
-        if has_kit_elsewhere and not must_be_complete:
+        if has_kit_elsewhere and not must_be_complete:  # a run that needs a kit tries to write one, below
             return KitAction.ASK_FOR_OLD_KIT
     if missing:
         return KitAction.REFUSE_INCOMPLETE if must_be_complete else KitAction.SKIP_INCOMPLETE
@@ -131,7 +133,7 @@ def _is_up_to_date(new: Kit, current: Kit | None, state: SetupState, request: Ki
     has_same_settings = current.secrets == new.secrets and current.options == new.options
     if not has_same_settings and state.work.task is not Task.REINSTALL:
         return False
-    # The checksum adds the private keys and older key versions to the edition. Neither hash covers S3 credentials.
+    # The checksum is a hash of all key versions and private keys. Neither it nor the edition covers S3 credentials.
     has_same_hashes = current.edition == new.edition and current.checksum == new.checksum
     return has_same_hashes and _credentials(current) == _credentials(new)
 
@@ -148,8 +150,8 @@ def choose_path(requested: str | None, facts: Facts, is_drill: bool, used_paths:
 
 
 class KitAdvice(Enum):
-    """What the user is advised to do with a kit. No kit should stay on the machine, but only REPLACED and INVITATION
-    may be discarded."""
+    """What the user is advised to do with a kit. REPLACED and INVITATION mean to delete it. All others mean
+    to store it away from this machine."""
 
     NEW = auto()
     NEW_OF_DRILL = auto()

@@ -2,7 +2,8 @@
 
 `rules` and `kit_rules` return their decisions as enums, and this module turns them into text. In these texts, a kit is
 the recovery kit, the file with a cluster's keys. A drill is a restored cluster that only reads the backup; with
---no-drill it takes over writing it.
+--no-drill it takes over writing it. An invitation is a kit with which a further machine joins. A zone is a group of
+machines that can fail together.
 """
 
 from __future__ import annotations
@@ -36,10 +37,10 @@ INCOMPLETE = (
     " backup was damaged, unreadable, partial or outdated. `atoll backup check --from KIT --all` names damaged"
     " files, and `atoll backup restore BUCKET --from ...` gets files from another copy"
 )
+# Completes the row "may fail" of setup's summary, for a machine with two disks that mirror each other.
 MIRROR_MAY_LOSE = (
     "1 disk; if the machine starts without it, Atoll waits for a command that `atoll status` prints"
 )
-"""Completes the row "may fail" of setup's summary, for a machine with two disks that mirror each other."""
 RESTORE_REFUSED = "RestoreRefused"
 """The code of an error that running setup again cannot fix."""
 PASTED = "-"
@@ -88,7 +89,7 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         "the other machines reach this one over a VPN, at {place}, but it lacks that address; start the VPN, or give"
         " its new address as --advertise",
     ),
-    Refusal.NOT_A_ZONE: (  # the example is a zone for the machines in Ann's home
+    Refusal.NOT_A_ZONE: (  # "ann" is an example of a name
         Invalid,
         "--zone takes a name of up to 63 letters, digits, dots and hyphens, such as ann",
     ),
@@ -101,7 +102,7 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         "a backup goes to a folder in the zone {place}, and would fail. Keep the zones as they are, or first back up"
         " to an S3 bucket with --backup, and end the other with `atoll backup remove`",
     ),
-    Refusal.NOT_RESTORED: (
+    Refusal.NOT_RESTORED: (  # these flags were given for a cluster that does not come from a restore
         Invalid,
         "--at, --target-at and --drill need a kit and empty disks; see `atoll backup restore`",
     ),
@@ -171,7 +172,7 @@ def refusal_error(refusal: Refusal, facts: Facts, state: SetupState, place: str 
         template.format(
             place=place,
             disk=facts.host.member_dir,
-            kit_or_invitation=facts.given_kit.atoll if facts.given_kit else None,
+            kit_or_invitation=facts.given_kit.atoll if facts.given_kit else None,  # `atoll` is the kit's type
             etc=system.ETC,
             kit_path=state.work.kit,
             time=state.at or state.target_at or "the newest time",
@@ -195,8 +196,8 @@ def restore_refused_error(reason: str) -> AtollError:
 
 
 def pinned_mount_text(mount: Path, *, is_refused: bool) -> str:
-    """Explain why a disk should not be mounted directly below /, and how to move it. A disk that setup refuses is not
-    in use yet, so it can simply be mounted elsewhere."""
+    """Say how to move a disk that is mounted directly below /, where the service pins it (keeps it open). A disk that
+    setup refuses is not in use yet, so it can simply be mounted elsewhere."""
     suggested = Path("/mnt", "disk" if mount == Path("/mnt") else mount.name)
     problem = (
         f"the disk at {mount} is mounted directly below /, where the service does not notice that it is replaced, and"

@@ -82,7 +82,7 @@ class SetupPlan:
         )
         self.has_own_kit = unfinished_kit is not None or is_given_kit_own
         """Whether `input_kit` has this cluster's keys. In a restore it has the old cluster's instead."""
-        self.continues_interrupted_run = self.work != PendingWork()
+        self.continues_interrupted_run = self.work != PendingWork()  # a run that completes resets `work`
         self.was_drill_ending = state.drill_phase is DrillPhase.ENDING
         """Whether the interrupted run had begun to end a drill."""
 
@@ -93,9 +93,7 @@ class SetupPlan:
 
         self.kit = deepcopy(self.input_kit)
         """The kit that describes the machine after this run."""
-        self.kit.atoll = (
-            KIT  # this field is the kit's type: a recovery kit, even if the input is an invitation
-        )
+        self.kit.atoll = KIT  # the kit's type: a recovery kit, even if the input is an invitation
         self.kit.written, self.kit.cluster = facts.today, host.cluster
         self.writes_kit = False
         """Whether `kit` is written to a file."""
@@ -139,16 +137,15 @@ class SetupPlan:
             state.former = list(kit.machines.values())  # the addresses of the old cluster's machines
         elif self.task is Task.REINSTALL and drill_rules.is_reinstalled_drill(self.host, kit):
             state.start_drill(kit)
-            state.inherits = next(
-                iter(kit.backups), ""
-            )  # the name of the backup that is still to be taken over
+            # The name of the backup that is still to be taken over.
+            state.inherits = next(iter(kit.backups), "")
 
     # --- the zone
 
     @property
     def changes_zone(self) -> bool:
         """Whether --zone moves a machine that is in a cluster. `facts.host` keeps the zone from before this run."""
-        is_in_cluster = bool(self.host.member_dir)
+        is_in_cluster = bool(self.host.member_dir)  # one of its disks belongs to a cluster
         return is_in_cluster and self.host.zone != self.facts.host.zone
 
     @property
@@ -188,7 +185,7 @@ class SetupPlan:
         own_folders = (
             target.place for target in cluster.backups.values() if target.machine == self.host.zone
         )
-        state.folders = sorted({*state.folders, *own_folders})
+        state.folders = sorted({*state.folders, *own_folders})  # the service may write to these
 
     def _merged_backups(self, cluster: ClusterFacts) -> dict[str, KitTarget]:
         """Return the backups that the cluster writes, and those that it is still to add or take over, by name."""
@@ -230,17 +227,14 @@ class SetupPlan:
         missing_from_file = self._options_required_in_file() - host.configured.keys()
         changes: Options = {}
         for name, value in self.options.items():
-            is_unchanged = in_effect.get(name) in (
-                value,
-                [value],
-            )  # a single value may have been read as a list
+            # A single value may have been read as a list.
+            is_unchanged = in_effect.get(name) in (value, [value])
             if name in missing_from_file or not is_unchanged:
                 changes[name] = value
         removed = host.configured.keys() - self.options.keys()
         changes |= dict.fromkeys(removed)
-        if set_by_environment := sorted(
-            changes.keys() & host.variables.keys()
-        ):  # a variable overrides the file
+        # An environment variable overrides atoll.toml, so editing the file would have no effect.
+        if set_by_environment := sorted(changes.keys() & host.variables.keys()):
             raise Invalid(
                 f"{system.ETC}/environment sets --{set_by_environment[0]}; remove that line, and run this again"
             )

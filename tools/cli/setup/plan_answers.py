@@ -176,9 +176,8 @@ def _needs_file(plan: SetupPlan, name: str, text: str) -> bool:
     is_new = name in plan.answers.secrets or text != plan.host.secrets.get(name)
     if is_new:
         return True
-    if (
-        plan.task is Task.UPDATE
-    ):  # the machine is in service, and goes on reading the secret where it does now
+    # A machine that is in service goes on reading the secret where it does now.
+    if plan.task is Task.UPDATE:
         return False
     is_printed_by_command = name == MASTER and KEY_COMMAND in plan.options
     return not is_printed_by_command

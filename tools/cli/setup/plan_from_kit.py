@@ -35,9 +35,8 @@ def adopt_settings(plan: SetupPlan) -> None:
     else:
         plan.options = overlay(from_kit, plan.options)
     _adopt_secrets(plan)
-    if (
-        _is_invited_again(plan) and "tls" in from_kit
-    ):  # the cluster uses certificates that Atoll issues itself
+    # With the option `tls`, Atoll issues the certificates itself, so one from the user is no longer needed.
+    if _is_invited_again(plan) and "tls" in from_kit:
         plan.kit.drop_certificate()
 
 

@@ -57,9 +57,8 @@ _ADD_BACKUP_ADVICE = "add one at a new place: sudo atoll setup --from KIT --back
 
 def _old_backups(plan: SetupPlan) -> list[KitTarget]:
     """Return all known backups of the old cluster, from the kits and from the saved state."""
-    kits = filter(
-        None, (plan.facts.given_kit, plan.input_kit)
-    )  # they differ if an interrupted run wrote a kit
+    # The kit given with --from is not the input kit if an interrupted run has written one.
+    kits = filter(None, (plan.facts.given_kit, plan.input_kit))
     by_place = {target.place: target for kit in kits for target in kit.backups.values()}
     only_in_state = [KitTarget(place) for place in plan.state.unread if place not in by_place]
     return [*by_place.values(), *only_in_state]
@@ -248,9 +247,8 @@ def take_over_if_due(plan: SetupPlan, host: Host) -> int:
     if state.inherits in plan.kit.backups and not state.drill:
         try:
             warning = steps.add_backup(plan, host, state.inherits, takes_over=True)
-            if warning and warning not in "".join(
-                plan.warnings
-            ):  # `prepare_takeover` may have given it already
+            # `prepare_takeover` may have given this warning already.
+            if warning and warning not in "".join(plan.warnings):
                 plan.warnings.append(warning)
         except (Conflict, NotFound) as error:
             plan.warnings.append(f"the backup is not taken over ({error}); {_ADD_BACKUP_ADVICE}")
@@ -268,8 +266,8 @@ def warn_of_gaps(plan: SetupPlan) -> None:
     if state.is_incomplete:
         plan.warnings.append(messages.INCOMPLETE)
     elif state.is_drill_ending and not (state.inherits or is_restoring):
-        # An earlier run restored with --target-at, so there is no takeover. Nothing has checked whether the old cluster
-        # has written more since.
+        # There is no backup to take over, as after a restore with --target-at. So nothing has checked whether the old
+        # cluster has written more since the restore.
         plan.warnings.append(messages.NOT_COMPARED)
     adds_backup = state.work.backup and not is_restoring
     will_have_backup = plan.existing_backups or adds_backup or takes_over(plan)

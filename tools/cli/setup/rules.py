@@ -112,9 +112,7 @@ def choose_task(host: Host, state: SetupState, given_kit: Kit | None) -> Task | 
     if given_kit and given_kit.is_invitation:
         return Task.JOIN
     # The disks look empty. If the machine was in a cluster before, they are probably just not mounted.
-    has_key_of_given_kit = (
-        given_kit is not None and CLUSTER in host.secrets
-    )  # a foreign kit was refused above
+    has_key_of_given_kit = given_kit is not None and CLUSTER in host.secrets  # foreign kits were refused
     if host.has_served or "join" in host.configured or has_key_of_given_kit:
         return Refusal.DISKS_MISSING
     return Task.RESTORE if given_kit else Task.CREATE

@@ -2,7 +2,7 @@
 
 The `plan` holds what the machine should become. `plan.kit` is the new *recovery kit*, a file with the cluster's keys and
 backups. `plan.input_kit` is the kit that the run started from, and is empty if there is none. A backup's *place* is its
-folder or S3 URL.
+folder or S3 URL. A *zone* is a group of disks that can fail together, by default one machine.
 
 A restore builds a new cluster from a backup. That cluster starts as a *drill*, which only reads the backup and sends no
 messages. When the user ends the drill, the cluster *takes over* writing the backup.
@@ -180,7 +180,7 @@ class SetupRun(ExitStack):
             host = self._complete_plan(host)
         if state.drill or state.is_drill_ending:
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
-        if warning := steps.write_root_profile(host):
+        if warning := steps.write_root_profile(host):  # so that `sudo atoll ...` finds the cluster
             plan.warnings.append(warning)
         return host
 
@@ -206,7 +206,8 @@ class SetupRun(ExitStack):
         plan = self._plan
         if plan.backup_choice:  # --backup was given
             change, name = plan.backup_choice
-            if change is BackupChange.RESTART:  # the plan has also made it the backup to add, below
+            # A backup that starts over is removed here. `plan.work.backup` names it too, so it is added again below.
+            if change is BackupChange.RESTART:
                 steps.remove_backup(host, name)
             elif change is BackupChange.KEEP and name in plan.existing_backups:
                 backup = plan.kit.backups[name]

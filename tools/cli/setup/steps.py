@@ -152,7 +152,8 @@ def _start_service(plan: SetupPlan) -> None:
 
 
 def _chown_data_directories(plan: SetupPlan, directories: list[Path]) -> None:
-    """Give the service its data directories. The owner of the `marker` file shows whose files they were until now."""
+    """Give the service its data directories. The owner of PEER_FILE is the user that Atoll ran as until now, and
+    only that user's files change owner."""
     for directory in directories:
         own_paths = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
         # `rows` holds a peer's database, and may be a link to another disk.
@@ -174,12 +175,12 @@ def chown_backup_folders(plan: SetupPlan) -> None:
         try:
             if has_other_owner or (new_backup and new_backup.place == str(folder)):
                 system.chown_to_service(folder, marker=MARKER, contents=[folder.resolve()])
-        except Conflict:  # root owns the marker, and its files must not be given away unasked
+        except Conflict:  # the backup belongs to root, whose files are not given away unasked
             raise
         except (AtollError, PermissionError) as error:
             if not has_other_owner:
                 raise
-            # On a share that maps all users to one, the service can write anyway.
+            # This backup exists already. It may be on a share that maps all users to one, where the service can write.
             note(
                 f"warning: {folder} keeps its owner ({error}). If its backup fails, mount it writable, and export an"
                 " NFS folder with no_root_squash; then run setup again"
@@ -225,7 +226,7 @@ def wait_for_zone(host: Host) -> str:
 
 
 def switch_webhooks(host: Host, verb: Literal["pause", "resume"]) -> None:
-    """Pause or resume the webhooks on all peers. The messages call a peer by its disk, as users do."""
+    """Pause or resume the webhooks on all peers. The texts for the user say "disk" for a peer."""
     with host.client() as client:
 
         def obstacle() -> str:
@@ -239,7 +240,7 @@ def switch_webhooks(host: Host, verb: Literal["pause", "resume"]) -> None:
 def add_backup(plan: SetupPlan, host: Host, name: str, *, takes_over: bool) -> str:
     """Add the kit's backup `name` unless the cluster has it, and return a warning or "".
 
-    With `takes_over`, the cluster continues the backup that it was restored from.
+    With `takes_over`, the cluster continues the backup that it was restored from. It does that only with `confirm`.
     """
     target = plan.kit.backups[name]
     with host.client() as client:
@@ -280,8 +281,8 @@ def remove_backup(host: Host, name: str) -> None:
 def revalidate_backup(host: Host, name: str, target: KitTarget) -> None:
     """Set the backup to the location that it already has, which makes the cluster check what is stored there.
 
-    The folder could hold an earlier backup with the same key, as on a disk that was replaced and has been mounted again.
-    Only the cluster can tell the two apart.
+    A backup that starts over on a new disk keeps its encryption key. If the old disk is mounted again, setup sees the
+    right key there. Only the cluster can tell that it is the wrong disk.
     """
     with host.client() as client:
         client.set_backup(name, target.to, local=target.local)

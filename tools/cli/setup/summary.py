@@ -54,6 +54,7 @@ def plan_lines(plan: SetupPlan, preflight: checks.Preflight, restart_text: str) 
 
 
 def _storage_rows(plan: SetupPlan, ring: Epoch | None) -> Iterator[tuple[str, str]]:
+    """`ring` is the ring that is expected after the run, or None if that cannot be predicted."""
     yield "disks", ", ".join(map(str, plan.host.disks))
     yield "advertises", plan.answers.advertise or ""
     if plan.changes_zone:
@@ -95,10 +96,11 @@ def file_previews(plan: SetupPlan) -> Iterator[str]:
         yield f"\n--- {path}"
         if path == plan.host.config_file:
             for name, value in plan.changes.items():
+                # These options hold a URL or a command, which may include a password.
                 shown = "(hidden)" if name in ("code-hook", "smtp", KEY_COMMAND) else value
                 yield f"# without {name}" if value is None else toml_assignment(name, shown)
         else:
-            yield "(hidden)" if path.parent == system.ETC else text.rstrip()
+            yield "(hidden)" if path.parent == system.ETC else text.rstrip()  # a secret, or a systemd unit
 
 
 def closing_lines(plan: SetupPlan, host: Host, ring: Epoch | None, sign_in_link: str) -> Iterator[str]:
@@ -107,7 +109,7 @@ def closing_lines(plan: SetupPlan, host: Host, ring: Epoch | None, sign_in_link:
     `ring` is from before the run. `host.peer` is the configuration with which the service now runs.
     """
     yield from (f"warning: {warning}" for warning in plan.warnings)
-    if ring and ring.format_level < READS:  # this version supports a newer storage format
+    if ring and ring.format_level < READS:  # READS is the newest storage format that this version supports
         yield "When all machines run this version: sudo atoll ring upgrade"
     if plan.work.task is Task.JOIN and host.peer.tls_cert:
         yield f"Add {host.lan_address(host.peer)} to the DNS records of your certificate, and renew it here, too."

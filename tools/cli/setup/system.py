@@ -142,9 +142,9 @@ def mount_point(location: Location) -> Path:
 def is_pinned(mount: Path) -> bool:
     """Whether the service would keep this disk open after `umount`.
 
-    The service's sandbox mounts each path of `ReadWritePaths=` again, which keeps the disk of that path open. So
-    `unit_files` lists the parent of a mount point instead. For a disk directly below /, that would make the whole system
-    writable, so it has to list a path on the disk itself.
+    The service's sandbox keeps the disk of each path in `ReadWritePaths=` open. For a disk at /mnt/a, setup avoids this
+    by listing /mnt. For a disk at /backup, listing / would make the whole system writable, so the disk stays open. It
+    does no harm for SYSTEM_MOUNTS, which are never replaced.
     """
     return len(mount.parts) == 2 and str(mount) not in SYSTEM_MOUNTS
 
@@ -153,11 +153,12 @@ def unit_files(directories: Iterable[Path]) -> dict[Path, str]:
     """Return the text of the unit and of its drop-in, by path, for a service that writes to `directories`."""
     writable, mounts = set(), set()
     for path in directories:
-        with suppress(OSError):  # a disk that has failed
+        with suppress(OSError):  # on a disk that has failed, `path` is listed as it is
             location = location_of(path)
             mount = mount_point(location)
             mounts |= {mount_unit(mount)} - {"-.mount"}  # that is the unit of /, which is always mounted
-            # Name the parent of the mount point, so that the disk can be replaced while the service runs.
+            # Name the parent of the mount point, so that the disk can be replaced while the service runs. If the
+            # parent is /, name the directory itself (see `is_pinned`).
             path = mount.parent if len(mount.parts) > 2 else location.real
         writable.add(f'"-{path}"')  # with the `-`, systemd ignores a path that is missing
     lines = [
@@ -199,14 +200,15 @@ def write_file(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -
 def chown_to_service(directory: Path, marker: str, contents: Iterable[Path]) -> None:
     """Make the service's user the owner of `directory`, and create it if necessary.
 
-    `marker` names a file that Atoll keeps in such a directory, so its owner is the user that Atoll ran as before. That
-    user's files among `contents` change owner too. The marker changes last, so that an interrupted call can be repeated.
+    `marker` names a file that Atoll keeps in such a directory, so its owner is the user that Atoll ran as before. `contents`
+    are the paths of Atoll's data for this directory; that user's files in them change owner too. The marker changes last,
+    so that an interrupted call can be repeated.
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if (directory / marker).exists() and (former_uid := (directory / marker).lstat().st_uid) != user_id():
         if former_uid == 0 and directory.stat().st_uid != 0:
-            # Whoever owns the directory could have renamed one of root's files to the marker. The `find` below would
-            # then hand all of root's files in `contents` to the service (SETUP-5).
+            # The marker is root's, but the directory is another user's, who could have renamed one of root's files to
+            # the marker. The `find` below would then hand all of root's files in `contents` to the service (SETUP-5).
             raise Conflict(f"{directory / marker} belongs to root; run `chown -R {USER}: {directory}`")
         selection = ("-uid", str(former_uid), "!", "-samefile", directory / marker)
         action = ("-exec", "chown", "-h", f"{USER}:", "{}", "+")
