@@ -9,7 +9,6 @@ A `DeletionGroup` is a burst of deletions in one bucket, from `first_us` to `las
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 from typing import NamedTuple
 
 from peer.backup.target.listings import spans_of
@@ -32,6 +31,7 @@ class BucketState(NamedTuple):
         return int(self.description.state.get("created_us", 0))
 
     def covers(self, time_us: int | None) -> bool:
+        """Return whether they applied at a time. None means the newest state."""
         if time_us is None:
             return not self.until_us
         return self.from_us <= time_us and not 0 < self.until_us <= time_us
@@ -70,15 +70,16 @@ def choose_settings(
     `occupied_bucket` is the bucket that has the name now, if it has objects where the files would go. Its settings are
     then taken instead. Otherwise it is NO_BUCKET."""
     bucket_id = occupied_bucket or (group.bucket_id if group else NO_BUCKET)
+    # If no state is of that bucket, fall back on the last settings under its name.
     own_states = [state for state in states if state.bucket_id == bucket_id] or [states[-1]]
     last = own_states[-1]
     # Say that the bucket was removed. A restore created it again, with the same id but without some settings, and was
     # interrupted. The backup has copied that bare bucket. The right settings are then those from before the removal.
-    changes = list(pairwise(own_states))
-    for before, after in reversed(changes):
+    for index in reversed(range(1, len(own_states))):
+        before, after = own_states[index - 1], own_states[index]
         was_recreated = before.until_us < after.from_us
         # The interruption shows in one of two ways: files that were deleted before the bucket came back are still
-        # missing, or the bucket is marked as being restored to this day.
+        # missing, or the bucket is still marked as being restored in its last settings.
         lacks_files = group is not None and group.deleted_count > 0 and group.last_us < after.from_us
         if was_recreated and (lacks_files or is_being_restored(last.description)):
             return before

@@ -46,7 +46,7 @@ def last_deletion(history: History, at_us: int | None) -> Deletion | None:
         span.file.time_us for span in _spans_until(history, at_us) if _notes_deletion(span.file)
     )
     deleted_us = max(deletion_times, default=0)
-    if not deleted_us or history.current(deleted_us):
+    if not deleted_us or history.current(deleted_us):  # it was never deleted, or kept an object throughout
         return None
     if (deletion := _deletion_of_deleted_key(history, deleted_us)) is None:
         return None
@@ -70,9 +70,8 @@ def _deletion_of_deleted_key(history: History, at_us: int | None) -> Deletion | 
     has_marker = any(record.version > newest.version for record in history.records_at(deleted_us))
     if has_marker and (hidden_by_marker := history.current(deleted_us - 1)):
         return Deletion(deleted_us, hidden_by_marker, existed_us=deleted_us - 1)
-    if (
-        not deleted_us
-    ):  # the backup got the object together with the marker that hides it, so it was never visible
+    if not deleted_us:
+        # The object was never visible in the backup, which got it together with the marker that hides it.
         return Deletion(newest.time_us, newest, existed_us=newest.time_us)
     # The versions were removed. That happens one by one, in any order, so the one to bring back is the newest rather than
     # the last to be removed.
@@ -92,13 +91,13 @@ def _last_disappearance_us(history: History, at_us: int | None) -> int:
 def _last_hiding_or_removal_us(history: History, at_us: int | None) -> int:
     """Return the last time up to `at_us` at which the key's objects were hidden, or one of them was removed, or 0.
 
-    The removal of an object that is older than the hiding marker does not count."""
+    An object below the hiding marker is invisible anyway, so its removal does not count."""
     marker = _hiding_marker(history, at_us)
     change_us = marker.time_us if marker else 0
     for span in _spans_until(history, at_us):
         record = span.file
         if isinstance(record, Record) and record.content:
-            has_ended = not span.covers(at_us)
+            has_ended = not span.covers(at_us)  # it was removed, or a later record superseded this one
             is_hidden = marker is not None and record.version <= marker.version
             if has_ended and not is_hidden:
                 change_us = max(change_us, span.until_us)
@@ -118,9 +117,8 @@ def _hiding_marker(history: History, at_us: int | None) -> Record | None:
 
 def removal_of_newest_version(history: History, at_us: int | None) -> Deletion | None:
     """Return the removal of the key's newest object, if that made an older version current."""
-    has_single_version = (
-        history.files <= 2
-    )  # an object takes two files in the backup: its record and its bytes
+    file_count = history.files  # an object takes two files in the backup: its record and its bytes
+    has_single_version = file_count <= 2
     if has_single_version or (current := history.current(at_us)) is None:
         return None
     newest = newest_content(history, at_us)

@@ -1,11 +1,13 @@
 """Finds the files that a backup has lost, and formats the findings for the user.
 
-The cluster regularly writes an **inventory** into the backup: a list of all files at its target (the folder or S3 bucket
+The cluster regularly writes an **inventory** into the backup: a list of all files at its target (the disk or S3 bucket
 where it is stored). A file that is in the inventory but no longer at the target is a `Loss`. The inventory cannot reveal
 every loss, for example of a file that was copied after it; `limit_notes` says which.
 
-The backup has a directory for each key, which the imported names call its "folder". An **area** is a top-level directory:
-a bucket, the accounts, or the settings of all buckets.
+The backup has a directory for each key; `.folder` is its path or its listing. Each version has a content file and a metadata
+file there. An **area** is a top-level directory: a bucket, the accounts, or the settings of all buckets.
+
+As it lists the keys anyway, the check also notices changes that a wrong clock has dated too late for --at to find them.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ def run_inventory_check(
         try:
             for result in results:
                 on_result(result)
-        except NotFound:
+        except NotFound:  # the inventory was replaced
             if not attempts_left:
                 raise
             on_restart()
@@ -57,6 +59,7 @@ def run_inventory_check(
 
 
 def loss_text(loss: Loss) -> str:
+    """Return `KEY: TEXT`. In the text, "it" is the key."""
     line = loss.line  # the inventory's line for the lost file
     if line.state == REMOVED:
         text = f"the target has lost its deletion of {human_time(line.time_us)}, so it comes back"
@@ -103,9 +106,7 @@ class LostFiles:
         `needs_earlier_states` (for --undelete), the loss of any state up to the restored time counts."""
         self._needs_earlier_states, self._now_us = needs_earlier_states, time.time_ns() // 1000
         self._at_us, self._last_claim_us, self._on_progress = at_us, last_claim_us, on_progress
-        self._reads_past_of_target = (
-            source.target_at_us is not None
-        )  # --target-at: the files as they were then
+        self._reads_past_of_target = source.target_at_us is not None  # with --target-at
         self._checks_everything = not scopes
         self._single_directories = {folder_of(BUCKETS, scope.bucket.encode()) for scope in scopes}
         self._single_directories |= {
@@ -113,7 +114,7 @@ class LostFiles:
         }
         self._prefix_scopes = [scope for scope in scopes if not scope.is_single_key]
         scope_prefixes = tuple(prefix_of(scope.bucket, scope.name.encode()) for scope in self._prefix_scopes)
-        # No prefix may contain another.
+        # The check needs prefixes that do not overlap, so drop the directories that are below a scope's prefix.
         prefixes = [
             *scope_prefixes,
             *sorted(name for name in self._single_directories if not name.startswith(scope_prefixes)),
@@ -132,7 +133,8 @@ class LostFiles:
 
     def _add_result(self, result: ListedFolder | Loss) -> None:
         if isinstance(result, ListedFolder):
-            self._misdated_count += self._is_in_scope(result.folder.name) and self._is_misdated(result.folder)
+            if self._is_in_scope(result.folder.name) and self._is_misdated(result.folder):
+                self._misdated_count += 1
             if len(self._unrecorded_keys) < MAX_NAMED and unrecorded_contents(
                 result.folder, self._at_us, self._last_claim_us
             ):
@@ -141,18 +143,20 @@ class LostFiles:
         elif self._is_in_scope(result.line.folder) and self._is_needed(result):
             area, _, _ = key_of(result.line.folder)
             self._losses_by_area[area] += 1
-            if area == ACCOUNTS and result.vacant and len(self.accounts) < MAX_ACCOUNTS:
+            is_nothing_left = result.vacant
+            if area == ACCOUNTS and is_nothing_left and len(self.accounts) < MAX_ACCOUNTS:
                 self.accounts.append(result.line.folder)
             if len(self._loss_texts) < MAX_NAMED and result.line.folder not in self._unrecorded_keys:
-                # The loss does concern this restore, so the text need not say for which period it matters.
+                # The loss does concern this restore. Without an end time, the text does not say which --at it concerns.
                 self._loss_texts.append(loss_text(result._replace(until_us=0)))
 
     def _is_needed(self, loss: Loss) -> bool:
         """Return whether the restore would have read the lost file."""
         if self._needs_earlier_states:
             return self._at_us is None or loss.line.time_us <= self._at_us
-        # The inventory's line may be out of date. The loss knows until when the file really applied.
-        return loss.line._replace(until_us=loss.until_us).spans(self._at_us)
+        # The file may have been superseded since the inventory was written. `loss.until_us` is its real end (0: none).
+        updated_line = loss.line._replace(until_us=loss.until_us)
+        return updated_line.spans(self._at_us)  # whether the file applied at that time
 
     def _is_in_scope(self, directory: str) -> bool:
         return (
@@ -165,10 +169,10 @@ class LostFiles:
         """Return whether a change of a key may be from before the restored time, although a wrong clock dated it later."""
         if (at_us := self._at_us) is None:
             return False
-        for file in chain.from_iterable(
-            listing.slots.values()
-        ):  # each is one change, dated by the cluster's clock
-            was_written_by_then = listing.entries[file].modified_us <= at_us  # by the target's clock
+        changes = chain.from_iterable(listing.slots.values())
+        for file in changes:
+            # `file.time_us` comes from the cluster's clock, and the file's modification time from the target's.
+            was_written_by_then = listing.entries[file].modified_us <= at_us
             is_dated_much_later = file.time_us > at_us + CLOCK_TOLERANCE_US
             # A backup on a local disk has the same clock as its cluster. There, only this machine's clock can tell.
             is_dated_in_future = file.time_us > max(at_us, self._now_us + CLOCK_TOLERANCE_US)
@@ -197,7 +201,7 @@ class LostFiles:
                 for area, count in self._losses_by_area.most_common()
             ]
             advice = "; `atoll backup check --from` names all" if self.count > MAX_NAMED else ""
-            lost = count_text(self.count, "version")
+            lost = count_text(self.count, "version")  # of keys, which the inventory lists
             yield f"the target has lost {lost} of its inventory: {join_names(areas, MAX_NAMED)}{advice}"
         if self._check.inventory is None and self._check.unreadable:
             yield "no inventory can be read, so the backup may lack anything"

@@ -30,7 +30,7 @@ MAX_SUFFIX_CHARS = 16
 
 def versions_since(history: History, covered_us: int) -> Iterator[ListedVersion]:
     """Yield the versions of the key's newest state, and those to recover. They are not sorted by age."""
-    return _Recovery(history, covered_us).versions()
+    yield from _Recovery(history, covered_us).versions()
 
 
 class _Candidate(NamedTuple):
@@ -43,9 +43,11 @@ class _Candidate(NamedTuple):
 
 
 class _Recovery:
+    """First decides which version the key gets on top, and then what to do with each other candidate."""
+
     def __init__(self, history: History, covered_us: int) -> None:
         self._history, self._covered_us = history, covered_us
-        self._top_then = _top_version(history, covered_us)
+        self._top_then = _top_version(history, covered_us)  # "then" is the covered time
         self._top_now = _top_version(history, at_us=None)
 
     def versions(self) -> Iterator[ListedVersion]:
@@ -67,7 +69,8 @@ class _Recovery:
 
     def _versions_with_earlier_top(self, top: Record) -> Iterator[ListedVersion]:
         """Yield the versions of a deleted key that gets back `top` as its top version."""
-        if top.is_marker:  # an object is yielded by the last loop instead, as it is one of the candidates
+        # If `top` is an object, it is one of the candidates, and the last loop yields it. A marker is no candidate.
+        if top.is_marker:
             yield ListedVersion(top, current=True, is_intact=True, recovered=True)
         for version in versions_at(self._history, at_us=None):
             if version.record.version < top.version:  # newer ones are delete markers, which would hide `top`
@@ -125,11 +128,10 @@ class _Recovery:
         return not came_to_top
 
     def _candidates(self) -> Iterator[_Candidate]:
-        for (
-            span
-        ) in self._history.spans():  # a span is one entry of the history, until a `following` one ends it
+        # A span is one entry of the key's history. It applies until a `following` entry supersedes or removes it.
+        for span in self._history.spans():
             if record := last_record_of_object(span, since_us=self._covered_us):
-                is_intact = span.folder.is_content_intact(record)
+                is_intact = span.folder.is_content_intact(record)  # by the listing of its files
                 yield _Candidate(record, is_intact, still_exists=span.following is None)
 
 

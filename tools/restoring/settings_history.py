@@ -30,8 +30,7 @@ class SettingsHistory:
     @property
     def is_empty(self) -> bool:
         """Whether the backup has no settings of any time. It has lost them, or has never copied such a bucket."""
-        changes = self._listing.slots
-        return not changes
+        return not self._listing.slots  # these hold all records and removals
 
     def exists_only_at_other_times(self, at_us: int | None) -> bool:
         return not self.is_empty and not self._listing.at(at_us)
@@ -62,8 +61,10 @@ class SettingsHistory:
             for record, description in zip(records, self._source.read_records(records), strict=True)
             if isinstance(description, VersionDescription)
         }
-        # The present bucket is among them, as a mere change of its settings also supersedes a record.
+        # The present bucket may have superseded records, too, from mere changes of its settings. Its last record is the
+        # present one, which is how it is left out here.
         deleted = [record for record in reversed(last_record_by_bucket.values()) if record not in present]
+        # Number 0 keeps the name. If a bucket has the name now, the numbers begin at 1.
         for number, record in enumerate(deleted, start=len(present)):
             (settings,) = self._source.read_records([record])
             yield (derived_bucket_name(name, f"recovered-{number}") if number else ""), settings

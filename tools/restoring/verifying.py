@@ -49,12 +49,13 @@ class CheckCommand:
         """Open the backup with the private keys in `identities`."""
         self._source = source
         self._pruned_us = source.open(identities).pruned_us
-        self._claims = source.claims(None)
+        self._claims = source.claims(at_us=None)
         """A claim is the cluster's statement that the backup is complete up to a time."""
         self._last_claim_us = self._claims.last_us if self._claims else 0
+        """The highest date of any claim, which a wrong clock may have put in the future."""
         trusted_claim, _ = source.latest_claim()
         self._complete_us = trusted_claim.time_us if trusted_claim else self._last_claim_us
-        """The time to report. It differs from `_last_claim_us` if a wrong clock has dated that claim in the future."""
+        """The time to report, which ignores such claims if there is another."""
         self._print = note
         self._read_keys = self._read_bytes = self._unreadable_keys = self._unrecorded_count = 0
         self._reset_listing()
@@ -90,6 +91,7 @@ class CheckCommand:
                 1.0, SAMPLE_KEYS / max(1, self._listed_keys), SAMPLE_BYTES / max(1, self._listed_bytes)
             )
         self._read_sample(share)
+        # Caveats say what this run could not prove. Pruning cannot affect the newest state, so its time is left out.
         incompleteness = time_caveats(at_us=None, claims=self._claims, pruned_us=0)
         caveats = list(map(caveat_text, [*self._source.caveats, *incompleteness]))
         if check.inventory is None or check.is_stale or check.unreadable:
@@ -125,7 +127,8 @@ class CheckCommand:
                     self._add_finding(
                         f"{_record_label(file)}: the target has lost a file of it, or a part of one"
                     )
-        for name in unrecorded_contents(history, None, self._last_claim_us):
+        # A content file without a record cannot be restored.
+        for name in unrecorded_contents(history, at_us=None, last_claim_us=self._last_claim_us):
             self._unrecorded_count += 1
             self._print(clean(f"atoll: {key_label(history.name)}: {name} has no record"))
         return history
@@ -135,17 +138,19 @@ class CheckCommand:
         for span in history.spans():
             if not isinstance(span.file, Record):
                 continue
-            is_newest = span.following is None
+            if span.following is None:  # nothing has superseded it
+                yield span.file, span
+                continue
             is_due_for_pruning = span.until_us <= self._pruned_us
             is_followed_by_equal_copy = state_of(span.following) == state_of(span.file)
-            if is_newest or not (is_due_for_pruning or is_followed_by_equal_copy):
+            if not (is_due_for_pruning or is_followed_by_equal_copy):
                 yield span.file, span
 
-    def _not_pruned(self, directory: str, needed_until_us: dict[Record, int]) -> set[Record]:
-        """Return those of a key's unreadable records that pruning does not explain.
+    def _really_lost(self, directory: str, needed_until_us: dict[Record, int]) -> set[Record]:
+        """Return those of a key's unreadable records that are really lost, rather than pruned during the check.
 
-        Pruning deletes a record before its content, so a record that is still listed has not been pruned. Nor has one that
-        was still needed after the time up to which the backup is pruned."""
+        A record is lost if it is still listed, because pruning deletes a record before its content. It is also lost if it
+        was superseded too recently to be pruned. `needed_until_us` says when each was superseded."""
         spans = self._source.history(directory).spans()
         listed = {span.file for span in spans if span.file in needed_until_us}
         pruned_us = self._source.pruned_us()
@@ -179,9 +184,8 @@ class CheckCommand:
         """Check the listing of every key, and yield `count` keys, each with the same probability. If keys were added since
         the first pass, it yields more."""
         remaining = self._listed_keys
-        for area in filter(
-            is_area, self._source.areas()
-        ):  # each bucket, the accounts, and the buckets' settings
+        # There is an area for each bucket, one for the accounts, and one for the buckets' settings.
+        for area in filter(is_area, self._source.areas()):
             for listed in self._source.histories(f"{area}/"):
                 history = self._check_listing(listed)
                 if remaining <= 0 or random.random() * remaining < count:
@@ -203,7 +207,7 @@ class CheckCommand:
             key_label(history.name), sum(stored_size(record) for record, _ in present_records())
         )
         errors: list[tuple[Record, AtollError]] = []
-        damaged_until_us: dict[Record, int] = {}
+        needed_until_us: dict[Record, int] = {}  # of the damaged records
         verified_content = None  # records that share a content are adjacent, so it is read only once
         for page in pages(present_records()):
             descriptions = self._source.read_records([record for record, _ in page])
@@ -219,11 +223,11 @@ class CheckCommand:
                 except AtollError as error:
                     errors.append((record, error))
                     if isinstance(error, Damaged):
-                        # A newest record has no end time, but was needed at least until the last claim. Without a claim,
-                        # 1 still puts it after the pruning time of a backup that was never pruned, which is 0.
-                        damaged_until_us[record] = until_us or max(self._last_claim_us, 1)
-        item.end(worked=True)
-        lost = self._not_pruned(history.name, damaged_until_us) if damaged_until_us else set()
+                        # A record that is not superseded was needed at least until the last claim. The minimum of 1
+                        # keeps that time above 0, which is the pruning time of a backup that was never pruned.
+                        needed_until_us[record] = until_us or max(self._last_claim_us, 1)
+        item.end(worked=True)  # the key was checked; its errors are reported separately
+        lost = self._really_lost(history.name, needed_until_us) if needed_until_us else set()
         findings = [f"{_record_label(record)}: {error}" for record, error in errors if record in lost]
         if not findings and (
             other_errors := [error for _, error in errors if not isinstance(error, Damaged)]
@@ -260,6 +264,7 @@ class CheckCommand:
         lines = [
             ("backup", address + (f", complete up to {human_time(self._complete_us)}" if claims else ""))
         ]
+        # --target-at has read an earlier state of the backup's files.
         if self._source.target_at_us is not None:
             lines.append(("as it was", f"on {human_time(self._source.target_at_us)}"))
         lines += [("left out", omission) for omission in left_out] + [("limit", text) for text in limits]
