@@ -100,9 +100,8 @@ def choose_group(groups: Sequence[DeletionGroup], occupied_bucket: BucketId) -> 
     latest = groups[-1]
     if occupied_bucket == NO_BUCKET:
         return latest
-    if (
-        latest.restored_count > 0
-    ):  # an earlier run began to undo this group, so go on with it, whatever its bucket
+    # If an earlier run began to undo the latest group, go on with it, whatever its bucket.
+    if latest.restored_count > 0:
         return latest
     # Say that `photos` was removed, and a new `photos` is in use. The old one's files must not be mixed into it.
     return next((group for group in reversed(groups) if group.bucket_id == occupied_bucket), None)
@@ -112,9 +111,8 @@ def may_be_meant(group: DeletionGroup, chosen: DeletionGroup | None, now_us: int
     """Return whether the user may have meant `group` rather than the chosen one (UNDELETE-2)."""
     if chosen is None:
         return True
-    is_about_as_recent = (
-        group.last_us > chosen.first_us - MINUTE_US
-    )  # or even later; it was in another bucket
+    # A group of another bucket of this name can be as recent as the chosen one, or even later.
+    is_about_as_recent = group.last_us > chosen.first_us - MINUTE_US
     is_larger = group.deleted_count > chosen.deleted_count + chosen.restored_count
     user_began_to_restore_it = group.restored_count > 0
     chosen_is_in_future = chosen.last_us > now_us + MINUTE_US  # so a wrong clock may have made it the latest

@@ -80,6 +80,7 @@ class DeletionScan:
 
 
 def _has_new_version(deletion: Deletion) -> bool:
+    """Return whether the key was written again, unlike by a restore, which brings back the same version id."""
     return deletion.successor is not None and deletion.successor.version != deletion.record.version
 
 

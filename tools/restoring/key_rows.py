@@ -43,9 +43,8 @@ class KeyRows:
         self._settings: VersionDescription | AtollError = Damaged("it has no record")
         self.bucket_deleted_us = 0
         """When the bucket was deleted, if that was before the requested time. All its keys then count as deleted."""
-        settings_history = source.history_of(
-            BUCKETS, scope.bucket
-        )  # a bucket's settings are stored like a key
+        # A bucket's settings are stored like a key.
+        settings_history = source.history_of(BUCKETS, scope.bucket)
         if record := settings_history.current(at_us):
             (self._settings,) = source.read_records([record])
         else:
@@ -89,9 +88,8 @@ class KeyRows:
 
     def _last_object(self, history: History) -> tuple[Record, Span] | None:
         objects = ((record, span) for record, span in self._all_versions(history) if not record.is_marker)
-        return max(
-            objects, key=lambda record_and_span: record_and_span[0].version, default=None
-        )  # ids sort by age
+        # Version ids sort by age.
+        return max(objects, key=lambda record_and_span: record_and_span[0].version, default=None)
 
     def _all_versions(self, history: History) -> Iterator[tuple[Record, Span]]:
         """Yield the last record of each version up to the requested time, even if the version was removed by then."""

@@ -117,44 +117,45 @@ class Source:
         return backup
 
     def read(self, reader: Callable[[Store], Awaitable[T]]) -> T:
-        """Run a coroutine function on the target's store, and return its result."""
         return self._wait(reader(self._store))
 
     def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
-        """Return the times of the first and the last claim, and as `selected` the last claim up to `at_us` (or else the
-        first). Return None if the backup was never complete."""
+        """Return the times of the first and the last claim, or None if the backup was never complete.
+
+        The result's `selected` is the last claim up to `at_us` (None: of all). If all are later, it is the first."""
         with self._advising_on_damage():
             return self._wait(marks.read_claims(self._store, at_us))
 
     def latest_claim(self) -> tuple[marks.BackupClaim | None, int]:
         """Return the claim to rely on, even if a wrong clock has dated some claims in the future.
 
-        The second result is the date of the claim that was written last if that date is in the future, and otherwise 0."""
+        The second result is for a warning. If the most recently written claim is in the future, it is its date; else 0."""
         if (claims := self.claims(None)) is None:
             return None, 0
-        present_us = time.time_ns() // 1000 + MAX_CLOCK_SKEW_US
-        written_last_us = self._date_of_claim_written_last(claims.last_us, present_us)
-        future_us = written_last_us if written_last_us > present_us else 0
-        until_us = min(written_last_us, present_us)
-        if claims.last_us > until_us:
-            claims = self.claims(until_us)
-        if claims is None or claims.selected.time_us > until_us:
+        future_begins_us = time.time_ns() // 1000 + MAX_CLOCK_SKEW_US
+        written_last_us = self._date_of_claim_written_last(claims.last_us, future_begins_us)
+        future_us = written_last_us if written_last_us > future_begins_us else 0
+        trusted_until_us = min(written_last_us, future_begins_us)
+        if claims.last_us > trusted_until_us:
+            claims = self.claims(trusted_until_us)
+        if claims is None or claims.selected.time_us > trusted_until_us:
             return None, future_us
         return claims.selected, future_us
 
-    def _date_of_claim_written_last(self, highest_date_us: int, present_us: int) -> int:
+    def _date_of_claim_written_last(self, highest_date_us: int, future_begins_us: int) -> int:
         """Usually the claim with the highest date was written last, but a clock that was ahead may have dated it.
 
-        The cluster also writes a numbered mark, a serial, for each claim, and the numbers give the true order. The last
-        serial is believed if the highest date is in the future, or is more than a day after the serial's."""
-        _, serial_us = self.read(read_serial)
-        if serial_us and highest_date_us > min(present_us, serial_us + DAY_US):
+        For each claim, the cluster also writes a **serial**: a mark with a rising number and the claim's date. The date in
+        the last serial is used instead if the highest date is implausible: in the future, or over a day later."""
+        _name, serial_us = self.read(read_serial)  # the last serial
+        if serial_us and highest_date_us > min(future_begins_us, serial_us + DAY_US):
             return serial_us
         return highest_date_us
 
     def cover(self) -> marks.Cover:
-        """Return when the backup last had every key exactly as it was, and up to when its deletions can be trusted. A
-        later deletion may be half of a rename whose new name is not copied yet."""
+        """Return the last time of which the backup is a consistent snapshot, and up to when its deletions can be trusted.
+
+        A later deletion may be half of a rename whose new name is not copied yet."""
         return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
 
     def interruption_at(self, at_us: int) -> Interruption | None:
@@ -173,7 +174,7 @@ class Source:
 
     def _has_versions(self) -> bool:
         with suppress(AtollError):  # a folder has no versions, and the credentials may not allow listing them
-            any_time_us = 0  # only a store that is opened at some time can list versions
+            any_time_us = 0  # a store can list versions only if it is opened with a --target-at
             versioned = open_to_read(self.address, self._credentials, any_time_us)
             try:
                 return self._wait(versioned.has_versions(marks.MARKER))
@@ -200,7 +201,7 @@ class Source:
         return self._wait(marks.read_pruned_us(self._store))
 
     def salt(self, backup: marks.Marks) -> bytes:
-        """Return the salt of the backup's digests, or nothing if the target has lost it."""
+        """Return the salt for the hashes in the backup's file names, or nothing if the target has lost it."""
         return self._wait(backup.read_salt(self._store, self._cipher)) or b""
 
     def areas(self) -> list[str]:
@@ -214,7 +215,7 @@ class Source:
         return self._wait(self._store.folders(prefix))
 
     def folder(self, name: str) -> Folder:
-        """List a key's folder into memory. An object can have very many versions, so use `history` for those."""
+        """List a key's folder into memory. This is for accounts and bucket settings, which are stored like keys."""
         return self._wait(read_folder(self._store, name))
 
     def folders(self, prefix: str) -> Iterator[Folder]:
@@ -224,6 +225,7 @@ class Source:
             yield from page
 
     def history(self, name: str) -> History:
+        """List a key's folder in bounded memory, as an object can have very many versions."""
         return History(self._wait(self._lister.read(name)), self._iterate)
 
     def history_of(self, area: str, key: str) -> History:

@@ -1,9 +1,10 @@
 """`atoll backup restore --undelete`: brings back the files that were deleted last.
 
 Deletions in adjacent minutes form a **group**, which usually is one accident. This module picks one group in the requested
-bucket or folder, and adds its files to the restore's plan. It also notes which deleted files that leaves out.
+bucket or folder, and adds its files to the restore's plan. It also notes which deleted files that leaves out. A group lasts
+from `first_us` to `last_us`. `deleted_count` of its files are still deleted, and `restored_count` are back already.
 
-Everything here comes from the backup, not from the live cluster. "Now" is the restored time: `plan.at_us`, or the newest
+Everything here comes from the backup, not from the live cluster. "Now" means the restored time: `plan.at_us`, or the newest
 state if that is None. A bucket may have been removed and its name used again. A `bucket_id` tells such buckets apart.
 """
 
@@ -33,7 +34,7 @@ from tools.restoring.undelete_advice import UndeleteAdvice
 
 class Undeletion:
     def __init__(self, plan: RestorePlan, now_us: int, on_progress: Callable[[], None]) -> None:
-        """Choose a group, and add it to the plan. `now_us` is this machine's clock.
+        """Choose a group, and add it to the plan. `now_us` is the real time, to notice dates in the future.
 
         A plan has a `Part` for each bucket, and this plan has exactly one. Its `scope` is the bucket, folder or key that
         the user named. Its `amount` has counted what a restore without --undelete would send."""
@@ -53,6 +54,7 @@ class Undeletion:
         """The latest group, unless undoing it would mix an earlier bucket's files into the occupied bucket."""
         self._restored_bucket_id = NO_BUCKET
         if self._bucket_states:
+            # The bucket may be gone, and have to be created. Usually it gets its last settings.
             settings = choose_settings(self._bucket_states, self.group, occupied_bucket)
             self._part.settings, self._restored_bucket_id = settings.description, settings.bucket_id
 
@@ -81,7 +83,7 @@ class Undeletion:
         return last_state.bucket_id if exists_now and self._part.amount.objects else NO_BUCKET
 
     def _worth_naming(self, deletions: Sequence[Deletion]) -> list[Deletion]:
-        """Drop the deletions from well before the chosen group, and those that no restore can go back beyond."""
+        """Drop the deletions from well before the chosen group, and those from before the backup was first complete."""
         since_us = self.group.first_us - MINUTE_US if self.group else 0
         earliest_restorable_us = self._plan.first_claim_us
         return [
