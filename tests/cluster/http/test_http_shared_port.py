@@ -47,7 +47,7 @@ class Sibling(Server[Any]):
         )  # fmt: skip
         super().__init__(context, "s")
 
-    def _ready(self) -> tuple[bool, list[str]]:
+    def _ready(self, for_reads: bool = False) -> tuple[bool, list[str]]:
         return (True, []) if self.fitness == Fitness.READY else (False, ["unfit"])
 
     async def answer(self, call: Any) -> web.StreamResponse:
