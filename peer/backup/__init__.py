@@ -21,6 +21,10 @@ names at the target show that. Start at `service`, and read `leader.claims` for 
     lane_limiter    lets the worker start further keys while files wait for an fsync
     instance        one backup on one peer: its store, rate limit and right to write
     copier          syncs, prunes and verifies one key
+    sync_job        the arguments and counters of one sync
+    sync_pass       finds the files that the target lacks of a key
+    file_writer     writes those files
+    file_times      chooses the times in their names
     renames         avoids uploading a renamed object again
     items           the interface through which the copier reads keys
     objects         implements that interface for a bucket

@@ -1,20 +1,20 @@
 """Decides whether a restored cluster may take over its backup, and what a repeated restore may do. Does no I/O.
 
-Only one cluster writes to a backup's target (BACKUP-3). In a **takeover**, a cluster that was restored from the target
-becomes its writer. From then on, whatever that cluster lacks counts as deleted, and whatever it has in addition counts as
-new. That is dangerous if the old cluster has kept writing, as it does during a restore drill. So the restore stores a
-**snapshot**, a few digests of the target's file names, and later steps compare the target with it.
+A backup is stored at its **target**, to which only one cluster writes. A **full restore** fills a new, empty cluster from
+the target: with the newest state, or with `--at TIME` that of an earlier time. The operator may start that command several
+times, to resume it or to fetch newer files. Each start is a **run**.
 
-A **full restore** restores the whole backup into an empty cluster: its newest state, or with `--at` that of an earlier time.
-The operator may start the command several times, to resume the restore or to fetch newer files. Each start is a **run**.
+In a **takeover**, the new cluster becomes the target's writer. From then on, whatever it lacks counts as deleted. That is
+dangerous if the old cluster has kept writing: say the restore was a rehearsal on Monday, and the takeover is on Friday. So
+the restore stores a **snapshot**, a few digests of the target's file names, and later steps compare the target with it.
 
 TAKEOVER-1  A full restore stores a snapshot of the target before it sends anything, even with `--at`. The cluster may take
     the target over only if the target has not changed since, and a run with that snapshot has finished.
-TAKEOVER-2  A further run adds and overwrites objects, but removes nothing and leaves accounts and settings alone. So it can
-    catch up with additions at the target, and then stores a new snapshot ("renews" it), but it cannot catch up with
-    removals. If access may have been revoked at the target, it restores no newer files, as it would expose them.
-TAKEOVER-3  Before a takeover, the commands list the files that the cluster lacks, for example after a restore with `--at`
-    or after deletions during a drill.
+TAKEOVER-2  A further run adds and overwrites objects, but removes nothing and leaves accounts and settings alone. If that
+    gives the cluster the state that the operator asked for, the run **renews** the snapshot: it stores a current one. If
+    access may have been revoked at the target, the run restores no newer files, as the revoked keys could read them.
+TAKEOVER-3  A takeover that these rules allow can still lose files, for example those that users deleted in the new cluster.
+    So the commands list the files that the cluster lacks before they ask for the takeover.
 """
 
 from __future__ import annotations
@@ -26,9 +26,16 @@ from msgspec import Struct
 from peer.backup.target.snapshots import Snapshot
 
 
-# How far a full restore has come. `is_ended` stays set once any run has finished. `is_behind` means that the cluster lags
-# behind the snapshot, because a later run has found the target changed and has not finished yet.
-# The docstrings of this class appear in the OpenAPI document.
+# How far a cluster's full restore has come. An example:
+#
+#                                               is_ended  is_behind  is_used
+#   the first run starts                        no        no         no
+#   it finishes                                 yes       no         no        a takeover is possible
+#   a second run finds new files, and renews    yes       yes        no        the cluster lacks those files
+#   it finishes                                 yes       no         no        a takeover is possible
+#   the cluster takes the target over           yes       no         yes
+#
+# The docstrings of this class are published in the OpenAPI document. In them, "it" is the full restore.
 class RestoreState(Struct, frozen=True):
     """The restore of everything that a cluster has begun from one backup."""
 
@@ -52,15 +59,16 @@ class TargetChange(Enum):
     REMOVED = auto()
     """Objects were deleted, or their ACLs, locks or tags were changed."""
     ACCESS = auto()
-    """Accounts, links or buckets were changed or removed."""
+    """Accounts, share links or bucket settings were changed or removed, so access may have been revoked."""
     UNTRACEABLE = auto()
     """The target no longer shows what was removed: it was pruned or rolled back, or a clock was wrong."""
     NOT_NOTED = auto()
-    """The restore stored no snapshot."""
+    """There is no snapshot to compare with, because an older version of Atoll began the restore."""
     SAME_SERIAL = auto()
+    """The target was too large to list in time. Only its **serial** was compared, a counter that the writer raises as it
+    makes progress. The serial is the same, but that does not rule out writes in the last minute."""
     OTHER_SERIAL = auto()
-    """In these two cases the target was too large to list in time. Only its serial, a counter that the writer raises as
-    it makes progress, was compared."""
+    """As above, but the serial has changed."""
 
 
 class TakeoverDecision(Enum):
@@ -72,25 +80,27 @@ class TakeoverDecision(Enum):
 
 
 class BeginAction(Enum):
-    """How a run of a full restore begins. A new restore needs an empty cluster (CATALOG-1)."""
+    """How a run of a full restore begins."""
 
     START = auto()
     RESUME = auto()
     REPEAT = auto()
     """The same restore has finished before, so the accounts stay as they are."""
     REFUSE = auto()
+    """This would be a new restore, but the cluster is not empty."""
 
 
 class RepeatAction(Enum):
     """What a further run of a full restore does (TAKEOVER-2)."""
 
     RENEW = auto()
-    """Restore, and replace the snapshot."""
+    """Restore, and renew the snapshot."""
     RENEW_AND_WARN = auto()
     """The same, but warn that `--at` leaves out what is new at the target."""
     WARN = auto()
-    """Restore, but keep the earlier snapshot."""
+    """Restore, but keep the earlier snapshot, and warn that the cluster may differ from the target."""
     STOP = auto()
+    """Restore nothing."""
 
 
 def is_foreign(
@@ -105,45 +115,69 @@ def is_foreign(
     """
     if expected_id not in ("", target_id):
         return False  # the wrong disk is mounted, which the caller refuses with another error
-    return not has_written if writer is None else writer != cluster
+    if writer is None:
+        return not has_written
+    return writer != cluster
 
 
 def change_between(old: Snapshot, new: Snapshot) -> TargetChange:
     """Classify how the target has changed between two snapshots.
 
-    Files at the target are dated, so it holds past states, too. Both snapshots refer to the same `since_us`, the time up to
-    which the backup was complete when the first was taken. `base` is the digest of the state at that time, and `latest`
-    that of the newest state. `access` and `removals` are digests of the changes that are dated after that time."""
-    if new.access != old.access:
+    The target keeps a dated history, not only the newest state. Both snapshots divide that history at the same time,
+    `since_us`, up to which the backup was complete at the first snapshot. A normal write is dated after that time."""
+    has_access_changed = (
+        new.access != old.access
+    )  # a digest of the changes to accounts and settings after `since_us`
+    has_new_removals = (
+        new.removals != old.removals
+    )  # likewise, of deletions and of changes to ACLs, locks and tags
+    has_newest_state_changed = new.latest != old.latest
+    # Pruning deletes the history before `pruned_us`. If it has advanced beyond `since_us`, an object may have been deleted
+    # after the first snapshot, and every trace of that deletion pruned before the second.
+    may_have_pruned_evidence = new.pruned_us > old.since_us and new.pruned_us > old.pruned_us
+    # A writer with a wrong clock, say, has dated its changes before `since_us`. The first two digests miss such changes.
+    was_past_rewritten = _has_past_changed(old, new) and not is_damage_or_repair(old, new)
+
+    if has_access_changed:
         return TargetChange.ACCESS
-    if new.pruned_us > max(old.since_us, old.pruned_us):
-        return TargetChange.UNTRACEABLE  # pruning may have deleted the evidence of a removal
-    # If a writer has altered the state at `since_us`, then `access` and `removals` do not show all that it did.
-    was_past_rewritten = new.base != old.base and not is_damage_or_repair(old, new)
-    if was_past_rewritten and new.latest != old.latest:
+    if may_have_pruned_evidence:
         return TargetChange.UNTRACEABLE
-    if new.removals != old.removals:
+    # A rewritten past is harmless if the newest state is the same, because a takeover continues only from that state.
+    if was_past_rewritten and has_newest_state_changed:
+        return TargetChange.UNTRACEABLE
+    if has_new_removals:
         return TargetChange.REMOVED
-    return TargetChange.NONE if new.latest == old.latest else TargetChange.ADDED
+    return TargetChange.ADDED if has_newest_state_changed else TargetChange.NONE
+
+
+def _has_past_changed(old: Snapshot, new: Snapshot) -> bool:
+    return new.base != old.base  # the digest of the state at `since_us`
 
 
 def is_damage_or_repair(old: Snapshot, new: Snapshot) -> bool:
     """Whether the target has lost files or got them back, while its serial shows that no cluster wrote to it.
 
     Then no user has deleted or revoked anything."""
-    return new.base != old.base and new.serial == old.serial
+    return _has_past_changed(old, new) and new.serial == old.serial
 
 
 def invalidates_progress(state: RestoreState, renewed: Snapshot) -> bool:
-    """Whether a run that stores the snapshot `renewed` must go through all buckets again, even the completed ones."""
-    if state.is_behind or state.snapshot is None:
-        return True
+    """Return the new value of `is_behind`, for a run that is about to store the snapshot `renewed`.
+
+    True has two effects. No takeover is allowed until the run finishes. And a run that resumes an unfinished restore goes
+    through all buckets again, although it would normally skip those that are done."""
+    if state.is_behind:
+        return True  # an earlier run renewed the snapshot and was interrupted, so the cluster has yet to catch up
+    if state.snapshot is None:
+        return True  # nobody knows what the target held during the earlier runs
     if renewed == state.snapshot:
         return False
     if state.is_ended:
-        return True  # the restore must not count as finished with a snapshot that it has not seen
-    # Users may already work in the completed buckets, and restoring those again would undo their deletions. So an
-    # unfinished restore does that only if the old cluster has written.
+        # The run that finished had the old snapshot, so it must not permit a takeover with the new one (TAKEOVER-1). This
+        # costs nothing: after a finished restore, each run goes through all buckets anyway.
+        return True
+    # The first run was interrupted, and users may already work in the buckets that are done. Restoring those again would
+    # bring back what the users have deleted. That is worth it if the old cluster has written, but not for mere damage.
     return not is_damage_or_repair(state.snapshot, renewed)
 
 
@@ -163,7 +197,7 @@ def decide_takeover(state: RestoreState | None, change: TargetChange) -> Takeove
 
 def decide_begin(state: RestoreState | None, at_us: int, *, is_empty: bool) -> BeginAction:
     """`at_us` is the time that this run wants to restore, and `is_empty` says whether the cluster is empty."""
-    if state is None or state.at_us != at_us:
+    if state is None or state.at_us != at_us:  # a restore to another time is a new restore
         return BeginAction.START if is_empty else BeginAction.REFUSE
     if not state.is_ended:
         return BeginAction.RESUME
@@ -171,15 +205,24 @@ def decide_begin(state: RestoreState | None, at_us: int, *, is_empty: bool) -> B
 
 
 def decide_repeat(state: RestoreState, change: TargetChange) -> RepeatAction:
-    """Apply TAKEOVER-2."""
+    """Apply TAKEOVER-2. A run lists the whole target, so `change` is never one of the two serial cases."""
     if state.snapshot is None:
         return RepeatAction.WARN
-    # Later changes at the target cannot alter what a restore to a time before the snapshot brings back.
-    is_before_snapshot = 0 < state.at_us <= state.snapshot.since_us
+    has_at_option = state.at_us != 0
+    # Say the snapshot is from Monday, and `--at` asks for the Sunday before. Then the run brings Sunday's files, whatever
+    # has happened at the target since Monday.
+    restores_fixed_past = 0 < state.at_us <= state.snapshot.since_us
+
     if change is TargetChange.NONE:
         return RepeatAction.RENEW
-    if change is TargetChange.ADDED or (change is TargetChange.REMOVED and is_before_snapshot):
-        return RepeatAction.RENEW_AND_WARN if state.at_us else RepeatAction.RENEW
-    if change is TargetChange.REMOVED or is_before_snapshot:
-        return RepeatAction.WARN
-    return RepeatAction.STOP  # access may have been revoked, and this run would bring newer files
+    if change is TargetChange.ADDED:
+        return RepeatAction.RENEW_AND_WARN if has_at_option else RepeatAction.RENEW
+    if change is TargetChange.REMOVED:
+        if restores_fixed_past:
+            return (
+                RepeatAction.RENEW_AND_WARN
+            )  # the operator wants Sunday's files, even those that were deleted later
+        return RepeatAction.WARN  # the cluster should lose the deleted files, but a run removes nothing
+    # Access may have been revoked, while this cluster still grants it. So the snapshot is not renewed, which rules out a
+    # takeover. The run itself may go on only if it brings no newer files.
+    return RepeatAction.WARN if restores_fixed_past else RepeatAction.STOP

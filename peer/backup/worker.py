@@ -19,7 +19,7 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.backup.copier import PutOutcomeUnknown
+from peer.backup.file_writer import PutOutcomeUnknown
 from peer.backup.instance import BackupInstance, BucketNotCovered, cause_of
 from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.lane_limiter import LaneLimiter

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from peer.backup.copier import PutOutcomeUnknown, SyncResult
+from peer.backup.copier import SyncResult
+from peer.backup.file_writer import PutOutcomeUnknown
 from peer.backup.items import Item, Page
 from peer.backup.leader import backlog
 from peer.backup.leader.backlog import Backlog

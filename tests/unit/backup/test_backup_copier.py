@@ -12,7 +12,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from peer.backup.copier import PutOutcomeUnknown
+from peer.backup.file_writer import PutOutcomeUnknown
 from peer.backup.items import VersionChanged
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities

@@ -58,13 +58,13 @@ class World(CopierWorld):
             store=self.store, copier=self.copier, area=lambda _: self, held=False
         )
         self.target.require_writable = self.target.read_marks = _nothing
-        send = self.copier._send
+        send = self.copier._writer._upload
 
         def send_in_any_order(job: Any, folder: str, item: Item, floor_us: int) -> Any:
             self.rng.seed(f"{item.version} {self.now_us}")
             return send(job, folder, item, floor_us)
 
-        self.copier._send = send_in_any_order
+        self.copier._writer._upload = send_in_any_order
 
     def now(self) -> float:
         return 0.0

@@ -15,6 +15,7 @@ from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.continuity import Continuity
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.objects import BucketArea
+from peer.backup.sync_pass import SyncPass
 from peer.backup.target.folders import Folder, Horizon
 from peer.backup.target.inventory import INVENTORIES, Line
 from peer.backup.target.inventory_check import InventoryCheck, Loss
@@ -184,7 +185,8 @@ async def clocks_ahead(world: BackupWorld) -> None:
 
 async def _read_then_list(self: Any, job: Any, key: bytes, noted: Any) -> bool:
     page = await job.area.page(key, noted)
-    await self._write_missing(job, key, await self.lister.read(folder_of(job.area.name, key)), page, noted)
+    listing = await self.lister.read(folder_of(job.area.name, key))
+    await SyncPass(self._env, self._writer, job, listing).write_missing(key, page, noted)
     return True
 
 
