@@ -5,8 +5,8 @@ applied to a draft of that row. If the change concerns the **target**, the folde
 draft is committed only if the target passes a write test and this cluster may write there. A folder can be tested only on
 its own machine, so such a request is forwarded to a peer there.
 
-The target's **marks** are its control files. Among them, the `marker` has the backup's id, and `writer` names the one
-cluster that may write. The operator must `confirm` in three cases:
+The target's **marks** are its control files. One, `marks.marker`, has the backup's id. Another, `marks.writer`, names the
+one cluster that may write. The operator must `confirm` in three cases:
 
 - A **takeover**: this cluster was restored from another cluster's target, and wants to become its writer.
 - The cluster's **generation** has risen. That counter is raised by `atoll recover epoch`, which forces a cluster to go on
@@ -70,7 +70,7 @@ MAX_REMOVED_ROWS: Final = 200
 """How many rows of removed backups and of salts are kept."""
 DEFAULT_KEEP_S: Final = 30 * 86_400
 KEEP_FROM: Final = "keep_from_us"
-"""Key in `Backup.more`: when the backup's `keep_s` begins to apply."""
+"""Key in `Backup.more`: when `keep_s` begins to apply. A shortened retention applies only after the old one has passed."""
 TARGET_VERSIONS: Final = "target_versions"
 """Key in `Backup.more`: whether the target kept versions of its files when it was last tested."""
 WARNING: Final = "warning"
@@ -157,7 +157,7 @@ class BackupConfigurator:
         await self._require_buckets_exist(set(draft.buckets) - set(old.buckets if old else ()))
         if old is None:
             await self._require_can_add(draft)
-        elif old.buckets:  # the request may add buckets to those that the backup covers
+        elif old.buckets:  # it covers only these buckets, not all, so the request may add some
             await self._require_fully_restored(draft, exempt=old.buckets)
         if old is not None and not _concerns_target(request):
             await self._commit(row, draft._replace(more=without(draft.more, WARNING) or None))
@@ -422,7 +422,7 @@ class BackupConfigurator:
         self, store: Store, marks: Marks, draft: Backup, salt: bytes, epoch: Epoch, confirm: bool
     ) -> Backup:
         """Mark this cluster as the writer of an existing backup, unless the target is newer and that is not confirmed."""
-        # The backup is held while its generation differs from the cluster's, so only a confirmation may update it.
+        # A confirmation ends the hold by adopting the cluster's generation. Without one, the target's generation stays.
         generation_at_target = marks.writer.generation if marks.writer else 0
         draft = draft._replace(generation=epoch.generation if confirm else generation_at_target)
         lineage = Lineage(self._replica, draft, store)
@@ -496,7 +496,7 @@ class BackupConfigurator:
     # --- forwarding to a folder's machine
 
     def _own_machine(self) -> str:
-        """Return the name of this peer's machine. That is its zone, unless it has strayed to another machine."""
+        """Return the name of this peer's machine. That is its zone, unless its disk was moved to another machine."""
         me = self._replica.epoch.member(self._replica.me)
         if me is None:
             raise Unavailable("this peer has left the ring; ask another one")

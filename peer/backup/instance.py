@@ -10,8 +10,8 @@ It owns the connection to the target and the `Copier`, which writes the files of
 - It hides the buckets that the backup is not set to copy, or **cover**.
 - It slows transfers down to this peer's share of the backup's rate limit.
 
-Keys are read from an `Area`: a bucket, or one of two pseudo-buckets that form the catalog. These hold the accounts, and the
-settings of each bucket (BUCKETS). A backup is encrypted if it has a `recipient`, a public key; otherwise it is plain.
+Keys are read from an `Area`: a bucket, or one of two pseudo-buckets that form the catalog. One holds the accounts, and
+BUCKETS holds each bucket's settings. A backup is encrypted if it has a `recipient`, a public key; otherwise it is plain.
 """
 
 from __future__ import annotations
@@ -131,8 +131,8 @@ class BackupInstance:
         self._check_error: AtollError | None = None
         self._marker_and_writer: tuple[bytes, WriterMark | None] | None = None
         self._claimed_us = 0
-        """The newest claim that was read from the target, or the time at which an operator allowed this cluster to resume
-        a newer target, if that is later."""
+        """New files must be dated after this time. It is the newest claim that was read from the target, or, if later,
+        when an operator confirmed that this cluster may go on although it is older than the target."""
         self._clock_offset_s = math.inf
         """Wall clock minus monotonic clock when `_claimed_us` was read. Infinity forces a new read."""
 
@@ -147,7 +147,7 @@ class BackupInstance:
     def batched(self, lane: int) -> int:
         """Return how many keys may wait for a shared fsync, in addition to those that a peer is copying.
 
-        `lane` is a class of keys by size. Only a folder without a rate limit shares fsyncs; otherwise the result is 0."""
+        `lane` is a class of keys by size. The result is 0 unless the target is a local disk without a rate limit."""
         waiting_by_lane = self._options.batched
         is_fast_folder = self.backup.address.startswith("/") and not self.backup.bytes_per_s
         return waiting_by_lane[lane] if is_fast_folder and lane < len(waiting_by_lane) else 0
@@ -162,7 +162,7 @@ class BackupInstance:
         bucket_name = key.decode(errors="replace") if area == BUCKETS else area
         if not self.catalog.wants(bucket_name):
             raise BucketNotCovered
-        # What remains is that a plain backup does not cover encrypted buckets.
+        # The backup's settings include the bucket. But a plain backup must still skip it if it is encrypted.
         if self.backup.recipient:
             return
         if area == BUCKETS and has_items:
@@ -196,7 +196,7 @@ class BackupInstance:
             await self._refresh_claim()
         after_us = max(after_us, self._claimed_us)
         own_last_claim_us = self.lineage.recorded_us
-        cluster_may_be_older = self._claimed_us > own_last_claim_us
+        cluster_may_be_older = self._claimed_us > own_last_claim_us  # it has forgotten a claim
         if noted or cluster_may_be_older:
             # The key was just written, or this cluster has gone back to an earlier state. So a difference from the target
             # may be a real change and not a lost file, and must be dated after the claim (COPIER-7).

@@ -3,7 +3,7 @@
 An **area** is a set of keys with versions: either a bucket, or a part of the catalog (accounts, bucket settings). An
 **item** is one version of a key. The copier knows only these types, so it treats objects and accounts alike.
 
-Keys are stored in rows, and a write to a row is decided by consensus among the peers that store it. Each of those peers
+A key is stored in one or more database rows. The peers that store a row decide each write by consensus. Each of them
 **notes** the row and the write's ballot when it accepts the write. That is how the backup learns which keys to read.
 """
 
@@ -21,12 +21,12 @@ NOTHING_NOTED: Final[Mapping[bytes, bytes]] = MappingProxyType({})
 
 class Item(NamedTuple):
     version: str
-    """A unique id that sorts by age, and is never "null". It is empty in the catalog."""
+    """An id that sorts by age. Even a null version has one. Only the catalog's items have none, and use ""."""
     null: bool
     """Whether this is S3's null version, which a put replaces. A key of the catalog has only a null version."""
     modified_us: int
     changed_us: int
-    """When the version got this state, for example by new tags. It may be too late, but never too early."""
+    """When the version got this state, for example by new tags. Never too early, or a restore could show it too soon."""
     state: dict[str, Any]
     """The metadata as JSON. It omits how the cluster stores the version, so it is the same after a restore."""
     size: int | None = None
@@ -39,7 +39,7 @@ class Item(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Some versions of a key. Within a page they are sorted from old to new, but each further page has older versions.
+    """Some versions of a key, from old to new. The first page has the newest versions, so that they are copied first.
 
     The null version is on the first page, whatever its age."""
 

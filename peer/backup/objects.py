@@ -33,7 +33,7 @@ from peer.replication.replica import Replica
 PAGE: Final = 1000
 """The rows that one scan request returns."""
 MAX_VERSIONS: Final = 5000
-"""A `Page` has about this many versions at most. That is enough for the worker to classify the key as a large one."""
+"""A `Page` has about this many versions at most. A key with more is read in several pages."""
 MAX_READ_ATTEMPTS: Final = 3
 """How often a key's history is read if its head keeps changing."""
 BLOCK_BYTES: Final = 1024 * 1024
@@ -77,6 +77,7 @@ class BucketArea:
     async def _read_page(
         self, bucket: Bucket, key: bytes, noted: Mapping[bytes, bytes], start: bytes
     ) -> Page:
+        """Have the noted writes decided, read the current and the older versions, and date each by its ballot."""
         history = self._objects.history(bucket, key)
         decided_rows = {
             row: await self._read_decided(bucket, row, ballot)
@@ -93,7 +94,7 @@ class BucketArea:
         end = None
         if bucket.versioning != NEVER:
             # A put copies the current version into the history before it replaces the head. So reading the history
-            # after the head misses no version (VERSION-8). If the head has changed in between, read the history again.
+            # after the head misses no version (VERSION-8). If the head has changed meanwhile, retry, so that both match.
             for attempt in range(1, MAX_READ_ATTEMPTS + 1):
                 older, end = await self._scan_history(bucket, key, start)
                 if attempt == MAX_READ_ATTEMPTS:
@@ -116,7 +117,7 @@ class BucketArea:
                 if payload != head.encode():  # the row has changed since its ballot was read
                     ballot = NONE
                 version = Version(head, None)
-            changed_us = min(now_us, counter_of(ballot) or now_us)
+            changed_us = min(now_us, counter_of(ballot) or now_us)  # the ballot's time; 0 if it is NONE
             items.append(await self._make_item(bucket, key, version, changed_us))
         latest_ballot = max([head_ballot, *(ballot for ballot, _ in decided_rows.values())])
         return Page(items, end, min(now_us, counter_of(latest_ballot)))

@@ -18,7 +18,7 @@ class Options:
     absent_s: float = 15.0
     """How long the leader waits for a journal that it needs and cannot reach, before it starts a comparison."""
     marker_poll_s: float = 300.0
-    """How often an idle leader checks that the target still holds the backup."""
+    """How often an idle leader reads the target's marker file, which shows that the target still holds the backup."""
     guard_s: float = 5.0
     """Before it writes, a peer checks that no other cluster or backup has the target. The result is valid for this long."""
     retry_s: float = 1.0
@@ -36,7 +36,7 @@ class Options:
     backlog: int = 50_000
     """The most keys that the leader queues. Further changes are left to a comparison."""
     groups: int = 1 << 16
-    """The number of hash buckets used to compare the cluster with the target."""
+    """A comparison divides the keys into this many groups, and compares one checksum per group."""
     sample: int = 200
     sample_bytes: int = 1 << 30
     """A check reads back about `sample` keys, but starts no further key after this many bytes."""
@@ -47,9 +47,9 @@ class Options:
     those that are being copied: one number for each of the first two `lanes`."""
     cover_waits: int = 30
     cover_wait_s: float = 60.0
-    """A deletion may be half of a rename whose new name is not copied yet. So the backup keeps the deleted object until it
-    has once matched the cluster exactly. If a key changes constantly, that never happens. So the backup also stops waiting
-    once it has caught up with its queue `cover_waits` times, at least `cover_wait_s` apart (COVER-3)."""
+    """A deletion may be half of a rename whose new name is not copied yet. So a deletion is final ("covered") only
+    after a moment in which the whole backup matched the cluster. If a key changes constantly, no such moment comes. So the
+    wait also ends once the backup has caught up `cover_waits` times, at least `cover_wait_s` apart (COVER-3)."""
 
 
 DEFAULT = Options()

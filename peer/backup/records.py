@@ -34,11 +34,11 @@ from ring.levels import FIRST_LEVEL
 
 SPACE: Final = 20
 LEVEL: Final = FIRST_LEVEL
-"""These rows need no newer format level: a peer of an earlier version stores them, and never decodes them."""
+"""The oldest storage format suffices: a peer of an earlier version stores these rows, and never decodes them."""
 MAX_ROWS: Final = 1000
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 _SPACE_OFFSET: Final = 3
-"""A full row key has the id of the space at this offset, and the key from the table above at PREFIX_BYTES."""
+"""A full row key has the id of the space at this offset, and the key that the module's docstring lists at PREFIX_BYTES."""
 _SHARD_BYTES: Final = 1
 """Only the first byte of a key decides its shard, so all records of one kind are stored together."""
 
@@ -58,7 +58,7 @@ ACCOUNTS_DONE: Final = "accounts done"
 SNAPSHOT: Final = "snapshot"
 """Digests of the target's file names, which show later whether the target has changed since the restore."""
 BEHIND: Final = "behind"
-"""True while the cluster lags behind that snapshot: a run has found the target changed, and has not finished yet."""
+"""True from when a run stores a newer snapshot until it finishes. In between, the cluster may lack the newer files."""
 
 
 class Backup(NamedTuple):
@@ -81,13 +81,13 @@ class Backup(NamedTuple):
     bytes_per_s: int
     """The rate limit of the whole cluster; 0 for none."""
     created_us: int
-    """When the backup was added. A `Progress` row is valid only for this value. So it is also reset, to discard the
+    """When the backup was added. A `Progress` row is valid only for this value. So the value is reset, to discard the
     progress, when an operator lets a cluster that was started from old disks resume the backup (BACKUP-6)."""
     generation: int
     """The cluster's generation when the backup was created or last confirmed. A forced recovery, which may lose objects,
     raises the cluster's generation. The backup then records no deletions until an operator confirms (BACKUP-3)."""
     removed: bool = False
-    """The row of a removed backup stays, to keep `Secrets.salt`. The cluster cannot read it from an encrypted target."""
+    """The row stays in case the backup is added again: the cluster cannot read the salt from an encrypted target."""
     more: dict[str, Any] | None = None
 
 
@@ -144,7 +144,7 @@ class Progress(NamedTuple):
     left_out: tuple[str, ...] = ()
     """Phrases for the operator that name what the backup does not copy."""
     damaged: tuple[Any, ...] = ()
-    """(folder at the target, its damaged files), as found by checks since the last claim. A listing would not show these."""
+    """(folder at the target, its damaged files), as found by checks since the last claim. In a listing they look intact."""
     more: dict[str, Any] | None = None
 
     @property
@@ -199,6 +199,7 @@ class Restored(NamedTuple):
     sealed: bytes
     """The target's salt, encrypted. This cluster needs it to take the target over."""
     complete: bool = False
+    """Whether any run of the restore has finished."""
     used: bool = False
     """Whether the one takeover that a finished restore permits has been used."""
     more: dict[str, Any] | None = None

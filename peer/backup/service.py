@@ -57,8 +57,8 @@ WAKE_TIMEOUT_S: Final = 2.0
 DISK_TIMEOUT_S: Final = 10.0
 NEARLY_FULL: Final = FILLING - 0.05
 """A disk is normally measured only after it was used. From this fraction on, a little below the alert threshold FILLING, it
-is measured at every refresh, so that the alert ends when someone frees space. This must stay below the fraction at which
-the alert ends (`alerts.early_warnings.SLACK`)."""
+is measured at every refresh, so that the alert ends when someone frees space. The alert ends at FILLING minus
+`alerts.early_warnings.SLACK`, and this fraction must stay below that."""
 _NO_FAILURE: Final = Failure(cause="", message="", since_us=0)
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
@@ -150,7 +150,7 @@ class Backups:
         self._has_begun = False
         replica.acceptor.on_row = self._on_row
         replica.serve(messages.BackupPull, self._on_pull)
-        # Without `votes`, a message is accepted even if its sender has another version of the ring.
+        # With `votes=False`, a message is accepted even if its sender has another version of the ring.
         replica.serve(messages.BackupSync, self._on_sync, votes=False)
         replica.serve(messages.BackupWake, self._on_wake, votes=False)
 
@@ -379,7 +379,7 @@ class Backups:
     async def _refresh(self) -> None:
         try:
             async with self._refresh_lock:
-                # Only those who led before the read may see its result. A later leader would take it for a rival's.
+                # A leader that starts during the read must not get its result: it would take an old row for a rival's.
                 leaders = {name: local.leader for name, local in self._local.items() if local.leader}
                 backups = {backup.name: backup for backup in await self.table.all()}
                 progress = {name: await self.table.progress(name) for name in backups}

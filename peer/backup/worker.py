@@ -6,8 +6,8 @@ tickets whose outcome it still waits for. So a lost reply loses nothing, and an 
 Keys are copied in **lanes** by size, so that large keys do not hold up small ones. If a key turns out to be too large for
 its lane, the worker reports that, and the leader orders it again for the right lane.
 
-If the target is a folder, the files of many keys are **batched** to share one fsync. A key that only waits for that fsync
-does not count against the width of its lane (`LaneLimiter`).
+If the target is a local disk, the files of many keys are **batched** to share one fsync. A key that only waits for that
+fsync does not count against its lane's limit on concurrent keys (`LaneLimiter`).
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class OrderDone(Record, code=DONE):
     wrote: bool  # False if the target lacked nothing
     settled: bool  # False if the key kept changing, and must be ordered again
     listed: int | None = None  # how many files the key had at the target
-    witnesses: Sequence[str] | None = None  # names of files that the target must now have
+    witnesses: Sequence[str] | None = None  # files that the leader reads later, to detect a rollback
     changed_us: int | None = None  # when the key got the state that was copied
 
 
@@ -210,8 +210,8 @@ class BackupWorker(Worker):
     def _cancel_later(self, task: asyncio.Task[None]) -> None:
         """Cancel an abandoned order, but only after CANCEL_DELAY_S.
 
-        If this process was suspended for a while, the task may just have written an outdated state to the target. The
-        delay gives it time to notice and correct that (COPIER-3)."""
+        Say this process was suspended in the middle of a copy, and another peer has copied a newer state since. On waking,
+        the task writes its outdated state. The delay gives it time to notice and correct that (COPIER-3)."""
 
         def cancel() -> None:
             task.cancel()

@@ -10,7 +10,7 @@ people.
 
 Most keys hold one row. The exception is **given** access keys, whose ids a person has chosen. Each has two rows: its record
 in KEYS, and an entry in the index GIVEN_IDS. Such an id may be an e-mail address, and must not appear in a file name at the
-target. So one key holds all of a user's given access keys, and one key holds a whole shard of the index.
+target. So these rows are grouped: the records by user, and the index entries by shard. Each group is one key.
 """
 
 from __future__ import annotations
@@ -66,14 +66,14 @@ from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SHARES_LEVE
 ENCRYPTION: Final = b"3/encryption"
 """The key that holds the cluster's policy for encrypting new buckets."""
 NEEDED_LEVEL: Final = "level"
-"""An extra field in the state of a row that earlier versions of Atoll must not restore. They refuse an unknown field,
-whereas they would keep and ignore an unknown entry of `more`."""
+"""An extra field in the state of a row that earlier versions of Atoll must not restore. It works because they
+refuse a state with an unknown field. An unknown entry of `more` would not stop them."""
 DOWNLOAD_STEPS: Final = 20
 """A link's download count is rounded up to one of this many steps of its limit, so that few downloads cause a new copy."""
 MAX_CACHED_BUCKETS: Final = 10_000
 _GIVEN_SUFFIX: Final = b"-given"
 _SHARDING: Final = Space(SYSTEM, b"", SHARDS, 0)
-"""Used only to compute the shard of a given id."""
+"""Used only to compute which shard of GIVEN_IDS has an id."""
 
 FindBucket = Callable[[str], Awaitable[Bucket | None]]
 
@@ -83,16 +83,18 @@ class Kind(NamedTuple):
 
     prefix: bytes
     space: int
+    """The table's number."""
     record: type[Any]
     first: int | None = ID_BYTES
     """How many leading bytes of a column decide its shard; None for all."""
     level: int = ACCOUNTS_LEVEL
+    """The version of the cluster's storage format from which the table exists."""
 
     def table(self, replica: Replica) -> Table[Any]:
         return Table(replica, self.space, self.record, self.first, self.level)
 
     def key_of(self, column: bytes) -> bytes | None:
-        """Return the key that holds a row; None for sign-in codes that expire, which are not backed up."""
+        """Return the key that holds a row; None for the rows of PROOFS that are short-lived sign-in codes, not backed up."""
         if self is GIVEN_IDS:
             return self.prefix + b"%d" % _SHARDING.shard_of(column)
         if self is KEYS and column.startswith(GIVEN, ID_BYTES):
@@ -116,13 +118,13 @@ USERS: Final = Kind(b"1/user-", 3, User)
 TENANTS: Final = Kind(b"2/tenant-", 2, Tenant)
 KEYS: Final = Kind(b"3/key-", 5, AccessKey)
 PROOFS: Final = Kind(b"3/proof-", 13, Proof)  # second factors: authenticator apps and recovery codes
-TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, None)  # of webhooks
-GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, None, GIVEN_LEVEL)
+TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, first=None)  # of webhooks
+GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, first=None, level=GIVEN_LEVEL)
 POLICIES: Final = Kind(b"3/policy-", 21, records.Policy, level=IDENTITY_LEVEL)
 GROUPS: Final = Kind(b"3/group-", 22, records.Group, level=IDENTITY_LEVEL)
 # Single sign-on: the identity providers, and which user belongs to each of their subjects.
-PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, 0, IDENTITY_LEVEL)
-SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
+PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, first=0, level=IDENTITY_LEVEL)
+SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, first=None, level=IDENTITY_LEVEL)
 LINKS: Final = Kind(b"4/link-", 7, Link)
 KINDS: Final = (
     USERS,
@@ -261,7 +263,7 @@ class AccountsArea:
             sealed = fields.pop("sealed")
             fields["secret"] = sealed and self._sealer.open(sealed, kind.sealed_about(column))
         if isinstance(record, Proof) and record.marks:
-            # The `marks` are HMACs of recovery codes. Another cluster can verify the codes only with the HMACs' key.
+            # The `marks` are HMACs of recovery codes. Another cluster needs their key, the marking, to verify a code.
             fields[MARKING] = marking_of(record, self._sealer)
             fields["more"] = without(record.more, MARKING) or None
         if isinstance(record, User) and self._plain:

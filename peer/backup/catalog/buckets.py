@@ -3,8 +3,8 @@
 A key is a bucket's name. Its state is JSON with the bucket's record, its rights (policy, ACL and the like), and all other
 settings as they are stored. So a new setting is backed up without a change here.
 
-A restore leaves notes in the bucket's dictionary `more` and in its rights. These are left out of the state, so that a
-restored bucket has the same state as the original, and is not copied again.
+A restore leaves notes in the bucket's dictionary `more` and in its rights. Once it has finished, these are left out of
+the state, so that a restored bucket has the same state as the original, and is not copied again.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ LOCAL_FIELDS: Final = ("id", "name", "generation", "state", "deleting_us", "gate
 RESTORING: Final = "restoring"
 """Key in `Bucket.more`: a restore has created the bucket, and has not finished it."""
 RESTORED: Final = "restored"
-"""Key in `Bucket.more`: a restore of the whole backup has taken charge of the bucket. The value is 0 until the bucket is
-finished, and then the time up to which the backup was complete."""
+"""Key in `Bucket.more`: the progress of a restore of the whole backup. It is 0 while that restore fills the bucket.
+Afterwards it is the time up to which the backup was complete."""
 FORMER: Final = "former principals"
 """Key in the rights of a restored bucket. Policies name tenants by canonical ids, which differ between clusters, so a
 restore translates them. The value is the JSON of [translated principals, original cluster, original principals]."""
@@ -84,7 +84,7 @@ class BucketSettingsArea:
                 return []
             rights = await self._rights.of(bucket)
             if rights is None:
-                continue  # they were replaced after the bucket's record was read
+                continue  # the bucket's record points to rights that have been replaced since it was read
             state = self._build_state(bucket, rights, await self._read_settings(bucket, reader))
             return [catalog_item(state, reader.changed_us)]
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")

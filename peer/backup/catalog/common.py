@@ -96,7 +96,7 @@ def check_types(value: Any, expected: type[T]) -> T:
 
 @contextlib.contextmanager
 def reject_malformed(subject: str) -> Iterator[None]:
-    """Turn any error from parsing a state into Invalid. The original message is hidden, because it may quote a secret."""
+    """Turn any error from parsing a state into `invalid_argument`. Its message is hidden, as it may quote a secret."""
     try:
         yield
     except (
@@ -130,7 +130,7 @@ class RowReader:
         return self._latest_us or self.replica.env.wall_us()
 
     async def settle(self, noted: Mapping[bytes, bytes]) -> None:
-        """Force a decision on recent writes, so that none takes effect after our read and is missed by the backup.
+        """Force a decision on recent writes, so that none takes effect after the caller has read the rows, and is missed.
 
         `noted` maps row keys to the ballots of writes that some peer has accepted and reported to the backup."""
         for row, ballot in noted.items():

@@ -204,10 +204,10 @@ class _Draft:
     folder_fd: int = -1
     """The folder that it was renamed into. A descriptor of -1 is not open."""
     has_sibling: bool = False
-    """Whether another file of its batch takes care of syncing the folders above `folder_fd`."""
+    """Whether another file of its batch went into a sibling folder, and so syncs the folders above both."""
     error: Exception | None = None
     is_abandoned: bool = False
-    """Whether its writer has stopped waiting. If that was a cancellation, the batch skips the file's remaining steps."""
+    """Set when its writer stops waiting, even after success. The batch skips any steps of the file that remain."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when its batch has been committed, or has failed."""
 
@@ -225,7 +225,7 @@ class _Draft:
 
 # Two caches that the files of one batch share.
 _OpenFolders = dict[tuple[bytes, ...], int]
-"""By the path of its parent, the descriptor of a folder into which the batch has renamed a file."""
+"""Maps a folder's path to the descriptor of one of its subfolders, into which the batch has renamed a file."""
 _SyncedFolders = dict[tuple[object, ...], _Draft]
 """By a folder's inode and path, the draft that syncs it. The path alone is not enough, because a folder may be deleted and
 created again during the batch."""
@@ -511,7 +511,7 @@ class FolderStore:
             if sys.platform == "win32":
                 return stat.S_ISDIR(self._mode_by_path(parts))
             folder = self._open_below_root(cleanup, [])
-            try:  # A shortcut: for a key that is new, one call gives the answer.
+            try:  # A shortcut: if the folder does not exist, one call gives the answer.
                 os.lstat(b"/".join([b".", *parts]), dir_fd=folder)
             except OSError as error:
                 if error.errno == errno.ENOENT:
@@ -584,7 +584,7 @@ class FolderStore:
         """
         *parents, file_name = draft.parts
         above_folder = tuple(parents[:-1])
-        for attempts_left in reversed(range(20)):
+        for attempts_left in reversed(range(20)):  # each `except` below leads to a retry
             try:
                 if above_folder and (sibling := open_folders.get(above_folder)) is not None:
                     folder = _open_folder(sibling, b"../" + parents[-1], create=True)
@@ -617,7 +617,7 @@ class FolderStore:
         os.rename(INCOMING, PRUNED, src_dir_fd=control_folder, dst_dir_fd=control_folder)
 
     def _delete_leftovers(self, incoming: int) -> None:
-        """Delete the leftovers of crashes, at most once in LEFTOVER_S."""
+        """Delete the temporary files that crashes have left."""
         if time.monotonic() >= self._next_sweep_s:
             self._next_sweep_s = time.monotonic() + LEFTOVER_S
             with suppress(OSError), os.scandir(incoming) as entries:
@@ -734,7 +734,7 @@ class FolderStore:
             _change_folder(folder, b".")  # btrfs lists only the names that a folder had when it was opened
             if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in TEST_NAMES}:
                 raise self._unsuitable_error("changes the names of files")
-            # An existing backup skips this test, so that its settings can still be changed.
+            # Each change of settings runs these tests. An existing backup skips the next, so that it can still be changed.
             if not os.path.exists(os.path.join(self._root, CONTROL_FOLDER, b"backup.json")):
                 self._try_windows_name(folder)
 

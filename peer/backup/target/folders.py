@@ -36,8 +36,8 @@ from peer.backup.target.store import Entry, Store
 from peer.base.times import DAY_US
 
 MIN_ORPHAN_AGE_US = 7 * DAY_US
-"""A content without a record is deleted only if the target dates it this long before the horizon. It may be younger than
-it looks, because S3 dates a multipart upload by its start."""
+"""A content without a record is kept this much longer than the retention period. It may be from a long upload whose
+record is still to come, and S3 lists a multipart upload with the time at which it began."""
 
 
 class Horizon(NamedTuple):
@@ -169,8 +169,8 @@ class Folder:
     def orphans(self, horizon: Horizon) -> list[str]:
         """Return the names of the unreferenced contents that pruning may delete.
 
-        If the target has lost a record, its content can still be recovered by hand. So an unreferenced content is kept
-        for as long as any file that may have ended its version is retained.
+        If the target has lost a record, its content can still be recovered by hand. So such a content is kept until
+        its version must have been deleted or replaced before the horizon.
         """
         unreferenced = self.unreferenced()
         if not unreferenced:
@@ -180,7 +180,7 @@ class Folder:
         files = self._slot_files()
 
         def may_be_replaced_recently(content: Content) -> bool:
-            """Whether the first record after the content is newer than the horizon. Several may tie for first."""
+            """The first record after the content may have replaced its version. Several may tie for first."""
             later = [file for file in files if file.time_us > content.modified_us]
             first_us = min((file.time_us for file in later), default=None)
             return any(self._is_recent(file, horizon) for file in later if file.time_us == first_us)
@@ -207,7 +207,7 @@ class Folder:
             if isinstance(file, Removal):
                 count = index + 1  # an empty slot means the same as a removal, so the removal is deleted, too
             elif self.is_intact(file):
-                count = index
+                count = index  # the record itself stays
         return files[:count]
 
 

@@ -52,7 +52,7 @@ class Loss(NamedTuple):
     vacant: bool
     """Whether the remaining files leave the slot without any version in that span."""
     repeated: bool
-    """Whether the span ends because the same state was copied again, so that the version itself is not lost."""
+    """Whether the same state was copied again at the end of the span. Then only restores to a time within it suffer."""
 
 
 class ListedFolder(NamedTuple):
@@ -126,7 +126,7 @@ class InventoryCheck:
         self.number = 0
         """The highest number of any inventory at the target."""
         self.since_us = 0
-        """Since this time, each inventory was checked against the one before. Earlier losses cannot be detected."""
+        """From this time on, the chain of inventories is unbroken. Earlier losses cannot be detected."""
         self.pruned_us = 0
         self._line_count = 0
         self._cached_lines: list[Line] = []
@@ -282,8 +282,8 @@ class InventoryCheck:
         if 0 < until_us <= self.pruned_us:
             return None  # the span has ended by the pruned time (INVENTORY-1)
 
-        # Pruning may also delete a file whose span seems to last: a removal, which is deleted as soon as it is old, and
-        # any file of a stale inventory, whose span may have ended unseen (INVENTORY-2).
+        # Pruning can explain two more cases. It deletes an old removal even if nothing follows, as an empty slot means the
+        # same. And if the inventory is stale, the file may have been superseded without its knowledge (INVENTORY-2).
         previous_entry = folder.entries[previous] if previous else None
         if (line.state == REMOVED or self.is_stale) and self._may_be_pruned(line, previous_entry):
             return None
@@ -297,8 +297,8 @@ class InventoryCheck:
         assert self.inventory is not None
         if line.lost:  # an earlier check has already found it lost
             return False
-        # Pruning deletes a slot's oldest files first, so it would have deleted `previous`, too. That does not hold if
-        # `previous` was stored after the inventory was made, and so perhaps after the pruning.
+        # Pruning deletes a slot's oldest files first, so it would have deleted `previous`, too. That proves a loss if
+        # `previous` was there before the inventory was made. Otherwise it may have arrived late, after the pruning.
         if previous is not None and previous.modified_us < self.inventory.time_us:
             return False
         return line.time_us <= self.pruned_us

@@ -1,4 +1,4 @@
-"""Reads and writes the marks of a backup: the control files in `.atoll/` at its target, the folder or bucket that holds it.
+"""Reads and writes a backup's control files, its **marks**. They are in `.atoll/` at the backup's storage, the target.
 
 backup.json  the marker, which identifies the backup and its encryption key
 writers/     which cluster may write the backup
@@ -234,7 +234,7 @@ class Marks(NamedTuple):
     def keep_in_force(self, now_us: int) -> tuple[int, int]:
         """Return the keep period in seconds that applies at `now_us`, and when the newest mark will replace it.
 
-        The two differ after the period was shortened: the old period stays in force for its own length, so that nothing
+        A mark that shortens the period does not apply at once. The old period stays for its own length, so that nothing
         is deleted earlier than was promised (BACKUP-2). The time is 0 if the newest mark already applies.
         """
         newest_s = self.keeps[-1].keep_s if self.keeps else 0
@@ -277,12 +277,8 @@ class Marks(NamedTuple):
             keep_us += await _suspect_time_us(store, target_now_us, keep_us, ran_us)
         if not self.keeps:  # the keep marks are lost, so no file counts as old
             return Pruning(store, Horizon(named_us=-1, listed_us=-1), self.pruned_us)
-        # A file has two times, and must be old by both.
-        horizon = Horizon(
-            named_us=min(wall_us, target_now_us)
-            - keep_us,  # for the time in its name, which the cluster chose
-            listed_us=target_now_us - keep_us,  # for the time in listings, at which the target stored it
-        )
+        # A file must be old by two times: the one that the cluster put in its name, and the one that the target lists.
+        horizon = Horizon(named_us=min(wall_us, target_now_us) - keep_us, listed_us=target_now_us - keep_us)
         return Pruning(store, horizon, self.pruned_us)
 
 

@@ -42,7 +42,9 @@ def open_store(
 
 
 def open_to_read(address: Address, credentials: Credentials | None, at_us: int | None = None) -> Store:
-    """Create the store for a restore or a check. With `at_us`, by the target's clock, it shows an S3 target's past."""
+    """Create the store for a restore or a check. With `at_us`, it shows an S3 target as it was then, by its own clock.
+
+    Some S3 services hide certain file names, so the writer may have escaped them. `EscapingStore` undoes that."""
     from peer.backup.target.escaping import EscapingStore
 
     if at_us is None:

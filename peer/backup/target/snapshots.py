@@ -5,10 +5,11 @@ may still be running and writing there, so a second snapshot is compared with th
 
 - The restored cluster may continue the backup only if nothing has changed.
 - If objects were only added, running the restore again catches up. But a second run removes nothing and leaves accounts
-  and bucket settings alone, so such changes have digests of their own.
+  and bucket settings alone. So deletions have a digest of their own, and so do changes to accounts and settings.
 
 The digests cover **records**, the files that hold the metadata of one version of an object, an account or a bucket's
-settings. A record is in force until a later record replaces it, or a **removal** file says that the version was deleted.
+settings. A record's name includes a hash of that metadata, so no file is read. A record is in force until a later record
+replaces it, or a **removal** file says that the version was deleted.
 
 A **claim** is the writing cluster's statement that the backup is complete up to some time. With each claim, the cluster
 adds a numbered file, a **serial**. That is cheap to read, but cannot replace a snapshot: an idle cluster adds one daily,
