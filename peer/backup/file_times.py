@@ -58,9 +58,8 @@ class FileDater:
 
         Say a user is shown a claim for 12:05. The cluster restarts at 12:06, before it has stored that claim, and then
         knows only the one for 12:00. An erased claim is older than the restart, so 12:06 is a safe date."""
-        started_us = min(
-            self._since_us, self._env.wall_us()
-        )  # the clock may have been set back since the start
+        # The clock may have been set back since the start.
+        started_us = min(self._since_us, self._env.wall_us())
         return max(claim_us + 1, started_us)
 
     async def _limit_to_present(self, time_us: int, claim_us: int) -> int:

@@ -148,9 +148,8 @@ class FileWriter:
 
     def _new_content(self, folder: str, item: Item, min_time_us: int) -> Content:
         nonce = f"{self._env.rng.getrandbits(64):016x}"
-        time_us = min(
-            max(item.modified_us, min_time_us), LAST_US
-        )  # a name cannot express a time after LAST_US
+        # A name cannot express a time after LAST_US.
+        time_us = min(max(item.modified_us, min_time_us), LAST_US)
         return Content(folder, time_us, nonce, self._cipher.suffix)
 
     async def _reuse_renamed(

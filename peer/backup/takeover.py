@@ -125,12 +125,9 @@ def change_between(old: Snapshot, new: Snapshot) -> TargetChange:
 
     The target keeps a dated history, not only the newest state. Both snapshots divide that history at the same time,
     `since_us`, up to which the backup was complete at the first snapshot. A normal write is dated after that time."""
-    has_access_changed = (
-        new.access != old.access
-    )  # a digest of the changes to accounts and settings after `since_us`
-    has_new_removals = (
-        new.removals != old.removals
-    )  # likewise, of deletions and of changes to ACLs, locks and tags
+    # Two digests cover the changes after `since_us`: one for accounts and settings, one for deletions, ACLs, locks and tags.
+    has_access_changed = new.access != old.access
+    has_new_removals = new.removals != old.removals
     has_newest_state_changed = new.latest != old.latest
     # Pruning deletes the history before `pruned_us`. If it has advanced beyond `since_us`, an object may have been deleted
     # after the first snapshot, and every trace of that deletion pruned before the second.
@@ -219,9 +216,8 @@ def decide_repeat(state: RestoreState, change: TargetChange) -> RepeatAction:
         return RepeatAction.RENEW_AND_WARN if has_at_option else RepeatAction.RENEW
     if change is TargetChange.REMOVED:
         if restores_fixed_past:
-            return (
-                RepeatAction.RENEW_AND_WARN
-            )  # the operator wants Sunday's files, even those that were deleted later
+            # The operator wants Sunday's files, even those that were deleted later.
+            return RepeatAction.RENEW_AND_WARN
         return RepeatAction.WARN  # the cluster should lose the deleted files, but a run removes nothing
     # Access may have been revoked, while this cluster still grants it. So the snapshot is not renewed, which rules out a
     # takeover. The run itself may go on only if it brings no newer files.

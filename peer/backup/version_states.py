@@ -119,9 +119,8 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
     )
     if _etag_depends_on_chunks(head.size, head.etag):
         state.chunk_bytes = chunk_bytes
-    if (
-        not head.more
-    ):  # the usual case; the fields so far contain no tuples, so the quick conversion is enough
+    if not head.more:
+        # The fields so far contain no tuples, so the quick conversion is enough.
         return _without_defaults(msgspec.to_builtins(state))
     _copy_optional_fields(head, parts, state)
     # Encoding and decoding turns tuples into lists, so the result equals a state that was read from a backup.
