@@ -166,7 +166,7 @@ def test_files_whose_claim_is_overdue_get_a_serial() -> None:
     async def schedule(world: BackupWorld) -> None:
         await asyncio.sleep(10)
         before = await read_serials(world.target, world.cluster.epoch.cluster_id)
-        with patch("peer.backup.leader.driver.Leader._claim_copied", AsyncMock()):
+        with patch("peer.backup.leader.claim_task.ClaimTask._claim_finished_rounds", AsyncMock()):
             await put(world, 0)
             await asyncio.sleep(100)
             assert await read_serials(world.target, world.cluster.epoch.cluster_id) > before

@@ -66,11 +66,11 @@ def test_a_claim_that_is_withdrawn_while_it_waits_for_the_register_is_not_stored
         async def withdraw_in_between() -> None:
             async with lead.register.lock:
                 round = events.Round(
-                    lead.round_number, lead.claims.complete_us, lead.claims.journals.progress_fields()
+                    lead.claims.round, lead.claims.complete_us, lead.claims.journals.progress_fields()
                 )
                 lead.claims.phase = ClaimPhase.STORING
                 lead.claims.on(events.FileLost())
-            await lead._store_claim(round)
+            await lead._claim_task.store_claim(round)
 
         with patch.object(lead.register, "_host", host._replace(change_progress=change)):
             await world.leader().request(withdraw_in_between)
@@ -82,11 +82,11 @@ def test_a_claim_that_is_withdrawn_while_it_waits_for_the_register_is_not_stored
 def test_after_a_withdrawal_only_what_the_target_says_is_covered() -> None:
     async def schedule(world: BackupWorld) -> None:
         lead = leader(world)
-        assert (await world.leader().request(lead.cover)).covered_us
+        assert (await world.leader().request(lead._claim_task.load_cover)).covered_us
         for name in [name for name in world.target.files if name.startswith(CLAIMS)]:
             del world.target.files[name]
         await world.leader().request(lambda: lead._dispatch(events.TargetRolledBack()))
-        assert await world.leader().request(lead.cover) == Cover()
+        assert await world.leader().request(lead._claim_task.load_cover) == Cover()
 
     run(schedule, damages=True)
 

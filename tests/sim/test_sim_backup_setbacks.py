@@ -175,7 +175,7 @@ def test_lost_answers_to_claims_and_their_thinning_are_not_taken_for_a_loss() ->
             leader(world).want_claim()
             await asyncio.sleep(8)
             assert len(claims(world) - before) > 1
-            await thin_claims(world.target, spared=leader(world).witnesses)
+            await thin_claims(world.target, spared=leader(world)._claim_task.witnesses)
         await waited_for(world)
         assert world.counts["comparisons: gap"] == gaps and not report(world)["problem"]
 
@@ -221,7 +221,7 @@ def test_a_backup_that_cannot_write_is_failing_until_it_has_written() -> None:
             await put(world, 0)
             await asyncio.sleep(20)
             said = "forbidden", report(world)["failing_since_us"]
-            leader(world).backlog.add(Order(BUCKETS[1], b"none"), None, leader(world).round_number)
+            leader(world).backlog.add(Order(BUCKETS[1], b"none"), None, leader(world).claims.round)
             leader(world).backlog.retry_now()
             await stays_failing(5)
             (first := world.leader()).crash()
@@ -397,9 +397,9 @@ def test_a_withdrawal_is_stored_after_a_claim_whose_store_got_no_answer() -> Non
             return stands
 
         with patch.object(leader(world).register, "_host", host._replace(change_progress=unanswered)):
-            await world.leader().request(leader(world).withdraw)
+            await world.leader().request(leader(world)._comparison_tasks.withdraw)
             await world.nemesis.until(lambda: bool(lost), 30.0)
-            await world.leader().request(leader(world).withdraw)
+            await world.leader().request(leader(world)._comparison_tasks.withdraw)
             stored = await world.leader().request(lambda: host.change_progress(lambda now: now))
         assert lost and not stored.complete_us and not stored.cursors
 

@@ -7,6 +7,7 @@ These modules make the decisions:
 
 claims              the state machine that decides when a claim is true
 events              the inputs and outputs of that state machine
+gaps                decides when a comparison must find changes that were missed
 continuity          decides whether the journals have missed a change
 coverage            decides which deletions cannot be halves of unfinished renames
 claim_schedule      decides how often a claim is written
@@ -14,7 +15,10 @@ rollback_witnesses  chooses the files whose absence reveals that the target was 
 
 These modules carry them out:
 
-driver              runs the state machine and all tasks of the leader
+driver              connects the state machine with the tasks of the leader, and runs the rounds
+claim_task          claims finished rounds, and saves the claims
+comparison_tasks    starts and retries comparisons
+retries             repeats the leader's failed work
 rounds              reads the journals
 changes             turns journal entries into the keys to copy
 backlog             queues those keys, and distributes them among the peers

@@ -1,23 +1,26 @@
-"""Decides up to when the deletions in a backup are safe to act on (BACKUP-7). Does no I/O.
+"""Decides which deletions in a backup are safe to act on, because they cannot be half of a rename (BACKUP-7). Does no I/O.
 
-A backup that is "complete up to T" has each key as it was at T or later. That is not a snapshot: a rename is a deletion plus
-an addition, and a file that is renamed twice during the copy can be absent under all three names. So restores and pruning
-ignore deletions after the **covered** time. This module computes it from the leader's **rounds**. In each, the leader notes
-the time, reads the peers' journals of changes, and queues the changed keys. A round is finished when they are copied.
+The backup's leader works in **rounds**. In each, it notes the time, reads the peers' journals of changes, and queues the
+changed keys. Each key is then copied as it is at the moment of its copy. A round is **finished** when its keys and those
+of all earlier rounds are copied.
 
-COVER-1  A round is **exact** for a bucket if the backup got each key as it was at the round's time, so that it holds a true
-    snapshot. It is inexact if a key was still queued at that time, and changed again before it was copied.
-COVER-2  A round that is exact for all buckets covers the deletions before it: a file that was only renamed is in the backup
-    under the name that it had then. A change that a later round reads is not covered, even if a slow clock dated it earlier.
-COVER-3  A key that changes constantly makes all rounds inexact, which would stop pruning. So a deletion is also taken as
-    covered after enough **catch-ups**. A catch-up is the finish of an inexact round that began well after the previous one.
+A rename is a deletion plus an addition, so a finished round can lack a file:
 
-The result is a `Cover`, which is written to the backup. Restores offer its exact times to users who need a snapshot:
+1. The file `a` is renamed to `b`. A round queues both keys.
+2. Before they are copied, `b` is renamed to `c`. Only a later round will queue `c`.
+3. The copies find `a` and `b` deleted. The round is finished, and the backup has the file under none of its names.
 
-    covered_us  the covered time. If it is later than `exact_us`, it rests on COVER-3, and a restore warns of that.
-    exact_us    the time of the last round that was exact for all buckets
-    busy        the buckets for which the latest round was inexact, each with the time of its own last exact round
-    others_us   the time of the last exact round for all other buckets
+So restores and pruning ignore all deletions after the **covered** time, and in this example keep `a`. This module computes
+the covered time.
+
+COVER-1  A round is **exact** for a bucket if the backup got each key as it was at the round's time: a true snapshot. It is
+    **inexact** if a queued key changed again between that time and its copy, as `b` did.
+COVER-2  When a round that is exact for all buckets finishes, its time becomes the covered time. A file that was only
+    renamed is then in the backup, under the name that it had at that time. The exception is a **backdated** change: one
+    that a later round has read, but that a slow clock has dated before this round. The covered time stays before it.
+COVER-3  A key that changes constantly makes all rounds inexact, which would stop pruning for ever. So the leader also
+    counts **catch-ups**: moments at which an inexact round finishes. Once 30 more have followed (by default), the time of a
+    catch-up becomes the covered time. This is a bet: a file is still missing only if it was renamed again before each copy.
 """
 
 from __future__ import annotations
@@ -35,10 +38,10 @@ from peer.base.times import SECOND_US
 from peer.jobs.clocks import AGREE_S
 
 ALL_BUCKETS: Final = ""
-"""In place of a bucket's name. The leader uses it while the journals have missed changes, so that any key may be behind."""
+"""Stands in place of a bucket's name if a round is inexact for unknown buckets, or for too many to list."""
 MAX_WAIT_FOR_EXACT_S: Final = 15.0
 MAX_SKEW_US: Final = 2 * AGREE_S * SECOND_US
-"""How far the clocks of two peers can differ."""
+"""How far the clocks of two peers can differ, if one is AGREE_S fast and the other is AGREE_S slow."""
 
 
 @dataclass(slots=True)
@@ -46,62 +49,84 @@ class _RoundState:
     time_us: int
     inexact_buckets: set[str] = field(default_factory=set)
     backdated_us: int | None = None
-    """The time of the earliest change that was read after this round, but is dated before it."""
+    """The time of the earliest backdated change (COVER-2)."""
 
 
 class Coverage:
     def __init__(self, options: Options) -> None:
         self.cover = Cover()
-        self._catch_up_interval_us = round(options.cover_wait_s * SECOND_US)
+        """The result, which the leader writes to the backup. Users who need a snapshot restore to one of its exact times.
+
+        covered_us  the covered time. If it is later than `exact_us`, it rests on the bet, and a restore warns of that.
+        exact_us    the time of the last round that was exact for all buckets
+        busy        the buckets for which the latest round was inexact, each with the time of its own last exact round
+        others_us   the time of the last exact round for all other buckets
+        """
         self._rounds: dict[int, _RoundState] = {}
-        self._catch_ups_us: deque[int] = deque(maxlen=options.cover_waits)
-        """The times of the latest catch-ups since the last exact round. Its capacity is the number that COVER-3 needs."""
+        self._catch_ups_needed = options.cover_waits
+        self._catch_up_interval_us = round(options.cover_wait_s * SECOND_US)
+        self._catch_ups_us: deque[int] = deque(maxlen=self._catch_ups_needed)
+        """The times of the latest catch-ups since the last exact round."""
         self._wait_deadline_s = math.inf
 
+    # --- what happens before a round finishes
+
     def begin_round(self, number: int, time_us: int, still_needed: Sequence[Round]) -> None:
+        """Begin to track a new round, and forget all earlier ones except those in `still_needed`."""
         self._rounds = {round.number: self._rounds[round.number] for round in still_needed}
         self._rounds[number] = _RoundState(time_us)
 
     def record_change(self, read_in_round: int, changed_us: int) -> None:
-        """Note a change from a journal in the earlier rounds that did not see it although it predates them (COVER-2).
-
-        An entry that predates a round by more than any clock error is no new change, but the repair of an old replica."""
+        """Take a change that was just read from a journal. Mark the earlier rounds for which it is backdated (COVER-2)."""
         for number, round in self._rounds.items():
-            if number < read_in_round and 0 <= round.time_us - changed_us < MAX_SKEW_US:
+            # Journals also list old values that a peer has received in a repair. Those are no new changes, and are
+            # recognized by being older than a slow clock can explain.
+            is_dated_just_before = 0 <= round.time_us - changed_us < MAX_SKEW_US
+            if number < read_in_round and is_dated_just_before:
                 round.backdated_us = min(changed_us, round.backdated_us or changed_us)
 
     def record_copy(self, bucket: str, first_round: int, first_change_us: int, copied_change_us: int) -> None:
-        """Mark the rounds that the copy of a key has made inexact (COVER-1).
+        """Take the copy of one key, and mark the rounds that it has made inexact (COVER-1).
 
-        The key was queued in `first_round`, for a change at `first_change_us` (0 if unknown). What was copied is its state
-        after a change at `copied_change_us`. If that is a later change, the backup never got the state in between."""
+        Say that the key changed at 10:00 (`first_change_us`, or 0 if unknown), and was queued in `first_round`. It changed
+        again at 10:05 (`copied_change_us`), and was copied only then. The rounds between 10:00 and 10:05 are inexact,
+        because the backup never got the key as it was at their times."""
         for number, round in self._rounds.items():
             was_queued = number >= first_round and first_change_us <= round.time_us
-            if was_queued and round.time_us < copied_change_us:
+            changed_again_after_round = round.time_us < copied_change_us
+            if was_queued and changed_again_after_round:
                 round.inexact_buckets.add(bucket)
                 if len(round.inexact_buckets) > MAX_BUSY_BUCKETS:
                     round.inexact_buckets = {ALL_BUCKETS}
 
-    def should_wait_for_later_round(self, latest: Round, now_s: float) -> bool:
-        """Whether a user who waits for the backup should wait on, because `latest` does not cover all its deletions.
+    def record_missed_changes(self, first_round: int, now_us: int) -> None:
+        """Mark all rounds from `first_round` until now as inexact, because unknown keys were waiting for their copies."""
+        self.record_copy(ALL_BUCKETS, first_round, first_change_us=0, copied_change_us=now_us)
 
-        The first True starts a timer of MAX_WAIT_FOR_EXACT_S. After that the answer is False, which resets the timer."""
+    # --- finished rounds
+
+    def should_wait_for_later_round(self, latest: Round, now_s: float) -> bool:
+        """Whether to hold back the finished round `latest` from a user who is waiting for the backup to be complete.
+
+        The user is better served by a round that covers all its deletions. But such a round may never come, so the wait
+        ends after MAX_WAIT_FOR_EXACT_S. An answer of True starts or continues the wait, and False ends it."""
         round = self._rounds[latest.number]
-        if (round.inexact_buckets or round.backdated_us) and now_s < self._wait_deadline_s:
-            self._wait_deadline_s = min(self._wait_deadline_s, now_s + MAX_WAIT_FOR_EXACT_S)
-            return True
-        self._wait_deadline_s = math.inf
-        return False
+        covers_all_deletions = not round.inexact_buckets and not round.backdated_us
+        if covers_all_deletions or now_s >= self._wait_deadline_s:
+            self._wait_deadline_s = math.inf
+            return False
+        self._wait_deadline_s = min(self._wait_deadline_s, now_s + MAX_WAIT_FOR_EXACT_S)
+        return True
 
     def advance(self, finished: Sequence[Round], now_us: int) -> None:
         """Update `cover` with the rounds that have finished."""
-        for number, time_us, _ in finished:
-            round = self._rounds[number]
-            if round.inexact_buckets:
-                self._advance_other_buckets(round.inexact_buckets, time_us)
-                self._count_catch_up(time_us, now_us)
+        for round in finished:
+            state = self._rounds[round.number]
+            if state.inexact_buckets:
+                self._advance_other_buckets(state.inexact_buckets, round.time_us)
+                self._count_catch_up(round.time_us, now_us)
             else:
-                self._advance_all_buckets(time_us, round.backdated_us)
+                self._advance_all_buckets(round.time_us, state.backdated_us)
 
     def _advance_all_buckets(self, round_us: int, backdated_us: int | None) -> None:
         """Apply COVER-2 to an exact round."""
@@ -118,11 +143,13 @@ class Coverage:
             self.cover = self.cover._replace(others_us=round_us, busy=busy)
 
     def _count_catch_up(self, round_us: int, now_us: int) -> None:
-        """Apply COVER-3 to an inexact round."""
+        """Apply COVER-3 to an inexact round that began at `round_us`, and is finished at `now_us`."""
         catch_ups_us = self._catch_ups_us
+        # A catch-up counts only if its round began some time (by default a minute) after the previous catch-up. Otherwise
+        # a short burst of renames could span all of them.
         if catch_ups_us and round_us < catch_ups_us[-1] + self._catch_up_interval_us:
-            return  # it began too soon after the previous catch-up
-        if len(catch_ups_us) == catch_ups_us.maxlen:  # enough catch-ups have followed the oldest one
-            # A restore reads an exact time of 0 as unknown, and would not warn. So 1 stands for "never".
+            return
+        if len(catch_ups_us) == self._catch_ups_needed:  # with this one, enough have followed the oldest
+            # A restore reads an exact time of 0 as unknown, and would not warn of the bet. So 1 stands for "never".
             self.cover = self.cover._replace(covered_us=catch_ups_us[0], exact_us=self.cover.exact_us or 1)
-        catch_ups_us.append(now_us)
+        catch_ups_us.append(now_us)  # a full deque drops the oldest

@@ -193,7 +193,7 @@ def test_peers_that_restart_one_at_a_time_cost_no_comparison(restarts: list[str]
     for peer in restarts:
         for step in (("put", PEERS), ("restart", peer), ("round",), ("wait",), ("round",)):
             world.act(*step)
-    assert world.claims.gap is None and not any(fills for *_, fills in world.jobs)
+    assert world.claims.gaps.gap is None and not any(fills for *_, fills in world.jobs)
 
 
 def test_a_key_that_never_arrives_holds_the_claim_in_bounded_memory() -> None:
@@ -266,4 +266,4 @@ def test_rounds_without_a_majority_neither_count_nor_cost_a_comparison() -> None
         world.act("round", PEERS[:1])
         world.act("claim")
         world.now += round(DEFAULT.absent_s)
-    assert world.claims.complete_us == before and world.claims.gap is None
+    assert world.claims.complete_us == before and world.claims.gaps.gap is None

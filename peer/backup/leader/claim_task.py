@@ -1,0 +1,189 @@
+"""The task of a backup's leader that saves **claims**, the statements that the backup is complete up to a time.
+
+The leader works in rounds. Each queues the keys that have changed up to the round's time. A round is **finished** when its
+keys and those of all earlier rounds are copied to the **target**, where the backup is kept. Its time can then be claimed.
+
+`step` reports the finished rounds to the state machine `ClaimTracker`. The leader then calls back what that decides on:
+
+write_claim       puts the claim into a file at the target, for restores
+store_claim       puts it into the cluster's `Progress` record, for the next leader
+store_withdrawal  erases it from that record, because the target has disappeared or lost files
+
+A claim's file also has a **cover**, whose main field is the covered time. Restores ignore deletions after that time, which
+can be earlier than the claim. Say that `a` is renamed to `b` before a round, and `b` to `c` just after it. The round's
+copies find `a` and `b` deleted, and `c` is not queued yet. The claim is true, but a restore must keep `a` to have the file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from peer.backup.instance import BackupInstance
+from peer.backup.leader import events
+from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.changes import ChangeResolver
+from peer.backup.leader.claims import ClaimPhase, ClaimTracker
+from peer.backup.leader.coverage import Coverage
+from peer.backup.leader.failures import FailureTracker
+from peer.backup.leader.interruptions import InterruptionRecorder
+from peer.backup.leader.register import ProgressRegister
+from peer.backup.leader.rounds import LeaderHost
+from peer.backup.leader.target_monitor import TargetMonitor
+from peer.backup.target import marks
+from peer.errors import AtollError
+
+CLAIM_CLEANUP_INTERVAL_S: Final = 3600.0
+
+
+@dataclass(kw_only=True, eq=False)
+class ClaimTask:
+    host: LeaderHost
+    target: BackupInstance
+    claims: ClaimTracker
+    dispatch: Callable[[events.Event], Awaitable[None]]
+    """Passes an event to `claims`, and performs the resulting actions."""
+    register: ProgressRegister
+    """Holds the `Progress` record."""
+    backlog: Backlog
+    """The queue of keys to copy. Its `first_open_round()` is the first unfinished round, or None."""
+    changes: ChangeResolver
+    """Its `left_out` describes what the backup does not copy. That is saved with each claim."""
+    coverage: Coverage
+    """Computes the cover."""
+    failures: FailureTracker
+    """Its `persistent` is a failure to write to the target, which stays until a write succeeds."""
+    monitor: TargetMonitor
+    """Checks that the target is present, and still has the **witnesses**: a sample of recently written files. If one is
+    missing, the target was rolled back to an earlier state."""
+
+    def __post_init__(self) -> None:
+        self.wake = asyncio.Event()
+        """Set this to have `step` run again."""
+        self._env = self.host.replica.env
+        self._interruptions = InterruptionRecorder(self.target, self.claims, self.host.options.guard_s)
+        self._has_loaded_cover = False
+        self._claims_cleaned_s = -math.inf
+
+    async def step(self) -> None:
+        """Update the failure state, check the target, and claim the finished rounds."""
+        if self.host.is_paused():
+            self._interruptions.was_interrupted = True
+            return
+        failures = self.failures
+        failures.update_from_backlog()
+        await self._store_withdrawal_or_failure()
+        failure = failures.current()
+        if failures.persistent or self._waits_for_operator:
+            self._interruptions.was_interrupted = True
+        await self.monitor.poll(failure_cause=failure.cause if failure else "")
+        if failures.is_probe_due():  # a test write shows whether the persistent failure has ended
+            await self.target.require_writable(max_age_s=self.host.options.guard_s)
+            await marks.try_writing(self.target.store)
+            failures.on_write_succeeded()
+        if not self._waits_for_operator:
+            await self._claim_finished_rounds()
+
+    @property
+    def _waits_for_operator(self) -> bool:
+        """Whether deletions are held back until an operator confirms them, so that the backup is incomplete (BACKUP-3)."""
+        return bool(self.target.held)
+
+    async def _claim_finished_rounds(self) -> None:
+        """Update the cover with the finished rounds, and let the state machine claim the latest of them."""
+        claims, coverage = self.claims, self.coverage
+        # The first unfinished round is looked up again after each `await`, because keys are copied in the meantime.
+        if claims.finished_rounds(self.backlog.first_open_round()):
+            await self.load_cover()  # `coverage.advance` builds on it
+        # If the backup was interrupted since the last claim, a marker file for that time span must precede the next claim.
+        # A restore to a time within the span then warns that changes may be missing.
+        await self._interruptions.record_before_claim(self.backlog.first_open_round())
+        open_round = self.backlog.first_open_round()
+        finished = claims.finished_rounds(open_round)
+        is_user_waiting = claims.schedule.is_requested
+        if (
+            finished
+            and is_user_waiting
+            and coverage.should_wait_for_later_round(finished[-1], self._env.now())
+        ):
+            return  # this round's covered time would lag; wait some seconds to give the user a better claim
+        coverage.advance(finished, self._env.wall_us())
+        claims.schedule.covered_us = (
+            coverage.cover.covered_us
+        )  # the schedule decides which claims are written
+        await self.dispatch(
+            events.KeysCopied(open_round, self._env.now(), is_failing=bool(self.failures.persistent))
+        )
+
+    # --- at the target
+
+    async def load_cover(self) -> marks.Cover:
+        """Return the cover. It is read from the target on the first call, and again after a withdrawal."""
+        if not self._has_loaded_cover:
+            self.coverage.cover = await marks.read_cover(self.target.store, self._env.wall_us())
+            self._has_loaded_cover = True
+        return self.coverage.cover
+
+    async def write_claim(self, round: events.Round) -> None:
+        cover = self.coverage.cover
+        if not await self.monitor.write_claim(round.time_us, self.changes.left_out, cover):
+            return  # the target was rolled back, and the monitor has reported that
+        if cover.covered_us < round.time_us:
+            # Have another claim written even if nothing changes, so that the covered time can catch up.
+            self.claims.schedule.require_eventually(round.number + 1)
+        self.failures.on_write_succeeded()
+        now_s = self._env.now()
+        await self.dispatch(events.ClaimWritten(round, now_s))
+        if now_s - self._claims_cleaned_s >= CLAIM_CLEANUP_INTERVAL_S:
+            # Delete most files of older claims, except those that are witnesses.
+            await marks.thin_claims(self.target.store, spared=self.witnesses)
+            self._claims_cleaned_s = now_s
+
+    def witnesses(self) -> list[str]:
+        """Return this leader's witnesses, and the stored ones, which the next leader would check."""
+        return self.monitor.witnesses.names() + self.register.progress.witnesses
+
+    # --- in the cluster
+
+    async def store_claim(self, round: events.Round) -> None:
+        async with self.register.lock:
+            if self.claims.phase is not ClaimPhase.STORING:
+                return  # the claim was withdrawn during the wait for the lock
+            await self.register.store(
+                complete_us=round.time_us,
+                left_out=tuple(self.changes.left_out),
+                damaged=(),  # all damaged files have been copied again
+                more=self._optional_fields(was_complete_us=0, is_repairing=False),
+                **round.journals,  # how far the round has read each peer's journal of changes
+            )
+            await self.dispatch(events.ClaimStored(round))
+
+    async def store_withdrawal(self) -> None:
+        self._has_loaded_cover = False  # the target may have another cover now
+        with suppress(AtollError):  # `step` retries
+            await self._store_withdrawal_or_failure()
+
+    async def _store_withdrawal_or_failure(self) -> None:
+        """Store that the claim is withdrawn, or that a persistent failure has begun or ended, unless that is stored."""
+        register, claims = self.register, self.claims
+        async with register.lock:
+            more = self._optional_fields(claims.was_complete_us, claims.is_repairing)
+            if register.lacks_withdrawal(claims):
+                # Without the positions in the journals (`cursors`), the next leader will compare all keys with the target.
+                await register.store(complete_us=0, cursors=(), damaged=claims.damaged, more=more)
+            elif bool(register.progress.failing) != bool(self.failures.persistent):
+                await register.store(more=more)
+
+    def _optional_fields(self, was_complete_us: int, is_repairing: bool) -> dict[str, Any] | None:
+        """Return the new value of `Progress.more`, the dictionary of the record's optional fields.
+
+        `was_complete_us` is a claim that was withdrawn only because the target disappeared, or 0. `is_repairing` means
+        that the target has lost files since the last claim, and is stored as "mending"."""
+        witnesses, failing = self.monitor.witnesses.names(), self.failures.to_stored()
+        return self.register.progress.more_with(
+            was_complete_us, witnesses=witnesses, failing=failing, mending=is_repairing
+        )

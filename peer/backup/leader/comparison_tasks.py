@@ -1,0 +1,196 @@
+"""Runs the comparisons of a backup's leader, each in a task that retries until it succeeds.
+
+The leader normally learns of changed keys from the peers' journals, which it reads every few seconds, in numbered
+**rounds**. A `Comparison` instead lists both the cluster and the **target**, where the backup is kept, and has the differing
+keys copied. It lists EVERYTHING, or some **areas**: a bucket, the bucket settings, or the accounts. `plan.why` is one of:
+
+"first"  the backup is new
+"gap"    the journals have missed changes. This comparison and the first one are said to **fill a gap**.
+"daily"  a routine comparison, which finds the files that the target has lost
+"check"  the same, but it also reads files back
+
+A **claim** is the statement that the backup is complete up to a time. A comparison that fills a gap, or has found a loss,
+blocks new claims until it is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from peer.backup.instance import BackupInstance
+from peer.backup.leader import events
+from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.claim_task import ClaimTask
+from peer.backup.leader.claims import ClaimTracker
+from peer.backup.leader.comparison import Comparison, ComparisonPlan, plan_due
+from peer.backup.leader.events import EVERYTHING, Areas
+from peer.backup.leader.failures import FailureTracker
+from peer.backup.leader.listing_check import UnlistedKeys
+from peer.backup.leader.register import LeadershipLost, ProgressRegister
+from peer.backup.leader.retries import Retries
+from peer.backup.leader.rounds import LeaderHost
+from peer.backup.target.marks import Cover
+from peer.backup.target.names import ACCOUNTS
+from peer.backup.worker import GLOBAL_CAUSES
+
+log = logging.getLogger("peer.backup.leader.driver")  # the name appears in logs, so it must not change
+
+MAX_UNLISTED_BACKOFF_S: Final = 3600.0
+"""Applies when the target does not list files that it has accepted. It is long because each retry lists everything."""
+_OUTAGE_CAUSES: Final = GLOBAL_CAUSES | {"peers"}
+"""Causes of failure that concern the whole target or the cluster, rather than particular keys."""
+
+
+@dataclass(kw_only=True, eq=False)
+class ComparisonTasks:
+    host: LeaderHost
+    target: BackupInstance
+    claims: ClaimTracker
+    """The state machine that decides on claims. It also numbers the rounds, and knows the gaps."""
+    dispatch: Callable[[events.Event], Awaitable[None]]
+    """Passes an event to `claims`, and performs the resulting actions."""
+    claim_task: ClaimTask
+    register: ProgressRegister
+    """Holds the leader's `progress`, a record that is stored in the cluster."""
+    backlog: Backlog
+    """The queue of keys to copy."""
+    failures: FailureTracker
+    """Collects errors for the backup's status."""
+    retries: Retries
+    bandwidth_per_peer: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self.running: dict[Comparison, asyncio.Task[None]] = {}
+        """Holds at most one comparison that fills a gap, and one other."""
+        self.pruning_refused = ""
+        """A comparison of everything also prunes old files. This explains to the user why the last one kept some."""
+        self._env, self._options = self.host.replica.env, self.host.options
+        self._caught_up_round = 0
+        """The last round after which no change was left unread in the journals."""
+        self._wake_journal_waiters = asyncio.Event()
+
+    # --- actions of the state machine
+
+    def fill_gap(self, areas: Areas) -> None:
+        is_first = areas == EVERYTHING and not self.register.progress.compared_us
+        self._start(ComparisonPlan("first" if is_first else "gap", areas))
+
+    def start_if_due(self, now_us: int) -> None:
+        """Start the daily comparison or a check, if one is due and no comparison is running."""
+        plan = plan_due(self._options, self.target.backup, self.register.progress, now_us)
+        if plan is not None and not self.running:
+            self._start(plan)
+
+    def on_caught_up(self) -> None:
+        self._caught_up_round = self.round_number
+        self._wake_journal_waiters.set()
+
+    def expect_differences(self, areas: Areas) -> None:
+        """Report a new gap to the running comparisons, so that they do not take the differences there for lost files."""
+        for comparison in self.running:
+            comparison.expect_differences(areas)
+        self._wake_journal_waiters.set()
+
+    # --- running a comparison
+
+    def _start(self, plan: ComparisonPlan) -> None:
+        areas = "everything" if plan.areas == EVERYTHING else ", ".join(sorted(plan.areas))
+        log.info("backup %s: comparing %s with its target (%s)", self.target.backup.name, areas, plan.why)
+        remembered = self.register.progress.more  # what earlier comparisons have passed to `remember`
+        comparison = Comparison(self.host.replica, self._options, self.target, self, plan, remembered)
+        self.running[comparison] = self._env.spawn(
+            self._run(comparison, first_round=self.round_number), "backup comparison"
+        )
+
+    async def _run(self, comparison: Comparison, first_round: int) -> None:
+        activity, backoff_s = comparison.plan.why, 0.0
+        while True:
+            try:
+                await self.target.require_writable(max_age_s=0)
+                # The target answers, so an outage is over. Other failures stay in the status until this run succeeds.
+                is_first_attempt = backoff_s == 0
+                if is_first_attempt or self.failures.by_activity[activity].cause in _OUTAGE_CAUSES:
+                    self.failures.clear(activity)
+                await self._attempt(comparison, first_round)
+                break
+            except LeadershipLost:
+                return
+            except Exception as error:  # noqa: BLE001 - background work must outlive any error (WORK-2)
+                self.failures.record_error(activity, error)
+                max_backoff_s = (
+                    MAX_UNLISTED_BACKOFF_S if isinstance(error, UnlistedKeys) else self._options.max_retry_s
+                )
+            backoff_s = await self.retries.back_off(backoff_s, max_backoff_s)
+        self.failures.clear(activity)
+        if comparison.plan.areas == EVERYTHING:
+            self.pruning_refused = comparison.pruner.refusal
+        comparison.close()
+        del self.running[comparison]
+        if comparison.plan.fills_gap:
+            await self.dispatch(events.GapFilled())
+        self.claim_task.wake.set()
+
+    async def _attempt(self, comparison: Comparison, first_round: int) -> None:
+        has_target_been_away = bool(self.claims.was_complete_us)
+        if has_target_been_away:
+            # What came back may be an older disk. The monitor reports that if recently written files are missing.
+            await self.claim_task.monitor.check_witnesses()
+        await comparison.run()
+        if comparison.plan.fills_gap:
+            concerns_buckets = comparison.plan.areas != {ACCOUNTS}
+            if concerns_buckets:
+                # Restores need to know at which rounds the backup was a true snapshot of the buckets. It was none during
+                # this comparison, as the missed changes were still being copied (COVER-1).
+                self.claim_task.coverage.record_missed_changes(first_round, self._env.wall_us())
+            # If the cluster no longer knew when a key was deleted, the backup has dated the deletion with the time of the
+            # copy. The next claim must be later than that. So keep blocking claims until there is a newer round.
+            await self.wait_for_journals()
+        # Clean up the unfinished multipart uploads that killed peers have left at the target.
+        await comparison.abort_uploads(is_only_comparison=lambda: len(self.running) == 1)
+        await self.remember(comparison.to_remember(), **comparison.progress_fields())
+
+    # --- what a running comparison calls (the `LeaderView` protocol)
+
+    @property
+    def round_number(self) -> int:
+        return self.claims.round
+
+    @property
+    def is_repairing(self) -> bool:
+        """Whether the target has lost files since the last claim."""
+        return self.claims.is_repairing
+
+    async def cover(self) -> Cover:
+        """Return the record that says which deletions pruning must ignore, as each may be half of a rename."""
+        return await self.claim_task.load_cover()
+
+    def witnesses(self) -> list[str]:
+        """Return the files that pruning must keep, because the leader would take their absence for a rollback."""
+        return self.claim_task.witnesses()
+
+    async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
+        """Withdraw the claim, because a file is lost. If the reason is damage, the arguments name the files."""
+        await self.dispatch(events.FileLost(folder, damaged))
+
+    async def remember(self, entries: Mapping[str, list[int]], **fields: Any) -> None:
+        """Store results in `progress`: `fields` as regular fields, and `entries` in `more`, its dictionary of extras."""
+        async with self.register.lock:
+            stored = self.register.progress
+            await self.register.store(more=stored.more_with(stored.was_complete_us, **entries), **fields)
+
+    async def wait_for_journals(self) -> None:
+        """Wait until a later round has read all changes so far, or the journals are known to have a gap in all areas."""
+        current_round = self.round_number
+        while self.claims.gaps.gap != EVERYTHING and self._caught_up_round <= current_round:
+            self._wake_journal_waiters.clear()
+            await self._wake_journal_waiters.wait()
+
+    async def wait_while_paused(self) -> None:
+        """Wait while backups are paused. Then refresh this peer's bandwidth limit, since the caller is about to read."""
+        while self.host.is_paused():
+            await self._env.sleep(self._options.round_s)
+        self.target.bytes_per_s = self.bandwidth_per_peer()

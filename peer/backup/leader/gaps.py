@@ -1,0 +1,120 @@
+"""Decides, for a backup's leader, whether changes may have been missed, and when a comparison must find them. Does no I/O.
+
+Each peer keeps a journal of the changes that it commits. The leader reads all journals in **rounds**, and has the changed
+keys copied to the backup. A write is committed by a majority of the peers that own its key, so a few unread journals do no
+harm. But journals are kept in memory, and a restart or an overflow **breaks** them. After a power cut, for example, all
+are broken, and nobody knows which keys have changed.
+
+Such missed changes are a **gap**. It is **filled** by a comparison of the cluster with the backup, which finds the keys that
+differ. One gap is filled at a time. A gap can be limited to some **areas**: a bucket, the bucket settings, or the accounts.
+
+A round **counts** if every change before it has been read from a journal, or will be found by a comparison that has begun.
+Only the time of such a round can later be declared as the time up to which the backup is complete (CLAIM-1).
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.backup.leader import events
+from peer.backup.leader.continuity import Continuity, unobserved_partitions
+from peer.backup.leader.events import EVERYTHING, Action, Areas, RoundEnded
+from peer.backup.options import Options
+from peer.backup.records import Progress
+from ring.epoch import Epoch
+
+
+class RoundResult(NamedTuple):
+    counts: bool
+    actions: list[Action]
+    """What the leader must do now. Each action starts a comparison, or informs the running ones:
+
+    FillGap            start a comparison of the gap's areas
+    CompareIfDue       start a routine comparison, such as the daily one, if it is due
+    ExpectDifferences  these areas have a gap, so a difference there does not mean that the backup has lost a file
+    CaughtUp           the journals hold no unread change that could explain a difference, so stop waiting for them
+    """
+
+
+class GapTracker:
+    def __init__(self, options: Options, stored: Progress) -> None:
+        """`stored` is the previous leader's progress. Its `cursors` say how far each journal was read."""
+        self.journals = Continuity(stored)
+        """Knows which journals are **trusted**: they have been read without a break since the last checkpoint. A
+        checkpoint is a round up to which no journal needs to be read again. `journals.advance` sets one."""
+        self.gap: Areas | None = None if stored.cursors else EVERYTHING
+        """The gap for which no comparison has begun yet: some areas, EVERYTHING, or None if there is no such gap."""
+        self._is_filling = False
+        self._max_wait_s = options.absent_s
+        self._waiting_since_s: float | None = None
+
+    def widen(self, areas: Areas) -> list[Action]:
+        """Record that changes in these areas were missed."""
+        if self.gap is None:
+            self.gap = areas
+        elif EVERYTHING in (
+            self.gap,
+            areas,
+        ):  # EVERYTHING is encoded as the empty set, so a union would lose it
+            self.gap = EVERYTHING
+        else:
+            self.gap |= areas
+        return [events.ExpectDifferences(areas)]
+
+    def on_gap_filled(self) -> None:
+        self._is_filling = False
+
+    def end_round(self, ended: RoundEnded) -> RoundResult:
+        """`ended.answered` has the peers whose journals were read, and `ended.epoch` says which peers own which keys."""
+        if not _see_every_write(ended.answered, ended.epoch):
+            return RoundResult(counts=False, actions=[])  # too few peers have answered; a later round decides
+        trusted_and_read = ended.answered & self.journals.trusted()
+        if self.journals.has_all_changes(ended.epoch, trusted_and_read):
+            return self._end_round_with_all_changes(ended)
+        return self._end_round_with_too_few_journals(ended)
+
+    def _end_round_with_all_changes(self, ended: RoundEnded) -> RoundResult:
+        """Handle the usual case: the trusted journals that were read have every change since the last checkpoint."""
+        self._waiting_since_s = None
+        self.journals.advance(ended.epoch, ended.began_s)
+        if self.gap is None:
+            return RoundResult(counts=True, actions=[events.CaughtUp(), events.CompareIfDue(ended.time_us)])
+        # There is a gap for another reason. For example, the queue of keys to copy was full.
+        if self._is_filling:  # the new gap must wait until the earlier one is filled
+            return RoundResult(counts=False, actions=[events.CaughtUp()])
+        return RoundResult(counts=True, actions=self._begin_filling(self.gap))
+
+    def _end_round_with_too_few_journals(self, ended: RoundEnded) -> RoundResult:
+        """Handle a round that may have missed a change to any key. Wait for more journals, or compare everything."""
+        if self._waiting_since_s is None:
+            self._waiting_since_s = ended.began_s
+        waited_s = ended.began_s - self._waiting_since_s
+        # Of three peers, A has restarted, and B did not answer. If B answers soon, B and C still have every change.
+        silent_peers_would_suffice = self.journals.has_all_changes(ended.epoch, self.journals.trusted())
+        keeps_waiting = silent_peers_would_suffice and waited_s < self._max_wait_s
+        actions = [] if keeps_waiting else self.widen(EVERYTHING)
+
+        if self.gap == EVERYTHING and not self._is_filling and self._will_see_later_changes(ended):
+            # The comparison finds every change up to this round, so the round can be a checkpoint.
+            self.journals.advance(ended.epoch, ended.began_s)
+            return RoundResult(counts=True, actions=actions + self._begin_filling(EVERYTHING))
+        return RoundResult(counts=False, actions=actions)
+
+    def _will_see_later_changes(self, ended: RoundEnded) -> bool:
+        """Whether the journals will have every change that a comparison would miss if it began now.
+
+        That is not so just after a break. A write that was only in the broken journal may still be under way, and take
+        effect after the comparison has passed its key. So a journal is usable only some seconds later (JOURNAL-2)."""
+        usable_from_now = self.journals.trustworthy_from(ended.began_s)
+        return _see_every_write(ended.answered & usable_from_now, ended.epoch)
+
+    def _begin_filling(self, areas: Areas) -> list[Action]:
+        self.gap = None
+        self._is_filling = True
+        self._waiting_since_s = None
+        return [events.CaughtUp(), events.FillGap(areas)]
+
+
+def _see_every_write(peers: set[str], epoch: Epoch) -> bool:
+    """Whether no write can reach a majority of its key's owners without one of these peers."""
+    return not unobserved_partitions(epoch, peers)
