@@ -6,11 +6,11 @@ then sort the peers in the same way, and the first has the **turn** to send. The
 of a majority must be reported, too.
 
 Nothing is queued. A message is due while the current faults differ from those in the last message, so a receiver that was
-down gets a single message with the current state.
+down gets a single message with the current state. A reminder can repeat the open faults.
 
 ALERT-1  A fault is reported once it has lasted `alert_after_s`.
-ALERT-2  Faults are reported as resolved only when one of them has been absent for a delay, and that delay grows with each
-    such message (`resolve_after_s`). So a fault that comes and goes causes few messages.
+ALERT-2  Once a reported fault has been absent for a delay, a message reports all absent faults as resolved. That delay grows
+    with each such message (`resolve_after_s`). So a fault that comes and goes causes few messages.
 ALERT-3  Among peers that reach each other, one sends, and the others adopt its record of the message. A message is repeated
     only if its sender dies before another peer has polled it, or does not get the receiver's answer.
 ALERT-4  After a failed send the turn passes to the next peer, and the pause grows with the failures of all peers.
@@ -117,8 +117,8 @@ class Notifier:
         self.state = self.state._replace(is_warmed_up=is_warmed_up)
         changed = set(faults).symmetric_difference(self.state.last_sent.faults)
         if remind:
-            # A reminder waits `alert_after_s` like a new fault. During that wait this peer is not idle, so the peers that
-            # skipped their polls start polling again, and will see that the reminder was sent.
+            # A reminder waits `alert_after_s` like a new fault. Other peers skip their polls while this one has nothing
+            # to send (`is_idle`). The wait makes them poll again, so they will see that the reminder was sent.
             changed.add(_REMINDER)
         self._changed_since_s = {fault: self._changed_since_s.get(fault, now_s) for fault in changed}
         if not changed:  # nothing is left to retry
@@ -144,11 +144,11 @@ class Notifier:
         return state.is_warmed_up and not (self._changed_since_s or state.is_sending or state.failures)
 
     def stay_warmed_up(self, now_s: float) -> None:
-        """Note a skipped poll after which this peer must still be able to send at once."""
+        """Note that a poll was skipped because another peer is idle, so that the pause is not taken for a freeze."""
         self._last_poll_s = now_s
 
     def give_up_turn(self) -> None:
-        """Note that this peer stops polling for a long time. It sorts last until it has warmed up again."""
+        """Note that this peer now polls only every `spare_poll_interval_s`. It sorts last until it has warmed up again."""
         self.state = self.state._replace(is_warmed_up=False)
         self._last_poll_s = -math.inf
 

@@ -13,8 +13,8 @@ and so would send before it. The first rule below saves polls in a quiet cluster
 
 ALERT-7  A peer that polls and has nothing to send is a **watcher**, and says so in its poll requests. A peer skips its
     polls while a predecessor is a watcher, unless it has something to send or knows of a change to the cluster's members.
-ALERT-8  A peer skips its polls while it has `max_pollers` living predecessors that can send. If it hears from no watcher,
-    it still polls every `spare_poll_interval_s`, to check that they can.
+ALERT-8  A peer skips its polls while it has `max_pollers` living predecessors whose sends do not fail. Without a watcher,
+    it still polls every `spare_poll_interval_s`, to check on those predecessors.
 """
 
 from __future__ import annotations
@@ -127,8 +127,8 @@ class Alerts:
         pause_s = max(self._poll_interval_s, self._cluster.min_pause_s)  # longer on an overloaded machine
         if self._is_idle:
             return self._env.until_tick_s(pause_s)  # shortened, to share a wake-up with other periodic work
-        # A peer sends only if it is first in line in two polls in a row. These must be a full interval apart, so that the
-        # previous sender polls in between and does not send, too (ALERT-3).
+        # A peer sends only after two polls in a row have chosen it as the sender. These must be a full interval apart, so
+        # that the previous sender polls in between, and learns that it is replaced. Otherwise both could send (ALERT-3).
         return pause_s
 
     def request_poll(self) -> None:
@@ -155,9 +155,9 @@ class Alerts:
                 # This peer may now miss faults, so the others must not wait for it to send.
                 for notifier in self._notifiers.values():
                     notifier.give_up_turn()
-                self._must_poll = True
+                self._must_poll = True  # once ALERT-8 no longer applies, poll even if there is a watcher
             elif has_watcher and not self._must_poll:  # ALERT-7
-                # The watcher shows that no fault is being missed, so this peer stays ready to replace it.
+                # The watcher shows that no fault is being missed, so this peer stays warmed up: ready to send at once.
                 for notifier in self._notifiers.values():
                     notifier.stay_warmed_up(now_s)
             else:
@@ -173,30 +173,36 @@ class Alerts:
         snapshot, now_s = self._cluster.snapshot(), self._env.now()  # the members and their status reports
         cluster = self._cluster.overview_of(snapshot)  # what `atoll status` shows
         self._member_count = len(snapshot.epoch.members)
-        repair_advances = self._repair_progress.advances(snapshot, now_s)  # only a stalled repair is a fault
+        is_repair_moving = self._repair_progress.advances(snapshot, now_s)  # only a stalled repair is a fault
         for receiver in self.receivers:
-            self._send_due_alerts(receiver, cluster, snapshot, now_s, repair_advances=repair_advances)
+            self._send_due_alerts(receiver, cluster, snapshot, now_s, is_repair_moving=is_repair_moving)
         if self._board is not None:
             # If all peers of this machine stop, the supervisor sends an alert, unless another machine will send one.
-            self._board.others_alert[0] = self._other_machines_alert(snapshot)
+            self._board.others_alert[0] = self._can_other_machines_alert(snapshot)
         self._update_predecessors(snapshot)
         self._last_poll_s, self._must_poll = now_s, not self._is_idle
         self._store_records()
 
     def _send_due_alerts(
-        self, receiver: Receiver, cluster: Cluster, snapshot: Snapshot, now_s: float, *, repair_advances: bool
+        self,
+        receiver: Receiver,
+        cluster: Cluster,
+        snapshot: Snapshot,
+        now_s: float,
+        *,
+        is_repair_moving: bool,
     ) -> None:
         channel, others = self._channels[receiver.id], _states_of_others(snapshot, receiver)
-        channel.adopt(others, now_s)  # also from dead peers, which may have sent the last message
+        channel.adopt(others, now_s)  # learn what the others have sent, even those that have died since
         living = [{id: state for id, state in states.items() if snapshot.is_living(id)} for states in others]
-        faults = current_faults(cluster, snapshot, channel.reported_faults, advances=repair_advances)
+        faults = current_faults(cluster, snapshot, channel.reported_faults, advances=is_repair_moving)
         for notifier, due in channel.evaluate(faults, living, now_s, self._env.wall_us()):
             is_reminder = not (due.begun or due.resolved)
             still = sorted(faults & channel.reported_faults) if is_reminder else []
             compose = partial(compose_message, cluster, snapshot, due.begun, due.resolved, still)
             self._env.spawn(self._send(receiver, notifier, due, compose), "alert")
 
-    def _other_machines_alert(self, snapshot: Snapshot) -> bool:
+    def _can_other_machines_alert(self, snapshot: Snapshot) -> bool:
         """Whether each of this peer's receivers is also configured on a living peer of another machine."""
         my_machine = next(member.zone for member in snapshot.epoch.members if member.id == snapshot.me)
         elsewhere = {member.id for member in snapshot.living if member.zone != my_machine}
@@ -208,7 +214,7 @@ class Alerts:
 
     def _update_predecessors(self, snapshot: Snapshot) -> None:
         # A predecessor must run every notifier that this peer runs. That excludes old peers, which have no extended ones.
-        by_notifier = [
+        by_notifier: list[dict[str, NotifierState]] = [  # each is keyed by member id
             states for receiver in self.receivers for states in _states_of_others(snapshot, receiver)
         ]
         lower_ids = {member.id for member in snapshot.answering if member.id < snapshot.me}
@@ -225,7 +231,9 @@ class Alerts:
         notification: Notification,
         compose: Callable[[], Message],
     ) -> None:
-        """Send a message and report the outcome to the notifier, even if `compose` raises. Until then no peer sends."""
+        """Send a message and report the outcome to the notifier, even if `compose` raises.
+
+        Until then the notifier's state shows that it is sending, which keeps the other peers from sending."""
         problem = "the software has failed"
         try:
             message = compose()

@@ -5,7 +5,8 @@ leader over the peers' journals of changes. A round is open while it has unfinis
 complete up to an open round (BACKUP-1). Jobs are queued in lanes by size, so that large keys do not delay small ones.
 
 A key has at most one job. If the key changes while its job is running, the job runs once more. A job is never dropped:
-after a failure it waits, and then moves to the next peer that can run it.
+after a failure it waits, and then moves to the next peer that can run it. Most jobs come from the journals. The others come
+from a comparison of all keys with the backup, which adds a `Watcher` to each job to learn its outcome.
 
 Each copy adds files to the key's folder at the target. So a key that has many files there gets a cooldown after each copy,
 which limits the growth if it is overwritten constantly. A job that waits for a cooldown keeps its round open like any other.
@@ -47,11 +48,12 @@ MAX_UNANSWERED_POLLS: Final = 3
 MAX_NOTED_ROWS: Final = 1000
 """A key's metadata can span many database rows. An order names at most this many changed ones; the rest need another run."""
 MAX_DISTRUSTED: Final = 32
+"""How many earlier names `Job.distrust` keeps."""
 PERSISTENT_AFTER_FAILURES: Final = 3
 """After this many failures, a key that is itself at fault is not expected to succeed soon."""
 SLOW_RETRY_FACTOR: Final = 5
 MAX_OUTRUN_RETRY_FACTOR: Final = 15
-"""These two multiply the usual longest delay before a retry."""
+"""Both multiply the usual longest delay before a retry; the second for a key that is replaced faster than it is copied."""
 
 Watcher = Callable[[bool | None], None]
 """Called once, with whether the job wrote anything, or with None if this particular key keeps failing."""
@@ -78,7 +80,7 @@ class Job:
     sent_watchers: int = 0
     """How many of the watchers were added before the current run began. The others wait for the next run."""
     first_change_us: int = 0
-    """When the earliest uncopied change was made. It is 0 if the time of any is unknown, as that one may be the earliest."""
+    """When the earliest uncopied change was made. It is 0 if some uncopied change has no known time."""
 
     def distrust(self, names: Sequence[str]) -> None:
         """Keep the worker from relying on these files at the target, which are damaged or may still be in transit."""
@@ -129,11 +131,11 @@ class Backlog:
         """The callbacks are:
 
         - `peers_for(partition)` returns the peers that can copy keys of the partition, the best first. For None, any key.
-        - `limit_and_claim()` returns each busy peer's limit in bytes per second, and the time up to which the backup
-          was last declared complete. Both are sent with every poll.
+        - `limit_and_claim()` returns the bytes per second that one peer may copy, and the claim: the time up to which
+          the backup was last declared complete. Both are sent with every poll.
         - `batch_size(lane)` returns how many extra jobs a peer gets in order to write them as a batch.
         - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run. The
-          witness files are some that the target must now have, by which the leader would notice a rollback.
+          witness files were written recently. If they vanish, the leader knows that the target was rolled back.
         """
         self._replica = replica
         self._env = replica.env
@@ -145,7 +147,7 @@ class Backlog:
         self._batch_size = batch_size
         self._on_copied = on_copied
         self._jobs: dict[tuple[str, bytes, bool], Job] = {}
-        """By `order[:3]`, the fields that identify the key. The oldest job comes first."""
+        """By `order[:3]`, which identifies the key: (area, key, by_folder). The oldest job comes first."""
         self._cooling_down: set[tuple[str, bytes, bool]] = set()
         self._peers: dict[str, _PeerJobs] = {}
         self._holds_by_round: Counter[int] = Counter()
@@ -201,6 +203,7 @@ class Backlog:
         An order with `noted` rows comes from a journal, and is urgent. An order with a `watcher` is never refused."""
         job, self._latest_round = self._jobs.get(order[:3]), max(self._latest_round, round)
         first_change_us = counter_of(min(noted.values())) if noted else 0  # a ballot's counter is a timestamp
+        # A time in the future comes from a wrong clock, so the real time is unknown.
         first_change_us = first_change_us if first_change_us <= self._env.wall_us() else 0
         if job is None:
             if len(self._jobs) >= self._options.backlog and watcher is None:
@@ -325,9 +328,8 @@ class Backlog:
     def _max_running(self, lane: int) -> int:
         _, concurrency = self._options.lanes[lane]
         if lane == 0:
-            concurrency *= (
-                2  # the smallest keys are copied quickly, so the peer gets a supply until the next poll
-            )
+            # The smallest keys are copied quickly, so the peer gets a supply until the next poll.
+            concurrency *= 2
         return concurrency + self._batch_size(lane)
 
     def _ballots_to_send(self, job: Job) -> Sequence[tuple[bytes, bytes]]:
@@ -355,7 +357,7 @@ class Backlog:
                 if not done.settled and job.rerun_round is None:  # the key kept changing during the copy
                     job.rerun_round = self._latest_round + 1
                 if done.wrote and done.listed is not None:
-                    self._start_cooldown(job.order[:3], done.listed)
+                    self._start_cooldown(job.order[:3], file_count=done.listed)
                 self._on_copied(job, done)
                 self._finish(job, done.wrote, done.witnesses or ())
                 continue
@@ -390,8 +392,8 @@ class Backlog:
                 self._enqueue(self._jobs[key])
 
         options = self._options
-        files_per_cooldown_s, max_cooldown_s = options.rest_files, options.max_rest_s
-        cooldown_s = min(max_cooldown_s, file_count / files_per_cooldown_s)
+        files_per_second_of_cooldown, max_cooldown_s = options.rest_files, options.max_rest_s
+        cooldown_s = min(max_cooldown_s, file_count / files_per_second_of_cooldown)
         if cooldown_s > options.round_s and len(self._cooling_down) < options.backlog:
             self._cooling_down.add(key)
             self._env.call_later(cooldown_s, end_cooldown)
@@ -406,7 +408,7 @@ class Backlog:
             for row, ballot in job.sent_rows:
                 if job.noted[row] == ballot:
                     del job.noted[row]
-            # This run has dealt with the distrusted files, unless a comparison, whose watcher remains, added some since.
+            # This run has replaced the distrusted files. But if a watcher came during the run, so may more such files.
             distrusted = job.order.distrusted if job.watchers else ()
             order = job.order._replace(lane=0, distrusted=distrusted)  # the key's new size is unknown
             rerun = Job(

@@ -7,9 +7,9 @@ next leader. Skipping either is safe, because an older claim remains true. This 
 A claim is normally written once a minute while files are copied, and sooner once the changes stop. It is written at once:
 
 - if a user is waiting for the backup.
-- after a change to the **catalog**, the accounts and bucket settings. Each claim carries a second time, the **covered**
-  time, up to which restores trust the backup to be consistent. A restore withholds permissions that were granted after the
-  claim or the covered time. So the claim is written as soon as either has passed the change.
+- after a change to the **catalog**, the accounts and bucket settings. A restore withholds permissions that are newer than
+  the claim. It also withholds those that are newer than the **covered** time, which is written with each claim and may lag
+  behind it. So there is one write when the claim has passed the change, and another when the covered time has.
 """
 
 from __future__ import annotations
@@ -43,16 +43,17 @@ class ClaimSchedule:
         self._written_covered_us = 0
         self._written_s = -math.inf
         self._early_s = 0.0
-        """Limits early writes. Each write adds CLAIM_INTERVAL_S, and the sum drains as time passes."""
+        """A leaky bucket that limits early writes. Each write adds CLAIM_INTERVAL_S, and one second drains per second."""
 
-        # Reasons for another write. The previous leader may have left some behind, so the first copy and the first change
-        # of the catalog are taken to have happened already: in round 0, and at time 1.
+        # Reasons for another write. The previous leader may have left some behind, so they start just ahead of the
+        # last write: a copy in round 0 (after round -1), and a change of the catalog at time 1 (after time 0).
         self.copied_round = 0
         """The last round in which a file was copied."""
         self._catalog_changed_us = 1
         self._changed_round = 0
         """The last round in which a journal had an entry, or a file was copied."""
-        self._requested_round = self._required_round = -1
+        self._urgent_round = self._eventual_round = -1
+        """The rounds that were passed to `request` and to `require_eventually`."""
 
         self._stored_round = 0
         self._stored_journals = _journal_identities(stored._asdict())
@@ -68,24 +69,24 @@ class ClaimSchedule:
 
     @property
     def is_requested(self) -> bool:
-        return self.written_round < self._requested_round
+        return self.written_round < self._urgent_round
 
     def request(self, round_number: int) -> None:
         """Have this round written without delay, even if nothing changes. An earlier open request takes precedence."""
         if not self.is_requested:
-            self._requested_round = round_number
+            self._urgent_round = round_number
 
     def require_eventually(self, round_number: int) -> None:
         """Have this round or a later one written at the usual interval, as if a file had been copied in it."""
-        self._required_round = max(self._required_round, round_number)
+        self._eventual_round = max(self._eventual_round, round_number)
 
     def is_write_due(self, round: Round, now_s: float) -> bool:
-        fulfils_request = self.written_round < self._requested_round <= round.number
+        fulfils_request = self.written_round < self._urgent_round <= round.number
         claims_catalog_change = self.written_us < self._catalog_changed_us <= round.time_us
         covers_catalog_change = self._written_covered_us < self._catalog_changed_us <= self.covered_us
         if fulfils_request or claims_catalog_change or covers_catalog_change:
             return True
-        has_news = self.written_round < max(self.copied_round, self._required_round)
+        has_news = self.written_round < max(self.copied_round, self._eventual_round)
         is_quiet = round.number > self._changed_round
         may_be_early = is_quiet and self._early_s < (MAX_EARLY_CLAIMS - 1) * CLAIM_INTERVAL_S
         interval_s = QUIET_CLAIM_INTERVAL_S if may_be_early else CLAIM_INTERVAL_S
@@ -106,9 +107,9 @@ class ClaimSchedule:
         self._stored_round, self._stored_journals = round.number, _journal_identities(round.journals)
 
 
-def _journal_identities(journals: dict[str, Any]) -> Any:
+def _journal_identities(progress: dict[str, Any]) -> Any:
     """Return the ring's version and which journals are being read, without the positions in them.
 
-    `journals` has the fields of `Progress`, the stored record. The next leader needs these even if no key has changed."""
-    ring_version = journals["tag"]
-    return ring_version, [(member, journal_id) for member, journal_id, _position in journals["cursors"]]
+    `progress` has the fields of the stored record. The next leader needs these even if no key has changed."""
+    ring_version = progress["tag"]
+    return ring_version, [(member, journal_id) for member, journal_id, _position in progress["cursors"]]

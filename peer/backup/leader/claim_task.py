@@ -104,7 +104,7 @@ class ClaimTask:
         await self._interruptions.record_before_claim(self.backlog.first_open_round())
         open_round = self.backlog.first_open_round()
         finished = claims.finished_rounds(open_round)
-        is_user_waiting = claims.schedule.is_requested
+        is_user_waiting = claims.schedule.is_requested  # for the backup to be complete
         if (
             finished
             and is_user_waiting
@@ -112,9 +112,8 @@ class ClaimTask:
         ):
             return  # this round's covered time would lag; wait some seconds to give the user a better claim
         coverage.advance(finished, self._env.wall_us())
-        claims.schedule.covered_us = (
-            coverage.cover.covered_us
-        )  # the schedule decides which claims are written
+        # The schedule decides which claims are worth writing, and an advance of the covered time can be a reason.
+        claims.schedule.covered_us = coverage.cover.covered_us
         await self.dispatch(
             events.KeysCopied(open_round, self._env.now(), is_failing=bool(self.failures.persistent))
         )

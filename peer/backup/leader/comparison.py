@@ -10,12 +10,13 @@ At the target, each key has a folder of files, inside an **area**: a bucket, `.b
 1. List both sides of each area. Each version's digest is added to (cluster) or subtracted from (target) one of a fixed
    number of checksums, chosen by the key's folder. So memory use is constant, and the listings need no common order.
 2. During that listing, prune expired files, and pick the folders to read back.
-3. List again only the areas that differ. For each differing key among those whose checksum is not zero, put an `Order` to
-   copy it into the leader's backlog, where it becomes a job.
+3. List again only the areas that differ. Where a shared checksum is not zero, compare its keys one by one. For each key
+   that differs, put an `Order` to copy it into the leader's backlog, where it becomes a job.
 4. Make sure that the target lists the keys that were copied. Some S3 stores accept names that they then hide.
 5. Write a new inventory, the list of the files that the target should have.
 
-While a backup is `held`, deletions at the target wait for an operator's confirmation (BACKUP-3), so nothing is pruned.
+After a forced recovery, the cluster may have lost objects. The backup is then `held` until an operator confirms (BACKUP-3):
+it records no deletion and prunes nothing, and differences are expected.
 """
 
 from __future__ import annotations
@@ -119,7 +120,7 @@ class _Repairs(Enum):
     """What a job repairs, for the report of a check."""
 
     NOTHING = auto()
-    """The job copies a change, or leaves some damage behind."""
+    """The job does not count as a repair: it copies an ordinary change, or can repair only part of the damage."""
     SUSPECTED_LOSS = auto()
     """The key has not changed, and was not compared individually. If the job has to write, a file was lost."""
     KNOWN_LOSS = auto()
@@ -147,7 +148,7 @@ def display_name(order: Order) -> str:
 
 
 class Comparison:
-    """One comparison. It blocks new claims until `close`: from its start if it fills a gap, else from the first loss."""
+    """One comparison. If it fills a gap, or once it has found a loss, it blocks new claims until `close`."""
 
     def __init__(
         self,
@@ -158,12 +159,12 @@ class Comparison:
         plan: ComparisonPlan,
         remembered: Mapping[str, Any] | None = None,
     ) -> None:
-        """`remembered` has the entries that earlier comparisons have had the leader store."""
+        """`remembered` has the stored results of earlier comparisons."""
         remembered = remembered or {}
         self._replica, self._env = replica, replica.env
         self._options = options
         self._target = target
-        """Gives access to both sides: `store` is the target, and `area(name)` and `catalog` read the cluster."""
+        """Despite its name, this reads both sides: `store` is the target, and `area(name)` and `catalog` are the cluster."""
         self._leader = leader
         self.plan = plan
         now_us = self._env.wall_us()
@@ -305,12 +306,12 @@ class Comparison:
         ]
         report["listed"], self.check["keys"] = True, report["keys"]
         if not target.held and not self.plan.areas:
-            await self.pruner.restore_reserve(pruning)
+            await self.pruner.restore_reserve(pruning)  # a filler file, deleted when a full target needs room
         await self._read_sample()
 
         for area in differing:
             await self._copy_differences(area, checksums)
-        # These jobs may replace a lost metadata file. They come after step 3, so that it still notices the loss.
+        # If such a metadata file was lost, step 3 may report that. So these jobs, which replace it, come afterwards.
         for folder_name in self._unrecorded:
             await self._add_job(_order_for_folder(folder_name), size=None, repairs=_Repairs.NOTHING)
         if pruning is not None:
@@ -349,7 +350,7 @@ class Comparison:
     async def _list_cluster(self, area: str) -> AsyncIterator[_KeySummary]:
         summary: _KeySummary | None = None
         async for key, item in self._target.area(area).scan():
-            checksum = self._target.copier.summand(area, key, item)
+            checksum = self._target.copier.summand(area, key, item)  # the version's digest
             if summary is not None and summary.key == key:
                 summary = _KeySummary(
                     key,
@@ -449,8 +450,8 @@ class Comparison:
             if len(batch) >= BATCH_SIZE:
                 await self._flush(batch, known_to_differ=known_to_differ)
 
-        # The remaining folders exist only at the target. A long key cannot be read from its shortened folder name, and
-        # takes a scan to find, so such folders share one order.
+        # The remaining folders exist only at the target. A folder's name has only the start of a long key, so
+        # finding that key takes a scan of the cluster. Such shortened folders share one order, and so one scan.
         shortened = []
         for folder_name in target_checksums:
             order = _order_for_folder(folder_name)
@@ -516,7 +517,8 @@ class Comparison:
         self._open_jobs += 1
         watcher = partial(self._on_job_ended, order, size, repairs)
         if repairs is _Repairs.SUSPECTED_LOSS or self._leader.is_repairing:
-            # This flag makes the new files keep the times of the lost ones that they replace (COPIER-7).
+            # `distrusted` holds names of bad files, and can hold this flag. It makes the new files keep the times of the
+            # lost ones that they replace (COPIER-7).
             order = order._replace(distrusted=(*order.distrusted, MAY_BE_LOST))
         round = self._blocked_round or self._leader.round_number
         self._leader.backlog.add(order, partition, round, watcher=watcher)
@@ -555,7 +557,7 @@ class Comparison:
             return
         if failure := target_full_failure(self._leader.backlog):
             if self.plan.fills_gap:
-                # Restart with all areas, and not as the first comparison, because only then does it prune.
+                # A comparison prunes only if it has all areas and is not the "first". So change the plan.
                 self.plan = ComparisonPlan("gap")
             raise TargetError(failure.message, "full")
 
@@ -585,8 +587,8 @@ class Comparison:
     async def _must_read(self, folder: Listing) -> bool:
         """Whether the folder is read back even if it is not in the sample.
 
-        Every check reads a folder that lacks a file of an earlier state of its key: the checksums reveal only losses in
-        the latest state."""
+        The checksums reveal only losses in a key's current contents. So every check also reads the folders whose listing
+        shows that a file with older contents is missing."""
         return self.plan.reads_all or (
             self.plan.why == "check" and await folder.total(lacks_an_earlier_state) > 0
         )

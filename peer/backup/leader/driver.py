@@ -1,4 +1,4 @@
-"""Runs the leader of one backup: the peer that has changed keys copied to the **target**, where the backup is kept.
+"""Runs the leader of one backup: the peer that organizes the copying of keys to the **target**, where the backup is kept.
 
 The leader's goal is a **claim**, the statement that the backup is complete up to a time. The state machine `ClaimTracker`
 decides on claims. This module creates the leader's parts, and passes events and actions between them and the state machine.
@@ -76,7 +76,7 @@ class Leader:
             target.backup.name,
             target.settings_digest,
             peers_for=self._peers_for,
-            # The copying peers get their bandwidth limit, and the last claim, after which they must date new changes.
+            # The copying peers get their bandwidth limit and the last claim. They give new files a time after that claim.
             limit_and_claim=lambda: (self._bandwidth_per_peer(), self.claims.announced_us),
             on_done=self._on_job_done,
             batch_size=target.batched,
@@ -122,10 +122,10 @@ class Leader:
         self._resume_repairs(stored)
 
     def _resume_repairs(self, stored: Progress) -> None:
-        """Have the damaged files copied again that the previous leader has found, and may not have repaired."""
+        """Queue the repair of the damaged files that the previous leader has found, as it may not have finished that."""
         for folder, file_names in stored.damaged:  # at the target, each key has a folder of files
             area, _, _ = key_of(folder)
-            # The copying peer treats `distrusted` files as missing. No round can be claimed before round 0 is copied.
+            # The copying peer writes `distrusted` files again. Round 0 precedes all others, so every claim waits for this.
             order = Order(area, folder.encode(), by_folder=True, distrusted=tuple(file_names))
             self.backlog.add(order, partition=None, round=0)
 
@@ -199,9 +199,8 @@ class Leader:
         """Queue the key of a database row that has changed. Return False if the backlog is full."""
         for comparison in self.comparisons:
             comparison.mark_changed(change.order)  # so that it does not take the difference for a lost file
-        changed_us = counter_of(
-            change.ballot
-        )  # a ballot is the row's version, and its counter is a timestamp
+        # A ballot is the row's version, and its counter is a timestamp.
+        changed_us = counter_of(change.ballot)
         self._coverage.record_change(self.claims.round, changed_us)
         return self.backlog.add(
             change.order, partition_in(change.row), self.claims.round, {change.row: change.ballot}
@@ -245,11 +244,11 @@ class Leader:
             # Restores withhold permissions that are newer than the claim, so this change gets its claim at once.
             self._schedule.record_catalog_change(last_change_us)
         if done.wrote and last_change_us > self._round_began_us:
-            # The current round's claim will not include this change. So have a later claim written too, without hurry.
+            # The change is newer than the current round's claim. So have a later claim written too, without hurry.
             self._schedule.require_eventually(self.claims.round + 1)
 
     def _on_job_done(self, wrote: bool, witnesses: Sequence[str]) -> None:
-        """Handle the same copy after `_on_copied`, when its job has left the backlog.
+        """Finish the handling of a successful copy. The backlog calls this after `_on_copied`, once it has updated itself.
 
         A job that wrote nothing can still name a witness: a recent file that an earlier, interrupted copy has written."""
         self._monitor.add_witnesses(witnesses)

@@ -52,10 +52,8 @@ class GapTracker:
         """Record that changes in these areas were missed."""
         if self.gap is None:
             self.gap = areas
-        elif EVERYTHING in (
-            self.gap,
-            areas,
-        ):  # EVERYTHING is encoded as the empty set, so a union would lose it
+        elif EVERYTHING in (self.gap, areas):
+            # EVERYTHING is encoded as the empty set, so a union would lose it.
             self.gap = EVERYTHING
         else:
             self.gap |= areas
@@ -89,7 +87,7 @@ class GapTracker:
         if self._waiting_since_s is None:
             self._waiting_since_s = ended.began_s
         waited_s = ended.began_s - self._waiting_since_s
-        # Of three peers, A has restarted, and B did not answer. If B answers soon, B and C still have every change.
+        # Say that of three peers, A has restarted and B did not answer. If B answers soon, B and C have every change.
         silent_peers_would_suffice = self.journals.has_all_changes(ended.epoch, self.journals.trusted())
         keeps_waiting = silent_peers_would_suffice and waited_s < self._max_wait_s
         actions = [] if keeps_waiting else self.widen(EVERYTHING)
@@ -116,5 +114,5 @@ class GapTracker:
 
 
 def _see_every_write(peers: set[str], epoch: Epoch) -> bool:
-    """Whether no write can reach a majority of its key's owners without one of these peers."""
+    """Whether these peers include a member of every possible majority of every key's owners."""
     return not unobserved_partitions(epoch, peers)

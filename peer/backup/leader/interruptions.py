@@ -1,8 +1,8 @@
 """Records in the backup the time spans during which it was interrupted or far behind.
 
-A claim, the statement that the backup is complete up to time T, promises each key as it was at T or later. It promises
-nothing about earlier times. So before a claim skips over an interruption, the leader writes a marker file for that span.
-A restore to a time within the span then warns that changes may be missing.
+A claim, the statement that the backup is complete up to time T, promises each key as it was at T or later. If the backup
+was interrupted before T, it lacks the states that keys had only during that span. So before such a claim, the leader writes
+a marker file for the span. A restore to a time within it then warns that changes may be missing.
 
 The leader works in rounds. Each reads the latest changes and has them copied, and its time can then be claimed.
 """
@@ -39,10 +39,10 @@ class InterruptionRecorder:
         finished = claims.finished_rounds(open_round)
         if not finished:  # no claim will follow
             return
-        # The span ends at the newest round, even an unfinished one: its changes are still waiting behind the old ones.
+        # The span includes the unfinished rounds, because their changes are delayed by the same queue.
         start_us, end_us = self._known_start_us(), claims.unclaimed_rounds()[-1].time_us
-        # A long span is harmless if nothing was copied in it. A copy is noted under the round that was current when it
-        # ended, so one in the last claimed round may have come after that claim.
+        # A long span is harmless if no key was copied in it. The last claimed round is included, because a key may have
+        # been copied after its claim and before the next round.
         has_copied = claims.schedule.copied_round >= self._last_claimed_round
         is_behind = has_copied and end_us - start_us > MAX_NORMAL_LAG_US
         # Without a valid claim, the backup is new, or its target has been absent or has lost files.
@@ -56,7 +56,7 @@ class InterruptionRecorder:
         """Return the time up to which this leader knows the backup to have a claim or a marker, or 0."""
         if self._claims.is_repairing:
             return 0  # the target has lost files, perhaps including claims and markers
-        last_claim_us = self._claims.announced_us
+        last_claim_us = self._claims.announced_us  # unlike `complete_us`, it outlasts the claim's validity
         # A span excludes both its ends, so it must begin 1 µs before the previous one ends, to leave no hole.
         return max(last_claim_us, self._recorded_until_us - 1)
 

@@ -7,9 +7,9 @@ lines of the previous inventory whose files are missing.
 
 INVENTORY-3  A lost file stays in the inventories until its span is older than the retention period, or a new copy of the
     same state has replaced it. An open span of a lost file ends when the cluster is found not to have that version any more.
-INVENTORY-4  Pruning, the deletion of old files, makes an inventory **stale** if it reaches past the inventory's time: a
-    missing file may then be lost or pruned. So the inventory is renewed before such a pruning. Renewing it afterwards would
-    be too late to notice earlier losses.
+INVENTORY-4  Pruning deletes the files that were superseded before a time, its horizon. An inventory that is older than the
+    horizon is **stale**: a missing file may be lost or pruned. So the inventory is renewed before such a pruning. Renewing
+    it afterwards would be too late to notice earlier losses.
 """
 
 from __future__ import annotations
@@ -46,11 +46,11 @@ class InventoryWriter:
         self._env = env
         self._options = options
         self._target = target
-        """Gives access to both sides: `store` is the target, and `area(name)` reads a bucket or the like in the cluster."""
+        """Despite its name, this reads both sides: `store` is the target, and `area(name)` has keys in the cluster."""
         self._pause = pause
         self._report_loss = report_loss
         self._clock_offset_us = 0
-        """Added to the monotonic clock, it gives the time by the clock that dated the inventory."""
+        """The new inventory's time minus the monotonic clock. It lets `_line_for_loss` continue on the inventory's clock."""
 
     async def renew_before_pruning(self, horizon: Horizon) -> None:
         """Write a new inventory if pruning up to `horizon` would make the newest one stale (INVENTORY-4)."""
@@ -58,7 +58,7 @@ class InventoryWriter:
         if not inventories:
             return
         newest_us = inventories[0].time_us
-        horizon_us = max(horizon.named_us, horizon.listed_us)  # by the cluster's clock and by the target's
+        horizon_us = max(horizon.named_us, horizon.listed_us)  # the later of two clocks: cluster's, target's
         # An inventory that is dated in the future is renewed too, because it would never appear stale.
         if newest_us <= horizon_us or newest_us > await self._target.store.now_us():
             await self.write()
@@ -72,7 +72,7 @@ class InventoryWriter:
             return
         time_us = min(self._env.wall_us(), await store.now_us())
         self._clock_offset_us = time_us - round(self._env.now() * SECOND_US)
-        # The check reads the previous inventory and lists the target. With `renews`, its results are fit for a new one.
+        # The check reads the previous inventory and lists the target. `renews` makes it recheck doubtful listings.
         check = InventoryCheck(store, pause=self._pause, renews=True, lister=self._target.copier.lister)
         await check.open()
         for error in check.unreadable:
@@ -119,8 +119,8 @@ class InventoryWriter:
             # The version was deleted, so no later file will ever end the span. End it now.
             now_us = self._clock_offset_us + round(self._env.now() * SECOND_US)
             until_us = max(now_us, line.time_us + 1)
-        # While the span is open, the cluster can still supply the state.
         was_copied_again = loss.repeated
+        # While the span is open, the cluster can still supply the state.
         is_lost_for_good = until_us != 0 and not was_copied_again
         was_reported = line.lost and line.until_us != 0
         if is_lost_for_good and not was_reported:

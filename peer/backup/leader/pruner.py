@@ -2,7 +2,7 @@
 
 Pruning is part of a comparison, the leader's listing of cluster and target, so that the target is listed only once. The
 comparison calls `begin`, then `prune` for the folders (one for each key) that have old files, then `restore_reserve` and
-`finish`. The state of one such run is a `Pruning`. Its `horizon` is the time by which a file must have been superseded.
+`finish`. The state of one such run is a `Pruning`. It deletes the files superseded before its `horizon`.
 
 Before it deletes anything, a run writes a mark to the target, so that pruned files are not taken for lost. That must work
 at a full target too. So the target has a **reserve**, a filler file that can be deleted to make room for the mark.
@@ -27,6 +27,7 @@ from peer.base.times import SECOND_US
 RUN_TIMES_KEY: Final = "ran_us"
 """The name under which the leader remembers the times of earlier runs."""
 RUN_TIMES_PER_RETENTION: Final = 8
+"""At most this many runs are remembered for each retention period."""
 MAX_RUN_TIMES: Final = 2 * RUN_TIMES_PER_RETENTION
 
 
@@ -37,7 +38,7 @@ class PruningLeader(Protocol):
     """The queue of keys to copy."""
 
     async def cover(self) -> Cover:
-        """Return the time up to which deletions in the backup can be trusted, as `covered_us`."""
+        """Return a record whose `covered_us` is the time after which a deletion may be half of an uncopied rename."""
 
     def witnesses(self) -> list[str]:
         """Return the files that must stay, because the leader would take their absence for a rollback of the target."""
@@ -69,8 +70,8 @@ class Pruner:
         """Compute the horizon from `marks`, the target's control files, and prepare a run."""
         store, backup = self._instance.store, self._instance.backup
         # An S3 store has its own clock, which confirms ours. A local folder does not, so a jump of our clock could make
-        # all files look old. There, only time in which the backup is known to have run counts in full.
-        is_local_folder = bool(backup.machine)
+        # all files look old. So for a folder, the times of earlier runs are passed in, which help to detect such a jump.
+        is_local_folder = bool(backup.machine)  # only a folder is tied to a machine
         pruning = await marks.begin_pruning(
             store, now_us, backup.keep_s, shares_clock=is_local_folder, ran_us=self._run_times_us
         )
@@ -84,6 +85,7 @@ class Pruner:
             self._inventory.delete_previous,
         )
         await self._spare_possible_renames(pruning)
+        # The inventory, the list of the files that the target should have, must be newer than the horizon.
         await self._inventory.renew_before_pruning(pruning.horizon)
         return pruning
 
@@ -98,7 +100,8 @@ class Pruner:
 
         A file that was deleted after that may only have been renamed, to a key that is not copied yet."""
         covered_us = (await self._leader.cover()).covered_us
-        if covered_us < pruning.horizon.named_us:  # `named_us` is the horizon by the cluster's clocks
+        # The horizon has a time for each of two clocks. `named_us` is by the cluster's, which dates the files' names.
+        if covered_us < pruning.horizon.named_us:
             pruning.horizon = pruning.horizon._replace(named_us=covered_us)
             if order := self._leader.backlog.oldest_order():
                 self.refusal = f"deleted files may only have been renamed, and {self._display_name(order)} is not copied yet"
@@ -118,14 +121,14 @@ class Pruner:
     async def restore_reserve(self, pruning: Pruning | None) -> None:
         """Recreate the reserve if it is missing. `pruning` is None if the comparison has not pruned.
 
-        If keys are waiting for space, they get it instead, unless this run has shown that the reserve is needed."""
+        While keys wait because the target is full, the space is left to them, unless this run had to make room."""
         was_needed = pruning is not None and pruning.has_made_room
         if was_needed or not target_full_failure(self._leader.backlog):
             await self._instance.require_writable(self._options.guard_s)
             await ensure_reserve(self._instance.store)
 
     async def finish(self, marks: Marks, pruning: Pruning) -> None:
-        """Delete the old control files, and report deletions that the target has refused."""
+        """Delete the old records of completeness and of interruptions, and report deletions that the target has refused."""
         await self._delete_old_claims(marks)
         await prune_interruptions(self._instance.store, marks.pruned_us)
         if pruning.refused:
