@@ -10,7 +10,9 @@ service        requests that keep failing through Atoll's own fault
 machines       the state of each machine, and who joins or leaves
 may_fail       the warnings that a disk or a machine must not fail
 peer_remedies  the remedies that bring back, remove or add peers
-missing        the steps for missing machines and disks
+missing        adds steps to the reasons about missing machines and disks
+outages        the steps that bring back, replace or remove one missing machine or disk
+last_resort    the steps if data is unreachable, and the missing members do not come back
 stalled_disks  the steps for read-only and hanging disks
 answers        the summary: a title, four questions with answers, and what to do
 redundancy     whether every object has all its copies

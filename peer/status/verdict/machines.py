@@ -14,6 +14,7 @@ from peer.reports.records import Disk, Machine, Node, Reason, Severity
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
 from peer.status.node_status import CAUTION, FINE, URGENT
+from peer.status.tolerance import planned
 from peer.status.tolerance.coding import Coded
 from peer.status.tolerance.spread import Spread
 from peer.status.verdict import may_fail, peer_remedies
@@ -163,4 +164,4 @@ going_on = remedy_to_continue_alone = peer_remedies.remedy_to_continue_alone
 grow = peer_remedies.remedy_to_add_peer
 exposed = may_fail.tolerance_warnings
 waiting = may_fail.copies_waiting_warning
-afterwards = describe_planned_ring = may_fail.describe_planned_ring
+afterwards = describe_planned_ring = planned.describe_planned_ring

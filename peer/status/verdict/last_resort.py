@@ -1,0 +1,116 @@
+"""Chooses what an operator should do if data is unreachable, and the missing members do not come back. No I/O.
+
+A member is one disk, and its `zone` is its machine. An `Outage` is a missing machine, or a single missing member. The
+ring (`epoch`) assigns each partition of the data to a few members, its *owners*, and a majority of them must answer.
+Under an erasure code, large files also need enough of their fragments. While the ring is being changed, a partition has
+both old and new owners, and only the old ones are sure to have its data.
+
+`step(ACTION, ...)` makes one instruction, which the operator sees as a sentence. `purpose` is free text for that
+sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative to the steps before it.
+"""
+
+from __future__ import annotations
+
+from shlex import join
+
+from peer.reports.advice import Step, step
+from peer.status.members import Snapshot
+from peer.status.tolerance.zones import RealZonesEpoch
+from peer.status.verdict.outages import Outage
+from peer.status.verdict.peer_remedies import absent
+from ring.changes import aborted
+from ring.epoch import Epoch
+from ring.eviction import lost_fragments, lost_majorities
+from ring.members import Member
+
+ACTIONS_THAT_GIVE_UP_A_DISK = (
+    "start_empty",  # start the machine with empty disks
+    "replace",  # mount an empty disk
+    "run",  # run the command that removes the member, or that accepts another disk at its path
+)
+
+
+def steps_to_cancel_join(snapshot: Snapshot) -> list[Step]:
+    """The steps if cancelling a join would make all data reachable again; otherwise none.
+
+    Suppose that a new machine dies while it joins. It is a new owner of some partitions, so they may lack a majority of
+    their new owners. The old owners still have everything, and aborting the change restores them (EVICT-4).
+    """
+    epoch, absent_ids = snapshot.epoch, absent(snapshot)
+    absent_joiners = absent_ids & epoch.joining
+    if not absent_joiners:
+        return []
+    old_owners_lack_a_majority = lost_majorities(epoch, absent_ids)  # it counts only the old owners
+    if old_owners_lack_a_majority or lost_fragments(aborted(epoch), absent_ids):
+        return []
+    goes_on = f"Atoll goes on without {snapshot.describe(absent_joiners)}, which had not finished joining"
+    return [
+        step("wait", purpose=f"{goes_on}. That takes about a minute, and loses nothing"),  # "wait until ..."
+        step("run", purpose="cancel the join", command="atoll ring abort", otherwise="it takes much longer"),
+    ]
+
+
+def steps_to_give_up_chunks(outages: list[Outage]) -> list[Step]:
+    """The last resort if the cluster works, and only some pieces of files were on none but the missing members.
+
+    Every partition has its majority, so those members can be replaced in the usual way. Only one step is offered, for
+    the first outage. When that is done, status shows the next.
+    """
+    usual_steps = outages[0].steps_to_repair_or_replace()
+    return [usual for usual in usual_steps if usual["do"] in ACTIONS_THAT_GIVE_UP_A_DISK][:1]
+
+
+def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majority: bool) -> list[Step]:
+    """The last resort if partitions lack a majority, or else if they lack fragments.
+
+    If only the majority is lost, and the survivors have a copy of everything, the operator can force a new ring that
+    consists of the survivors. In all other cases a backup must be restored.
+    """
+    epoch, absent_ids = snapshot.epoch, absent(snapshot)
+    # The command that forces a ring needs the path of a surviving disk. A disk that is still joining will not do.
+    suitable_ids = snapshot.disks.of_member.keys() - absent_ids - epoch.joining
+    survivors = [member for member in snapshot.answering if member.id in suitable_ids]
+    if not has_lost_majority or not survivors or _is_data_gone(epoch, absent_ids):
+        # This reads "... restore your backup ... Keep the old disks as they are (PURPOSE)".
+        return [step("restore", purpose="`atoll recover export` saves what is left on them")]
+    if any(member.id in snapshot.read_only for member in survivors):  # they could not store the new ring
+        return [step("wait", purpose="you have mended the read-only disks; status then says how to go on")]
+    full_disks = snapshot.full
+    survivor = min(survivors, key=lambda member: (member.id in full_disks, member.name))  # full ones last
+    return [_step_to_force_ring(snapshot, survivor, outages)]
+
+
+def _is_data_gone(epoch: Epoch, absent_ids: set[str]) -> bool:
+    """Whether some partition has too few fragments, or not a single copy, without the absent members."""
+    if lost_fragments(epoch, absent_ids):
+        return True
+    table_with_old_owners = epoch.previous or epoch.table  # `previous` exists only during a change
+    return any(absent_ids.issuperset(owners) for owners in table_with_old_owners.all_owners)
+
+
+def _step_to_force_ring(snapshot: Snapshot, survivor: Member, outages: list[Outage]) -> Step:
+    """The step that forces a new ring without the missing members, by a command on the `survivor`'s disk."""
+    lost_options = [word for name in _names_of_lost(snapshot, outages) for word in ("--lost", name)]
+    path = snapshot.disks.of_member[survivor.id]["path"]
+    command = ["atoll", "recover", "epoch", "--data", path, *lost_options, "--accept-data-loss"]
+    recover = step("recover", machine=survivor.zone, command=join(command))
+    may_be_mirror = len(snapshot.epoch.members) == 2 and len(snapshot.machines) == 1
+    if may_be_mirror:
+        # Two disks of one machine are an exception to the rule of majorities: if one fails, the other goes on alone.
+        # Suppose that disk A failed, and B went on for a week. Now B is missing, and A is back, but a week behind.
+        # The step then reads "... the latest changes may be lost (PURPOSE)".
+        recover["purpose"] = "if the missing disk ran alone, all that was written meanwhile"
+    return recover
+
+
+def _names_of_lost(snapshot: Snapshot, outages: list[Outage]) -> list[str]:
+    """The arguments for `--lost`. If a whole machine is down, its name normally stands for all its members.
+
+    But suppose that a disk was moved from machine A to B, and that A is lost. The stored ring still has that disk on A.
+    The command reads only the stored ring, so `--lost A` would give up the moved disk, too. Each member is named then.
+    """
+    # Status replaces the stored ring with a corrected copy, of this type, only if it has noticed such a disk.
+    some_disk_was_moved = isinstance(snapshot.epoch, RealZonesEpoch)
+    if some_disk_was_moved:
+        return [member.name for outage in outages for member in outage.members]
+    return [outage.name_in_command() for outage in outages]
