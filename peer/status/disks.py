@@ -6,11 +6,10 @@ member's `zone` is the name of its machine.
 
 In the list, a disk's `member` is the id of the ring member that belongs at its path, or "". Its `state` is "member" (in
 use), "new" (joining), "left" (removed), or one of the unusable states, the keys of DISK_CODES: "failed", "not_mounted",
-and "waiting" for the operator's approval.
+and "waiting" until the operator approves the use of what is at the path.
 
-A `step` is one instruction, and `advice` renders steps as sentences. A step's `purpose` is shown as a remark in
-parentheses, except in "wait until PURPOSE" and, for "run", in "PURPOSE: COMMAND". A step with `otherwise=CASE` reads "If
-CASE, ...", and begins an alternative to the steps before it.
+`step(ACTION, ...)` makes one instruction, and `advice` renders steps as sentences. `purpose` is free text for the
+sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative.
 """
 
 from __future__ import annotations
@@ -43,6 +42,7 @@ class Disks:
         self._reports, self._answering = reports, answering
         self._declared_lost = {member for report in reports.values() for member in report.get("given_up", ())}
         self.of_member: dict[str, Disk] = {}
+        """Each member's disk, by member id."""
         self.served: set[str] = set()
         """The members whose disk a living supervisor lists."""
         self.readable: set[str] = set()
@@ -66,7 +66,8 @@ class Disks:
         steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
         # A member that answers although this path is not in use must be running from another path.
         runs_elsewhere = member_id in self._answering and disk["state"] != "member"
-        names_its_machine = "machine" in own_report  # so its zone says where it really is
+        # If a member reports its machine, status has corrected its zone. Otherwise the zone may be out of date.
+        names_its_machine = "machine" in own_report
         if member and member.zone != machine and (runs_elsewhere or names_its_machine):
             # The disk was moved to another machine, and this supervisor still lists its old path.
             if disk["state"] in DISK_CODES:
@@ -75,6 +76,7 @@ class Disks:
         elif member and not runs_elsewhere:
             self._add_member(disk, steps, is_current)
             return
+        # No member of the ring is at this path: it has none, or its member is now somewhere else.
         if is_current:
             if steps:
                 disk = disk | {"remedy": advice(*steps)["remedy"]}
@@ -178,7 +180,7 @@ def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -
             f"if `dmesg` shows that the disk was not at fault, `{approve_command}` is enough"
         )
 
-    # A directory is at the member's path, but it is not the member's disk.
+    # The member's disk is gone, and the operator may approve whatever directory is now at its path as the replacement.
     has_substitute = disk["member"] and (state == "waiting" or (is_lost and state == "not_mounted"))
     is_given_up = is_lost and state in ("failed", "not_mounted")
     if approve_command and has_substitute:

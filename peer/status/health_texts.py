@@ -1,16 +1,15 @@
 """The wording of every health code: its messages, its remedy, and how the headline of `atoll status` names it.
 
-Each code is a constant in capitals. Calling it with a message builds a fault, a `Reason`. The functions that follow a
+Most codes are constants in capitals. Calling one with a message builds a fault, a `Reason`. The functions that follow a
 code word its messages from what the rules (`verdict.rules`, `reasons`) have found. To add a health code, add a rule there,
 and a `_code` with its message function here.
 
-Codes have two orders. Their remedies are shown in the order of declaration, the most urgent first; the headline chooses
-by `Headline`. A message begins with its subject, and whatever follows its first colon is an explanation. Clients import
-this module, too, to summarise the answers of older peers. A *served* peer is one that `atoll serve` runs, one for each disk.
+The codes are declared with the most urgent first, and their remedies are shown in that order. The headline has its own
+ranking, `Headline`. A message begins with its subject, and whatever follows its first colon is an explanation. Clients
+import this module, too, to summarise the answers of older peers. `atoll serve` runs one *served* peer for each disk.
 
-A `step` is one instruction, and `advice` renders steps as sentences. A step's `purpose` is shown as a remark in
-parentheses, except in "wait until PURPOSE" and, for "run", in "PURPOSE: COMMAND". A step with `otherwise=CASE` reads "If
-CASE, ...", and begins an alternative to the steps before it.
+`step(ACTION, ...)` makes one instruction, and `advice` renders steps as sentences. `purpose` is free text for the
+sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative.
 """
 
 from __future__ import annotations
@@ -49,6 +48,7 @@ class HealthCode(NamedTuple):
     remedy: str
     """Used unless a message brings its own; {peers} stands for the peers concerned. "" if the fault heals by itself."""
     headline: Headline | None
+    """None if the headline has its own wording for this code, or does not name it."""
     per_machine: bool
     """Whether equal messages about all peers of a machine are merged into one."""
 
@@ -99,7 +99,7 @@ def no_quorum(partitions: int, *, with_start_hint: bool, emptied: Sequence[str],
         message += f"; {START_HINT}"
     if emptied:  # recovery gives up what only the missing peers have, so it is not suggested sooner
         if rolled_back:
-            problem = "cannot join again without one"  # without a majority
+            problem = "cannot join again without one"  # follows "... lost their majority."
         else:
             problem = "have lost their databases" if len(emptied) > 1 else "has lost its database"
         message += f". {' and '.join(emptied)} {problem}. {RECOVER_HINT}"
@@ -137,8 +137,8 @@ LINK_DOWN = _code("link_down", "Check cables, routes and firewalls between the m
 def link_down(
     source: str, target: str, unreached: str, addresses: str, *, mutual: bool, with_steps: bool
 ) -> Reason:
-    """`source` and `target` name two machines or peers, and `unreached` the members that get no traffic. The two names
-    are equal if the cut is between peers of one machine."""
+    """`source` and `target` name two machines or peers; they are equal if the cut is between peers of one machine.
+    `unreached` names the members that get no traffic."""
     message = (
         f"{source} and {target} cannot reach each other" if mutual else f"{source} cannot reach {unreached}"
     )
@@ -206,6 +206,7 @@ def requests_hang(peer: str) -> Reason:
 def requests_refused(
     peer: str, operations: Sequence[str], pools: Sequence[str], fault: Fault | None
 ) -> Reason:
+    """The cause is in `pools`, the buffer pools that are used up, or else in `fault`, the latest exception."""
     cause = (
         f"its software fails: {_place_of(fault)}"
         if fault and not pools
@@ -439,6 +440,7 @@ def too_few_peers(missing: int) -> Reason:
     return TOO_FEW_PEERS(f"{counted(missing, 'more peer is', 'more peers are')} needed for full replication")
 
 
+# Here a code is an erasure code. Each of its `width` fragments needs a peer of its own, the holder of that "seat".
 SEATS_VACANT = _code(
     "seats_vacant", "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`."
 )
@@ -755,7 +757,7 @@ COPIES_WAITING = _code(
 
 
 def copies_waiting(copies: int, possible: int, steps_for_room: Sequence[Step] | None) -> Reason:
-    """`steps_for_room` is empty if the copies fit by now, and None if the free space is not known."""
+    """`steps_for_room` say how to make room. There are none if the copies fit by now; None means that this is unknown."""
     message = f"everything has {copies} of {possible} copies: more did not fit when the last disk joined"
     command = f"atoll ring set-replicas {possible}"
     if steps_for_room is None:
@@ -863,7 +865,7 @@ def databases_share_disk(machine: str, path: str, peers: int, marker_file: str) 
 
 def directories_share_disk(machine: str, paths: Sequence[str]) -> Reason:
     message = f"{names(paths)} on {machine} are on one disk; if it fails, objects can be lost"
-    move = step("clone", machine=machine, path=paths[-1])
+    move = step("clone", machine=machine, path=paths[-1])  # copy that directory to a new disk
     return NO_FAILURES_TOLERATED(message, **advice(move)) | {"machine": machine}
 
 
@@ -928,7 +930,7 @@ def checking_objects() -> Reason:
     return CATCHING_UP("after `atoll recover epoch` the peers check whether every object still has its bytes")
 
 
-# These two name their peer in `subject`. The API gives them no `node`, but the headline needs the name.
+# The faults of the next two codes have no field `node` in the API. They carry the peer's name in `subject` instead.
 CHUNKS_DAMAGED = _code("chunks_damaged", headline=_serious(140, "{disk} {has} damaged data"))
 ROWS_DAMAGED = _code("rows_damaged", headline=_serious(150, "{disk} {has} damaged metadata"))
 _FETCHED: Final = "; copies are fetched from the other peers"

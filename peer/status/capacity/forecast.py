@@ -2,7 +2,7 @@
 
 A ring (an `Epoch`) assigns the partitions of the data to members. A member is one disk, and its zone is its machine.
 Without an erasure code, a partition's chunks are stored as copies on its *owners*, of which it has `table.width`.
-With a code k+m, only small chunks are. Each large chunk becomes k + m (`code.width`) fragments of 1/k of its size,
+With a code k+m, small chunks remain copies. A large chunk becomes k + m (`code.width`) fragments of 1/k of its size,
 and a member stores one of them for each *seat* that it has in the partition. `seats` is None without a code.
 
 All estimates start from the data in an average partition (`Stored`). Throughout, `base` is the ring before a change,
@@ -40,7 +40,7 @@ class Stored(NamedTuple):
     coded: float
     """Large chunks that are stored as fragments."""
     rooms: Mapping[str, int] = MappingProxyType({})
-    """Not per partition: the `total_rooms` of the same reports, which show whether the data fits."""
+    """Comes along to show whether the data fits: how many bytes each member can hold in all, by id."""
 
     @property
     def total(self) -> float:
@@ -75,8 +75,8 @@ def estimate_stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
     """Estimate the data in an average partition.
 
     Each sum is divided by the partitions or seats of only those members that report, so missing reports do not
-    distort it. Until all of them have scanned their chunks under a code, all copies count as large. So the plan for
-    a first code shows the most that it may have to write.
+    distort it. Until all of them have scanned their chunks under a code, all copies count as large. Only large
+    chunks get coded, so the plan for a first code errs towards too much work.
     """
     reported = {
         member.id: reports[member.id] for member in ring.members if "used_bytes" in reports.get(member.id, {})
@@ -114,8 +114,8 @@ def _estimate_coded(ring: Epoch, members: Collection[str], codings: list[CodingR
             misplaced_data += misplaced_without_parity
         else:
             misplaced_data += all_bytes  # an upper limit
-    # Each byte of `misplaced_data` exists only once. So it is divided by the members' share of the ring in whole
-    # partitions, which is `owned_partitions / table.width` without a code, and `seat_count / code.width` with one.
+    # Each byte of `misplaced_data` exists only once. A member with one of a partition's `width` copies or seats has
+    # 1/width of that data on average. So the mean for one copy or seat is multiplied by the width.
     if ring.seats is None:
         owned_partitions = max(1, sum(map(ring.table.partitions_of, members)))
         return misplaced_data * ring.table.width / owned_partitions
@@ -205,20 +205,20 @@ def is_mirror(ring: Epoch, served: Collection[str]) -> bool:
 def space_and_safety(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
     """A ring's usable space, and the losses that it survives when fully redundant. `served`: see `is_mirror`."""
     ring = staying(ring)  # without the members that are leaving
-    losses = Survives(peers=1, zones=0) if is_mirror(ring, served) else survives(ring)
-    needs_every_machine = losses.peers and not losses.zones and zones_of(ring.members) > 1
+    survived = Survives(peers=1, zones=0) if is_mirror(ring, served) else survives(ring)
+    needs_every_machine = survived.peers and not survived.zones and zones_of(ring.members) > 1
     return {
         "code": None if ring.code is None else str(ring.code),
         "replicas": ring.table.width,
         "usable_bytes": usable_bytes(ring, data.rooms),
-        "survives_disks": losses.peers,
-        "survives_machines": losses.zones,
-        "survives": f"{losses}, but no machine" if needs_every_machine else str(losses),
+        "survives_disks": survived.peers,
+        "survives_machines": survived.zones,
+        "survives": f"{survived}, but no machine" if needs_every_machine else str(survived),
     }
 
 
 def suggest_five_replicas(ring: Epoch) -> str:
-    """The suggestion to raise a ring with a code to five replicas; "" unless any two disks could then fail (LOSS-2)."""
+    """Suggest five replicas if a ring with a code would then survive the loss of any two disks; else "" (LOSS-2)."""
     if with_five_replicas(ring) is None:
         return ""
     return (
@@ -231,10 +231,10 @@ def describe_replica_costs(ring: Epoch, replicas: int) -> str:
     """Describe what it costs to raise a ring with a code to this many `replicas`."""
     assert ring.seats is not None
     code = ring.seats.code
-    # A put must leave k fragments after as many losses as the replicas tolerate (FRAG-2).
+    # Fragments must survive as many losses as copies do. So a put needs k fragments, plus one for each loss (FRAG-2).
     needed = code.k + tolerated_losses(replicas)
     fragments = f"all {needed}" if needed == code.width else f"at least {needed} of {code.width}"
-    removal = f"a dead disk is removed automatically only if {replicas} disks are left"  # EVICT-2
+    removal = f"a dead disk is removed automatically only if {replicas} disks are left"
     if zones_of(ring.members) > 1:
         removal += f", and a dead machine only if {replicas} machines are"
     return (

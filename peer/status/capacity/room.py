@@ -47,9 +47,7 @@ def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
     spare_by_member = {}
     for member, report in reports.items():
         if "room_bytes" in (storage := report.get("storage", {})):
-            holds_when_full = storage[
-                "room_bytes"
-            ]  # the reserve that each disk keeps free is already deducted
+            holds_when_full = storage["room_bytes"]  # without the reserve that each disk keeps free
             spare = max(0, holds_when_full - report.get("used_bytes", 0))
             # Space that this member is about to release, or has preallocated, is not shared with the others.
             exclusive = min(spare, storage.get("dying_bytes", 0) + storage.get("preallocated_bytes", 0))
@@ -59,7 +57,7 @@ def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
 
 
 def capacity_of(report: Report) -> int:
-    """The member's `--capacity` if that is less than the size of its disk, otherwise 0."""
+    """The limit that the option `--capacity` sets for the member; 0 if it may use its whole disk."""
     capacity = report.get("storage", {}).get("capacity_bytes", 0)
     return capacity if capacity < report.get("disk_bytes", 0) else 0
 
@@ -99,8 +97,8 @@ def _bytes_that_fit(epoch: Epoch, free: Mapping[str, int], out: Collection[str])
     writable = [member for member in epoch.members if member.state == ACTIVE and member.id not in out]
     if not out or not writable:
         return usable_bytes(epoch, free)  # by the ring's own shares
+    # How much each member stores for one byte of a new large object. Without a code, `coded_bytes` are copied, too.
     one_byte = Load(copied_bytes=0, coded_bytes=1, replicas=epoch.replicas, code=epoch.code)
-    # How much each member stores for one byte of a new large object, whether that is coded or copied.
     shares = one_byte.spread(writable)
     return int(min(free.get(member.id, member.weight) / shares[member.id] for member in writable))
 
@@ -132,6 +130,7 @@ def _limiting_machines(epoch: Epoch, free: Mapping[str, int]) -> str:
         for member in epoch.members
         if member.id in free
     }
+    # A machine is too small if one of its disks could not take its share of that much data.
     too_small = {member.zone for member, share in shares.items() if free[member.id] < twice_as_much * share}
     free_elsewhere = sum(
         free[member.id] for member, share in shares.items() if share and member.zone not in too_small
@@ -142,7 +141,8 @@ def _limiting_machines(epoch: Epoch, free: Mapping[str, int]) -> str:
 
 def unused_space_notes(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
     """A note that most free space is unusable because some machines are small, and that an erasure code may help."""
-    code_may_help = len(epoch.members) > epoch.table.width >= 3  # a code needs at least three replicas
+    # Under a code, metadata is still stored as copies, and the ring requires at least three of them.
+    code_may_help = len(epoch.members) > epoch.table.width >= 3
     if not code_may_help or not (machines := _limiting_machines(epoch, free)):
         return []
     message = (

@@ -30,6 +30,7 @@ MIN_USABLE_FRACTION = 0.9
 """A file system makes at least this fraction of its disk available to files."""
 MOVE_OTHER_FILES = "move the files of other programs away; delete none of Atoll's"
 WAIT = step("wait", purpose="the data has moved to the disks that have room, and its old copies are deleted")
+"""Reads "wait until the data has moved ..."."""
 
 
 def _estimate_load(snapshot: Snapshot) -> Load:
@@ -46,13 +47,15 @@ def _estimate_load(snapshot: Snapshot) -> Load:
         for member_id in reports
         if (expected_bytes := average_partition.of(member_id, epoch))
     }
-    # A member that sheds nothing holds at most its share, and one that lacks nothing holds at least its share.
+    # A member that sheds nothing may still lack data, so the true correction is at least its own. A member that lacks
+    # nothing may still hold too much, so the true correction is at most its own.
     lacking = _members_lacking_data(snapshot)
     lower_limits = [factor for member, factor in corrections.items() if not _is_shedding(snapshot, member)]
     upper_limits = [factor for member, factor in corrections.items() if member not in lacking]
     # Use the tightest upper limit, but never less than a lower limit.
     correction = max([min(upper_limits, default=1.0), *lower_limits])
     scale = correction * epoch.table.partitions
+    # Large chunks count as `coded_bytes`, even those that are still stored as copies.
     small, large = average_partition.small, average_partition.copies + average_partition.coded
     return Load(
         copied_bytes=rounded_coarsely(round(small * scale)),
@@ -102,7 +105,7 @@ def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
 def steps_for_room(snapshot: Snapshot) -> list[Step]:
     """The steps that make room for the wanted replicas: first reclaim space on the present disks, then add disks.
 
-    The result is empty if there is enough room, or if the peers do not report theirs.
+    The result is empty if there is enough room, if the peers do not report theirs, or if too many disks are needed.
     """
     epoch, free = snapshot.epoch, free_bytes(snapshot.epoch, snapshot.infos)
     if not (free and snapshot.disks.of_member):
@@ -123,7 +126,7 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     reclaim, larger_rooms = _steps_to_reclaim(snapshot, tight + freeing, rooms)
     add_disks = _new_disk_steps(snapshot, load, rooms)
     if reclaim:
-        reclaim += _new_disk_steps(snapshot, load, larger_rooms)
+        reclaim += _new_disk_steps(snapshot, load, larger_rooms)  # the disks that are needed even so
         # This reads "do `first`; if `case`, do `second` instead".
         return with_alternative(first=reclaim, case="you cannot spare that space", second=add_disks)
     is_space_returning = bool(freeing) or any(_is_shedding(snapshot, member.id) for member in tight)
@@ -187,7 +190,7 @@ def _offer_fewer_copies(
         if copies == 1
         else f"{copies} copies are enough"
     )
-    # This step follows `case`, and pins the number of copies that `case` names.
+    # This reads "If 2 copies are enough, first fix that number", where "fix" means to stop it from rising.
     pin_copies = step("run", purpose="first fix that number", command=f"atoll ring set-replicas {copies}")
     disks_with_remark = [*disks[:-1], disks[-1] | {"purpose": remark}]
     return with_alternative(first=disks_with_remark, case=case, second=[pin_copies, *fewer_disks])
@@ -239,7 +242,8 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
 
 
 def _room_on_disk(disk_bytes: int) -> int:
-    """The room on an empty disk. Atoll keeps `floor_bytes` free, and sets aside up to a quarter as much in a file."""
+    """The room on an empty disk. Atoll keeps `floor_bytes` free. It also fills a file with up to a quarter as much,
+    which it gives up if the disk gets too full even for deleting."""
     return disk_bytes - floor_bytes(disk_bytes) * 5 // 4
 
 
@@ -253,8 +257,8 @@ def _new_disk_steps(snapshot: Snapshot, load: Load, rooms: Mapping[Member, int])
     smallest, largest = (pick(rooms, key=lambda member: member.weight) for pick in (min, max))
     for model in (smallest, largest):
         if capacity := capacity_of(snapshot.info(model.id)):
-            # The `--capacity` of a machine also limits its new disks. They must be larger than that by their
-            # reserves, which two floors cover safely.
+            # The `--capacity` of a machine also limits its new disks. Each must also have space for what
+            # `_room_on_disk` deducts, and twice the `floor_bytes` is more than that.
             size = max(MIN_DISK_BYTES, capacity + 2 * floor_bytes(capacity))
             new_weight = new_room = capacity
         else:

@@ -6,8 +6,8 @@ file needs any more, but that have not been deleted yet.
 
 SPACE-1  The rows add up to the size of the file systems, each of which is counted once.
 SPACE-2  Redundancy is measured, as what the disks hold beyond one plain copy of each chunk. So it is right for any
-    mixture of copies and erasure codes. Files count with their full sizes, so the savings from identical chunks end
-    up in the row `other`.
+    mixture of copies and erasure codes. Files count with their full sizes, even if they share chunks. That saving
+    lowers the row `other`, which is the remainder.
 SPACE-3  There is a breakdown only if the files of each partition were counted by exactly one member.
 """
 
@@ -54,6 +54,7 @@ class Rows(NamedTuple):
     """Deleted data whose space is not free yet."""
     databases: int
     reserve: int
+    """Space that Atoll or the file systems have set aside."""
     other: int
     free: int
 
@@ -67,6 +68,7 @@ class Breakdown(NamedTuple):
     stale: int
     """The part of `rows.unfinished` that is older than a week."""
     stale_uploads: int
+    """The number of uploads that are that old."""
     counted: bool
     """Whether all members have finished measuring their chunks and garbage. If not, some rows may be too small."""
 
@@ -78,7 +80,7 @@ def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUn
         return unknown
     files, disks = Counter[str](), Counter[str]()
     for space in spaces.values():
-        files.update(space["content"])
+        files.update(space["content"])  # the totals of its files; empty until it has counted them
     file_systems = {
         name: system for space in spaces.values() for name, system in space["file_systems"].items()
     }
@@ -89,17 +91,17 @@ def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUn
         return sum(report["storage"][name] for report in reports.values())
 
     # How many copies of a chunk these members hold on average. Without dead members, that is the number of replicas.
-    replicas = sum(map(epoch.table.partitions_of, spaces)) / epoch.table.partitions
+    mean_copies = sum(map(epoch.table.partitions_of, spaces)) / epoch.table.partitions
     # Garbage is reported as "waiting" for its deletion.
     garbage = sum(space["waiting_copies"] + space["waiting_fragments"] for space in spaces.values())
-    needed_copies = sum(max(0, space["copies"] - space["waiting_copies"]) for space in spaces.values())
+    needed_copy_bytes = sum(max(0, space["copies"] - space["waiting_copies"]) for space in spaces.values())
     # Redundancy is what is on the disks beyond one plain copy (SPACE-2), both of chunks and of inline files.
     chunks_on_disks = storage_total("live_bytes") - garbage  # "live" is all that has not been deleted
-    chunks_once = round(needed_copies / replicas + _data_in_fragments(epoch, reports, spaces))
+    chunks_once = round(needed_copy_bytes / mean_copies + _data_in_fragments(epoch, reports, spaces))
     inline_once = files["inline"]
-    inline_on_disks = round(inline_once * replicas)
+    inline_on_disks = round(inline_once * mean_copies)
     deleted_but_not_freed = storage_total("dying_bytes")
-    ballast = sum(space["ballast"] for space in spaces.values())  # set aside for deleting on a full disk
+    ballast = sum(space["ballast"] for space in spaces.values())  # files that are given up on a full disk
     rows = Rows(
         current=files["current"],
         old=files["old"],
@@ -156,9 +158,9 @@ def _data_in_fragments(
 ) -> float:
     """The size of the erasure-coded chunks, without parity and garbage.
 
-    A code cuts a chunk into k fragments and adds parity fragments. The ring assigns each fragment to a *seat* on a
-    member. A fragment is *seated* if it is there, and *misplaced* if it still has a former seat or code. The former
-    code is unknown, so members report how many bytes of their misplaced fragments are not parity.
+    A code cuts a chunk into k fragments and adds parity fragments. The ring assigns each fragment to a member,
+    which is said to have its *seat*. A fragment is *seated* if it is on that member, and *misplaced* if it is elsewhere
+    or has a former code. That code is unknown, so members report how many misplaced bytes are not parity.
     """
     seated_bytes = misplaced_without_parity = 0
     for member, space in spaces.items():
@@ -170,5 +172,6 @@ def _data_in_fragments(
         seated_bytes += max(0, space["fragments"] - garbage - misplaced_bytes)
     if epoch.seats is None:  # there is no code now, so all fragments are misplaced
         return misplaced_without_parity
+    # These members have `fragments_per_chunk` fragments of an average chunk, and each is 1/k of its size.
     fragments_per_chunk = max(1, sum(map(epoch.seats.seats_of, spaces))) / epoch.table.partitions
     return misplaced_without_parity + seated_bytes * epoch.seats.code.k / fragments_per_chunk

@@ -3,7 +3,8 @@ else may fail, and when repair is done.
 
 Each function tests its cases from the worst to the best, and the first that applies is the answer. The input is the
 cluster's status document, whose faults are `reasons` if they make the cluster degraded, and otherwise `warnings`. A peer is
-`whole` if it is known to have all its copies, and its `zone` is its machine.
+`whole` if it is known to have all its copies, and its `zone` is its machine. The cluster's `redundancy` is `whole` if
+every object has all its copies.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ NEED_NO_REPAIR: Final = facts.RESTORE_CODES | {"requests_failing", "encryption_k
 
 
 def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused) -> list[Answer]:
-    """`hangs` are the warnings about disks that do not answer at all."""
+    """`hangs` are the warnings about disks that do not answer at all. `refused` says which writes fail on full or
+    read-only disks: "none", "all", those of some "partitions", or those of large files ("chunks")."""
     may_fail = "May a machine fail?" if facts.is_by_machine(cluster) else "May another peer fail?"
     replies = {
         "Can people work?": _can_work(cluster, refused, hangs),
@@ -47,9 +49,7 @@ def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused)
 
 
 def _can_work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Reply:
-    trusted, untrusted = facts.split_by_certificate(
-        cluster
-    )  # peers, by whether clients accept their certificate
+    trusted, untrusted = facts.split_by_certificate(cluster)  # peers, by whether clients accept them
     if untrusted and not trusted:
         return "No", "clients refuse the certificate", URGENT
     if cluster["partitions"]["unavailable"]:
@@ -126,8 +126,9 @@ def _copies_left(cluster: ClusterFacts) -> str:
     """Say what is left of the files that lack a copy. Two of three are left if only one peer or machine lacks any."""
     incomplete = [node["name"] for node in cluster["nodes"] if not node.get("whole")]
     is_one_peer = len(incomplete) == 1
-    incomplete_places = places(cluster, incomplete)  # a machine's name stands for all its peers
-    is_one_dead_machine = len(incomplete_places) == 1 and incomplete_places == facts.down_names(cluster)[:1]
+    labels = places(cluster, incomplete)  # a machine's name stands for all its peers
+    # A machine counts only if it is down, and so heads the list of what is down.
+    is_one_dead_machine = len(labels) == 1 and labels == facts.down_names(cluster)[:1]
     usually_three = cluster["replicas"] == 3 and not facts.message_of(cluster, "too_few_peers")
     if usually_three and (is_one_peer or is_one_dead_machine):
         return "two of their three copies"
@@ -147,7 +148,7 @@ def _damaged_objects(cluster: ClusterFacts) -> str:
 
 
 def _may_fail(cluster: ClusterFacts) -> Reply:
-    if facts.missing_key(cluster) and not _has_spare_key_holder(cluster):
+    if facts.missing_key(cluster) and not _may_fail_despite_missing_key(cluster):
         return "Not now", "the master key is missing", URGENT
     trusted, untrusted = facts.split_by_certificate(cluster)
     if untrusted and len(machine_names(cluster, trusted)) < 2:
@@ -164,13 +165,12 @@ def _may_fail(cluster: ClusterFacts) -> Reply:
     return _may_peer_fail(cluster)
 
 
-def _has_spare_key_holder(cluster: ClusterFacts) -> bool:
+def _may_fail_despite_missing_key(cluster: ClusterFacts) -> bool:
     """Whether a failure may be tolerable although some peers lack the master key."""
     if facts.is_by_machine(cluster):
         return bool(cluster["machines"]["tolerates"])  # that number already leaves one machine with the key
-    no_peer_has_key = bool(
-        facts.message_of(cluster, "encryption_key")
-    )  # otherwise the fault is only a warning
+    # `message_of` searches only the reasons. As long as some peer has the key, the fault is a mere warning.
+    no_peer_has_key = bool(facts.message_of(cluster, "encryption_key"))
     return not no_peer_has_key
 
 
@@ -198,7 +198,7 @@ def _may_peer_fail(cluster: ClusterFacts) -> Reply:
 
 def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
     """The answer is yes only if that holds for every machine."""
-    spare_for_reads = machines["tolerates"]
+    spare_for_reads = machines["tolerates"]  # a number of machines
     spare_for_both = min(spare_for_reads, machines["tolerates_writing"])
     if spare_for_both > 0 and all(machine["may_fail"] for machine in machines["each"]):
         return _yes(cluster, spare_for_both)
@@ -209,21 +209,21 @@ def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
     owners = [node for node in cluster["nodes"] if node["partitions"]]
     owning_machines = len({node["zone"] for node in owners})
     stoppable = one_of(facts.stoppable_machines(cluster))
-    exception = f"; only {stoppable} may be stopped" if stoppable else ""
+    remark = f"; only {stoppable} may be stopped" if stoppable else ""
     if link_down := facts.message_of(cluster, "link_down"):
-        return "Not now", f"{link_down}{exception}", URGENT
+        return "Not now", f"{link_down}{remark}", URGENT
     spare_disks = cluster["tolerates"]
     if spare_disks and all(node["whole"] for node in owners):
         return _only_a_disk_may_fail(cluster, owning_machines, stoppable)
     if min(cluster["replicas"], len(owners)) < 3:
-        by_disks = {
+        because_by_disk_count = {
             1: "only one disk is in use",
             2: f"both {'machines' if owning_machines == 2 else 'disks'} are needed to answer",
         }
-        return "No", by_disks.get(len(owners), "that needs three replicas"), CAUTION
+        return "No", because_by_disk_count.get(len(owners), "that needs three replicas"), CAUTION
     if owning_machines == 1:
         return "No", "there is only one machine, and no further disk may fail now", URGENT
-    return "Not now", f"some data would be unavailable{exception}", URGENT
+    return "Not now", f"some data would be unavailable{remark}", URGENT
 
 
 def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable: str) -> Reply:
@@ -268,9 +268,8 @@ def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
         return "the damaged objects are restored, replaced or deleted"
     if facts.message_of(cluster, "link_down"):
         return "the network is repaired"
-    if facts.down_names(
-        cluster
-    ):  # their removal may have an estimated time; if not, `_awaited_event` names them
+    # Peers that are down need not return: they may be removed, which has an estimated time. See `_awaited_event`.
+    if facts.down_names(cluster):
         return ""
     if hangs:
         are_leaving = all(warning["node"] in cluster.get("leaving", ()) for warning in hangs)
@@ -299,7 +298,7 @@ def _awaited_event(cluster: ClusterFacts, throttled: str) -> str:
     return f"all fragments are in their places{throttled}" if "fragments_moving" in codes else ""
 
 
-# --- phrases that the title uses, too
+# --- phrases that the title of `atoll status` uses, too
 
 
 def pieces_text(cluster: ClusterFacts) -> str:

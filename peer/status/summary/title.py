@@ -2,6 +2,7 @@
 
 The input is the cluster's status document. Its faults are in two lists: `reasons` make the cluster degraded, and
 `warnings` do not. A `Cause` sums up the faults of one health code in a phrase, and is either serious or minor.
+`facts.is_by_machine` says whether status speaks of machines and their disks, rather than of single peers.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ class Title(NamedTuple):
     severity: Severity
     says_working: bool = False
     names_problem: bool = False
+    """Whether it has the form "Working, but PROBLEM"."""
     cause: Cause | None = None
     """The cause that it names."""
 
@@ -48,7 +50,8 @@ def _working_but(problem: str, cause: Cause | None = None) -> Title:
 
 
 def title_of(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused, *, is_outage: bool) -> Title:
-    """Describe the worst thing that is going on. `hangs` are the warnings about disks that do not answer at all."""
+    """Describe the worst thing that is going on. `hangs` are the warnings about disks that do not answer at all.
+    `refused` says which writes fail because of full or read-only disks."""
     if is_outage:
         return Title(_outage_text(cluster, refused), URGENT)
     return (
@@ -81,7 +84,7 @@ def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
         return (
             Title("Restoring from a backup", CAUTION) if is_running else Title("Not all is restored", URGENT)
         )
-    # Machines and disks that are known to be down are named, by the cause below. Other peers are only counted.
+    # Single peers, and whatever may just be starting, are only counted. Otherwise the leading cause names what is down.
     only_count = not facts.is_by_machine(cluster) or facts.may_be_starting(cluster)
     if "peer_down" in codes and facts.down_names(cluster) and only_count:
         return _working(f"with {_count_down(cluster)} {_down_text(cluster)}")
@@ -116,9 +119,7 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
         return _working(f"with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything")
     if "copies_waiting" in codes:
         return _working("with too little room for all copies")
-    if (
-        codes
-    ):  # warnings with a cause had their title earlier, so what remains is that no failure is tolerated
+    if codes:  # `_for_faults` has dealt with all other warnings, so this one is that no failure is tolerated
         return _working_but(f"no {_noun(cluster)} may fail")
     if "room" in cluster and "remedy" in cluster["room"]:
         filling = [
@@ -129,8 +130,8 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
 
 
 def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
-    """The causes worth naming, the worst first: the serious ones among all faults. If none is serious, the minor ones of
-    the `reasons` list, or of the `warnings` if that list is empty."""
+    """The causes worth naming, the worst first. Serious causes hide all minor ones. Minor causes come from the warnings
+    only if the cluster has no reason at all."""
     reasons = [reason for reason in cluster["reasons"] if reason["code"] not in CODES_WITHOUT_CAUSE]
     warnings = [
         warning
@@ -143,7 +144,8 @@ def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[
 
 
 def subtitle_of(cluster: ClusterFacts, title: Title, effect_on_work: str, hangs: Sequence[Reason]) -> str:
-    """The sentences below the title: the causes that it does not name, and what they mean for clients."""
+    """The sentences below the title: the causes that it does not name, and what they mean for clients.
+    `effect_on_work` is a clause such as "files can be read and written"."""
     down, worst = facts.down_names(cluster), leading_causes(cluster, hangs)[:3]
     about_causes = _cause_clauses(cluster, title, worst)
     if cluster["partitions"]["unavailable"]:
@@ -164,6 +166,7 @@ def subtitle_of(cluster: ClusterFacts, title: Title, effect_on_work: str, hangs:
 
 def _cause_clauses(cluster: ClusterFacts, title: Title, worst: list[Cause]) -> list[str]:
     """One clause for each cause. Of the cause that the title names, only the explanation is left, which may be empty."""
+    # If a peer is down because of a rollback or an unusable disk, that cause says more than "is down".
     is_absence_explained = not codes_of(cluster["reasons"]).isdisjoint(("rolled_back", *UNUSABLE_DISK_CODES))
     if facts.down_names(cluster) and not title.names_problem and not is_absence_explained:
         return _down_clauses(cluster, worst)
@@ -177,7 +180,7 @@ def _down_clauses(cluster: ClusterFacts, worst: list[Cause]) -> list[str]:
         if seconds and cluster["partitions"]["unavailable"]:  # during an outage, also say for how long
             name += f" (for {rounded_duration(seconds) if seconds >= 10 else f'{seconds:.0f} s'})"
         subjects.append(name)
-    # The cause for peers that are down always ranks first, and the first clause replaces it.
+    # If there is a reason "peer_down", it is `worst[0]`. Leave it out, because `subjects` say the same.
     others = worst[1:] if "peer_down" in codes_of(cluster["reasons"]) else worst
     return [
         f"{with_verb(subjects)} {_down_text(cluster)}",

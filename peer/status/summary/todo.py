@@ -2,8 +2,8 @@
 
 A fault is a *reason* if it makes the cluster degraded, and otherwise a *warning*. Its health `code` has a usual remedy in
 REMEDIES, which is ordered by urgency; codes that heal by themselves are not in it. A fault may bring its own `remedy` text.
-If it also has `steps`, the same remedy as a list of actions, that remedy was worked out for the cluster's present state,
-so it is trusted to replace the remedies of faults that follow from it.
+Some remedies also come as `steps`, a list of actions. Those were worked out for the cluster's present state. So a fault
+with steps may hide the remedies of the faults that it causes.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ def _entry(cluster: ClusterFacts, group: list[Reason]) -> Remedy:
     }
     if "steps" in first:
         entry["steps"] = first["steps"]
-    if first.get("removable"):
+    if first.get("removable"):  # the peer that is down can safely be removed from the ring
         entry["removable"] = True
     if "machine" in first:
         entry["machine"] = first["machine"]
@@ -112,9 +112,10 @@ def can_wait(cluster: ClusterFacts, fault: Reason) -> bool:
     """Whether a fault's remedy is left out for now, because the steps for another fault come first, or will cure it."""
     codes_with_steps = {other["code"] for other in facts.faults(cluster) if "steps" in other}
     code = fault["code"]
-    if codes_with_steps & {"no_quorum", "fragments_unreadable"}:
+    if codes_with_steps & {"no_quorum", "fragments_unreadable"}:  # data is unavailable
         return _must_wait_until_available(fault)
-    if code == "backup_held":  # what must be restored is not known until the check for lost objects ends
+    if code == "backup_held":
+        # A backup is held if it may have files that the cluster has lost. The check for losses must find them first.
         return "losses" in cluster and cluster["losses"]["checking"]
     first_action = fault["steps"][0]["do"] if code == "backup_failing" and "steps" in fault else None
     backup_waits_for_peers = first_action in ("wait", "start")
@@ -126,11 +127,10 @@ def _must_wait_until_available(fault: Reason) -> bool:
     """Whether a fault's remedy is impossible or beside the point while data is unavailable."""
     code = fault["code"]
     if code == "disk_full":
-        return (
-            "steps" not in fault
-        )  # its usual remedy is to delete objects or add a disk, which needs a majority
+        # Without steps it has the usual remedy, to delete objects or add a disk, which needs a majority.
+        return "steps" not in fault
     if code in UNUSABLE_DISK_CODES:
-        return "node" not in fault  # no peer belongs to this disk, so it cannot bring data back
+        return "node" not in fault  # the disk is not in the ring, so it cannot bring data back
     return code in NEED_A_MAJORITY
 
 

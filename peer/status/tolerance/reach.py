@@ -20,11 +20,13 @@ from peer.reports.report import Report
 from peer.status.tolerance.spread import Margin, Spread
 
 CUT_S: Final = 6.0
-"""A link counts as cut once its probes have failed for this long. By then, gossip suspects a crashed or hung member."""
+"""A link counts as cut once its probes have failed for this long. A crashed member would be suspect in gossip by then,
+so a member that still counts as alive is behind a broken link."""
 
 
 class Place(NamedTuple):
-    """Where a peer runs. A cut link of one peer counts for its whole place, because a client may get any peer there."""
+    """The machine and the network address of a peer. A cut link of one peer counts for all peers at its place, because
+    clients cannot choose among them."""
 
     zone: str
     host: str
@@ -63,7 +65,7 @@ class Reach:
     def views(self, gone: Collection[str] = ()) -> set[frozenset[str]]:
         """For each remaining place, the set of members that it could not reach if the members in `gone` stopped.
 
-        `gone` itself is always among the sets. Stopping is safe if the cluster survives the loss of any one set.
+        `gone` itself is always among the sets. Stopping is safe if each set, taken by itself, can be spared.
         """
         stopped = frozenset(gone)
         remaining_places = {place for member, place in self.places.items() if member not in stopped}
@@ -83,7 +85,7 @@ class Reach:
         reaching_nobody = {self.places[member]: set(self.places.keys()) for member in self._unreported}
         for place, unreached in (self.unreached | reaching_nobody).items():
             may_fail_here, must_not_fail_here = spread.margin(failed | unreached)
-            # A negative number means that a quorum is lost already. If that is so only at this place, it counts as 0.
+            # A negative number means that a quorum is lost already. A cut link alone lowers the result no further than 0.
             may_fail = min(may_fail, max(0, may_fail_here))
             # A place does not need its own machine: if that fails, no peer is left there.
             must_not_fail |= must_not_fail_here - {place.zone}

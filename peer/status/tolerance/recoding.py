@@ -3,7 +3,8 @@
 With an erasure code k+m, each large chunk is to be stored as k + m (`code.width`) fragments, each on the member that
 has the *seat* for it. Small chunks, and all chunks if there is no code, are to be stored as copies on the owners of
 their partition. Two kinds of data wait for recoding: *uncoded* copies of large chunks, and *misplaced* fragments,
-which have a former code or seat. Each member scans its disk for both, and reports the totals.
+which have a former code or seat. Each member scans its disk for both, and reports the totals. The ring is `unsettled`
+until all members have confirmed that no misplaced fragment is left.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ class Recoding:
 
     def fraction_done(self) -> float | None:
         """The fraction of the data that has its prescribed form, rounded down; None if nothing is known to wait."""
-        # Both amounts are bytes of data, without further copies and parity.
+        # `waiting` and `done` are bytes of data, without further copies and parity. Misplaced fragments are assumed to
+        # have the present code, if there is one.
         misplaced_ratio = self._data_ratio if self._code else USUAL_RATIO
         waiting = self.uncoded_bytes / self._replicas + self.misplaced_bytes * misplaced_ratio
         if not waiting:
@@ -73,8 +75,8 @@ class Recoding:
     def used_bytes(self) -> int:
         """How much of the usable space the data takes once recoding is done.
 
-        Usable space is the size of the large objects that would fit. Small chunks stay copies, so they count as the
-        large objects that would take the same space on disk.
+        Usable space is measured in large objects. Small chunks stay copies, and so take more of it than their size.
+        Large chunks count with their size, whether they are still `copies` or already `coded`.
         """
         snapshot = self._snapshot
         reports = {member.id: snapshot.info(member.id) for member in snapshot.living}
@@ -119,7 +121,7 @@ class Recoding:
         snapshot = self._snapshot
         seat_holders, copy_owners = self._seatmap.spread.owners, self._seatmap.copies.owners
         receivers = seat_holders if self._code else copy_owners
-        if unwritable := receivers & (snapshot.non_voting | snapshot.read_only):
+        if unwritable := receivers & (snapshot.non_voting | snapshot.read_only):  # down, or read-only
             return f"waits for {snapshot.describe(unwritable)}"
         if self.vacant_seats:
             return "waits for more disks"

@@ -3,7 +3,8 @@
 A partition is a share of the hash space. Its *owners* are the members that keep copies of it. With an erasure code, its
 large chunks are stored as fragments instead, on members called *holders*. A partition is **full** if all its owners and
 holders are known to have their data, **unavailable** without a majority of its owners or without enough fragments, and
-**degraded** otherwise. An *epoch* is one version of the ring, which assigns the partitions to members.
+**degraded** otherwise. An *epoch* is one version of the ring, which assigns the partitions to members. While the ring
+changes, a partition may have two `sets` of owners, the old and the new; its `Owners` are then called `joint`.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class Partitions:
         """Each set of owners, with the number of its partitions."""
         if self._epoch is not epoch:
             all_owners = list(map(self._owners_of, range(1 << epoch.partition_power)))
+            # Equal owners may be separate objects, so one object is chosen to stand for each group.
             distinct = {owners.sets: owners for owners in all_owners}
             self._groups = list(Counter(distinct[owners.sets] for owners in all_owners).items())
             self._epoch, self._spread, self._seatmap = epoch, None, None
@@ -58,7 +60,7 @@ class Partitions:
         """The state of erasure coding; None for a cluster without fragments."""
         if not snapshot.has_fragments:
             return None
-        self.grouped(snapshot.epoch)
+        self.grouped(snapshot.epoch)  # this drops the cached seat map if the epoch has changed
         if self._seatmap is None:
             self._seatmap = SeatMap(snapshot.epoch, self._owners_of)
         return Coded(snapshot, self._seatmap)
@@ -72,13 +74,13 @@ class Partitions:
         With `coded`, fragments count for the states, but not for that number.
         """
         down = snapshot.non_voting.union(gone)
-        down_or_behind = snapshot.lacking_copies.union(gone)
+        down_or_behind = snapshot.lacking_copies.union(gone)  # includes `down`
         counts: records.Partitions = {"total": 0, "full": 0, "degraded": 0, "unavailable": 0}
         spare_peers = len(snapshot.epoch.members)
         for owners, group_size in self.grouped(snapshot.epoch):
             spare_peers = min(spare_peers, _beyond_majority(owners, down_or_behind))
             short_of_fragments = unavailable = 0  # numbers of partitions in this group
-            if coded:
+            if coded:  # count the partitions that lack some fragment, and those that lack too many
                 short_of_fragments, unavailable = coded.seatmap.hit(
                     owners, snapshot.lacking_fragments.union(gone), down
                 )
@@ -95,8 +97,8 @@ class Partitions:
 
 
 def _beyond_majority(owners: Owners, excluded: frozenset[str]) -> int:
-    """How many owners a majority can spare besides the `excluded` ones; negative if there is no majority. During a
-    change of the ring, both the old and the new owners need one."""
+    """By how many the owners outside `excluded` exceed a majority; negative if they fall short. During a change of the
+    ring, both the old and the new owners need a majority."""
     return min(len(ids) - len(excluded.intersection(ids)) - len(ids) // 2 - 1 for ids in owners.sets)
 
 
@@ -126,14 +128,12 @@ class Assessment:
             self.counts, spare_owners, self.cut_off = _count_with_cut_links(snapshot, partitions, coded)
         else:
             self.counts, self.cut_off = by_all_data, []
-            if (
-                snapshot.is_mirror
-            ):  # a ring of two disks in one machine, each of which can go on without a majority
+            if snapshot.is_mirror:  # two disks in one machine, each of which can go on without a majority
                 spare_owners = max(spare_owners, 1)
 
         self.spare_peers = spare_owners
-        """How many peers may fail, going by copies and fragments alone."""
-        # Fragments can lower that number. While they move, their effect is unknown, which is no cause for a warning.
+        """How many peers may fail, before `tolerates` allows for shared disks and the master key."""
+        # Fragments can lower that number. While they move, their effect is unknown, and is left out here.
         if coded and coded.fragments_in_place:
             self.spare_peers = coded.tolerates(spare_owners)
 
@@ -171,15 +171,16 @@ def _count_with_cut_links(
     unavailable_at = {}
     for member in snapshot.answering:
         if host := reach.places.get(member.id):
-            own_counts, _ = by_view[frozenset(reach.unreached.get(host, ()))]
+            own_counts, _ = by_view[frozenset(reach.unreached.get(host, ()))]  # the view from that host
             unavailable_at[member.id] = own_counts["unavailable"]
     cut_off = [member for member, unavailable in unavailable_at.items() if unavailable]
     spare_in_worst_view = min(spare for _, spare in by_view.values())
 
-    # A partition is full only if every peer reaches all its owners.
+    # A partition is full only if every peer reaches all its owners, but unavailable only if it is so for the peer with
+    # the best view, which clients can use. The rest is degraded.
     unreached_by_some = {target for _, target in reach.cuts}
     counts, _ = partitions.count(snapshot, gone=unreached_by_some, coded=coded)
-    counts["unavailable"] = min(unavailable_at.values())  # clients can use the peer with the best view
+    counts["unavailable"] = min(unavailable_at.values())
     counts["full"] = min(counts["full"], counts["total"] - counts["unavailable"])
     counts["degraded"] = counts["total"] - counts["full"] - counts["unavailable"]
     return counts, spare_in_worst_view, cut_off

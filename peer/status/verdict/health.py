@@ -67,16 +67,16 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     return health
 
 
-def _erasure_coding_report(cluster: Assessment, coded: Coded, spare_peers: int) -> Coding:
+def _erasure_coding_report(cluster: Assessment, coded: Coded, peers_may_fail: int) -> Coding:
     """The status of erasure coding, including how many peers and machines may fail."""
     snapshot = cluster.snapshot
-    spare_machines = None
-    if (copies_by_machine := cluster.spread) is not None:  # status groups the peers by machine
+    machines_may_fail = None  # stays None unless status groups the peers by machine
+    if (copies_by_machine := cluster.spread) is not None:
         # A margin says how many machines may fail. Metadata is kept as copies; the fragments can only lower its margin.
-        unreliable_members = snapshot.lacking_or_spreading
-        metadata_margin = snapshot.reach.margin(copies_by_machine, unreliable_members)
-        spare_machines = max(0, coded.margin(metadata_margin).machines)
-    report = coded.to_map(spare_peers, spare_machines)
+        unreliable_members = snapshot.lacking_or_spreading  # down, behind, or still fetching chunks
+        metadata_margin = snapshot.reach.margin(copies_by_machine, unreliable_members)  # counts cut links
+        machines_may_fail = max(0, coded.margin(metadata_margin).machines)
+    report = coded.to_map(peers_may_fail, machines_may_fail)
     # The report assumes that each member has a physical disk of its own. If some share one, it promises too much.
     if cluster.shared_disks and report["survives_disks"]:
         report["survives_disks"] = min(report["survives_disks"], cluster.tolerates)
@@ -104,6 +104,7 @@ def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
     absent, newly_admitted = peer_remedies.absent(snapshot), snapshot.epoch.joining
     if not absent <= newly_admitted or any(map(snapshot.disks.is_unusable, absent)):
         return  # an established member is down, or a new one has a bad disk: waiting cures neither
+    # These include the peers that still wait to be admitted.
     running_joiners = list(map(snapshot.display_name, machines.joining(snapshot)))
     is_ring_changing = snapshot.epoch.kind == "joint"
     # A new member of which gossip has not heard yet counts as down, but is probably just starting.

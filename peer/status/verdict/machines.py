@@ -28,24 +28,23 @@ MERGEABLE_CODES: Final = frozenset(name for name, code in texts.CODES.items() if
 def machine_states(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
-    """The state of each machine, and whether it may fail.
+    """The state of each machine, and whether the cluster would survive its failure (`may_fail`).
 
     `spread` says which machines have the copies of each partition. `coded` knows the same of erasure-coded fragments.
     """
+    # Members that are down, behind, still fetching chunks or full count as failed already, and so do cut links.
     unreliable_members = snapshot.lacking_or_spreading | snapshot.full
     tolerance = snapshot.reach.margin(spread, unreliable_members)
     if coded:
         tolerance = coded.margin(tolerance)
-    needed_for_data = (
-        tolerance.needed
-    )  # without any one of these machines, some partition would be unavailable
-    master_key = Keyless(snapshot)
+    needed_for_data = tolerance.needed  # each of these machines is needed by some partition
+    keyless = Keyless(snapshot)  # knows which peers lack the master key
     machines: list[Machine] = []
     for name in snapshot.machines:
         peers = [node for node in nodes if node["zone"] == name]
         unused_disks = [disk for (machine, _), disk in snapshot.disks.others.items() if machine == name]
         is_down = all(node["standing"]["down"] for node in peers)
-        is_last_with_master_key = master_key.needs({node["id"] for node in peers})
+        is_last_with_master_key = keyless.needs({node["id"] for node in peers})
         machines.append(
             {
                 "name": name,
@@ -65,7 +64,7 @@ def _severity(peers: Sequence[Node], unused_disks: Sequence[Disk]) -> Severity:
 
 
 def _state_text(peers: Sequence[Node], unused_disks: Sequence[Disk]) -> str:
-    """The state that a machine's peers share, or else how many of its disks are in trouble."""
+    """The state that a machine's peers share, or else a count such as "1 of 4 down" or "3 of 4 well"."""
     states = Counter(node["standing"]["word"] for node in peers)
     usual_state, _ = states.most_common(1)[0]
     down = sum(node["standing"]["down"] for node in peers)
@@ -129,7 +128,7 @@ def joining(snapshot: Snapshot) -> list[str]:
 
 
 def leaving(snapshot: Snapshot) -> list[str]:
-    """The running members that an operator is removing."""
+    """The running members that an operator is removing. A member with an unusable disk does not run."""
     staying_machines = {member.zone for member in snapshot.epoch.members if member.state != LEAVING}
     leavers = (
         (member.name, member.zone)
@@ -140,12 +139,13 @@ def leaving(snapshot: Snapshot) -> list[str]:
 
 
 def _peers_or_machines(
-    snapshot: Snapshot, peers: Iterable[tuple[str, str]], unaffected_machines: Collection[str]
+    snapshot: Snapshot, peers: Iterable[tuple[str, str]], lasting_machines: Collection[str]
 ) -> list[str]:
-    """Name each (peer, machine) by its machine, unless that is one of the machines that do not join or leave as a whole."""
+    """Name each (peer, machine). If status groups the peers by machine, a machine that joins or leaves as a whole
+    stands for its peers. `lasting_machines` are the others, which are in the ring both before and after."""
     return sorted(
         {
-            zone if snapshot.by_machine and zone and zone not in unaffected_machines else name
+            zone if snapshot.by_machine and zone and zone not in lasting_machines else name
             for name, zone in peers
         }
     )

@@ -1,7 +1,8 @@
 """Compares the peers' views of who is alive, and names the likely network fault if they disagree. No I/O.
 
-A peer's *view* lists the members that its gossip does not believe alive, each with its state. `believes` is None if the
-peer did not report a view. "Gone" means neither alive nor suspect.
+There is one `View` record for each peer. Its field `believes` lists the members that the peer's gossip does not believe
+alive, each with its state, or is None if the peer did not report that. Its field `answers` says whether the peer has
+answered just now. A member is *gone* if it is neither alive nor suspect.
 
 BELIEF-1  Only views that were reported are compared. The view of a peer that does not answer is unknown.
 BELIEF-2  The peers agree only if no two of them believe different things about a third. A peer's belief about itself
@@ -64,13 +65,13 @@ def _compare(members: Sequence[Member], views: Sequence[View]) -> Opinion:
             prevailing[member["id"]] = beliefs[-1][0]
             if len(beliefs) > 1:
                 disputed.append(member)
-        elif any(reporter != member["id"] for reporter in reporting):
+        elif any(reporter != member["id"] for reporter in reporting):  # another peer has no doubt about it
             prevailing[member["id"]] = "alive"
     if disputed:
         sentences = _shorten(list(_describe_disputes(disputed, reporting, prevailing, len(members) - 1)))
     else:
         sentences = [_describe_agreement(members, reporting.values(), prevailing)]
-    sentences += _describe_missing_views(views, prevailing)
+    sentences += _describe_unusual_answers(views, prevailing)
     if 2 * len(reporting) <= len(members) and len(members) > 2:
         sentences.append(
             f"only {len(reporting)} of {len(members)} report: perhaps these are cut off from the rest"
@@ -93,8 +94,8 @@ def _describe_agreement(
     )
 
 
-def _describe_missing_views(views: Sequence[View], prevailing: Mapping[str, State]) -> Iterator[str]:
-    """Name the peers that count as living but gave no view, and those that gave one although they count as gone."""
+def _describe_unusual_answers(views: Sequence[View], prevailing: Mapping[str, State]) -> Iterator[str]:
+    """Name the peers that did not report their beliefs, and those that did although they count as dead or left."""
     without_view = [view for view in views if view["believes"] is None]
     if silent := [
         view for view in without_view if prevailing.get(view["id"]) in LIVING and not view.get("answers")
@@ -114,16 +115,19 @@ def _shorten(sentences: list[str]) -> list[str]:
 
 
 def _describe_disputes(
-    disputed: Sequence[Member], reporting: Mapping[str, View], prevailing: Mapping[str, State], others: int
+    disputed: Sequence[Member],
+    reporting: Mapping[str, View],
+    prevailing: Mapping[str, State],
+    other_count: int,
 ) -> Iterator[str]:
     """A sentence for each disagreement. A peer that is cut off causes many at once, so it gets a single sentence."""
     unreached = {id: _count_unreached(view, prevailing) for id, view in reporting.items()}
-    cut_off = [id for id, count in unreached.items() if count >= 2 and 2 * count > others]
+    cut_off = [id for id, count in unreached.items() if count >= 2 and 2 * count > other_count]
     if 2 * len(cut_off) >= len(reporting):  # then it is not clear which side is cut off
         cut_off = []
     for id in cut_off:
         yield (
-            f"{reporting[id]['name']} considers {unreached[id]} of {others} others gone, but most peers do not:"
+            f"{reporting[id]['name']} considers {unreached[id]} of {other_count} others gone, but most peers do not:"
             " it seems to be cut off"
         )
     connected = [view for id, view in reporting.items() if id not in cut_off]
@@ -153,9 +157,9 @@ def _describe_dispute(
         f"{_names(minority)} {'consider' if len(minority) > 1 else 'considers'} {name} {_state_text(rare_state)}"
     ]
     for state, holders in beliefs[1:]:
-        is_majority = state == beliefs[-1][0] and len(holders) > 1
+        is_largest_group = state == beliefs[-1][0] and len(holders) > 1
         clauses.append(
-            f"{f'the other {len(holders)}' if is_majority else _names(holders)} {_state_text(state)}"
+            f"{f'the other {len(holders)}' if is_largest_group else _names(holders)} {_state_text(state)}"
         )
     text, states = ", ".join(clauses), {state for state, _ in beliefs}
     if len(minority) == 1 and rare_state not in LIVING and own_view is not None:

@@ -3,7 +3,8 @@
 A peer is started either by itself (`atoll peer`), or by `atoll serve`, which supervises one peer for each disk of a
 machine. A machine is a zone of the ring. The `epoch` is the current version of the ring; its kind is "joint" while members
 are being added or removed, and "final" otherwise. A remedy is a text. Some are rendered by `advice` from `step`s, single
-instructions, in which `otherwise=CASE` reads "If CASE, ...".
+instructions, in which `otherwise=CASE` reads "If CASE, ...". `snapshot.by_machine` says whether status speaks of
+machines and their disks, rather than of single peers.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from ring.members import ACTIVE, Member
 
 
 def absent(snapshot: Snapshot) -> set[str]:
-    """The ids of the members that are down or cannot run. A member that is busy with a recovery does not vote either,
-    but is not absent."""
+    """The ids of the members that are down or cannot run. These are all that do not count towards a majority
+    (`non_voting`), except those that run and are merely busy with a recovery."""
     return {
         member
         for member in snapshot.non_voting
@@ -69,14 +70,14 @@ def _ran_under_same_supervisor(snapshot: Snapshot, member: Member, siblings: Seq
 
 
 def _advice_for_lost_disk(snapshot: Snapshot, member: Member) -> str:
-    """A sentence on how to get rid of a member whose removal is not known to be safe now.
+    """A sentence for the case that the disk is lost, for a member that `removable` does not approve.
 
     `atoll serve` no longer lists the member's path, so no new disk can take its place. If its disk is lost, the member
-    must therefore be removed in the end, and the sentence says what has to happen first.
+    must therefore be removed in the end, and the sentence says what has to happen first, if anything.
     """
     epoch = snapshot.epoch
     remaining = [other for other in epoch.members if other.id not in snapshot.dead]
-    # A single dead member may be removed even if the erasure code then lacks a disk (SEAT-4), but not several.
+    # Unlike the cautious `removable`, the ring lets one dead member go even if the code then lacks a disk (SEAT-4).
     code_needs_a_disk = _too_few_for_code(epoch, remaining) and len(snapshot.dead) > 1
     if too_few_for(remaining, epoch.replicas) or code_needs_a_disk:
         return " If it is lost, add an empty disk; status then says how to remove the old one."
@@ -86,7 +87,7 @@ def _advice_for_lost_disk(snapshot: Snapshot, member: Member) -> str:
 
 
 def _change_must_end_first(epoch: Epoch, members: Collection[str]) -> bool:
-    """Whether a change of the ring blocks the removal of these members. It does unless it is stuck on one of them."""
+    """Whether a change of the ring is under way and blocks the removal. A change that waits for these members does not."""
     return epoch.kind == "joint" and not waits_for(epoch, *members)
 
 
@@ -97,7 +98,7 @@ def _offer_removal(snapshot: Snapshot, members: Sequence[Member], argument: str)
 
 
 def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
-    """Whether the members in `gone` can safely be removed now, given that every partition has its majority."""
+    """Whether the members in `gone` can safely be removed now. The caller has checked that all data is available."""
     epoch = snapshot.epoch
     if _change_must_end_first(epoch, gone):
         return False
@@ -105,7 +106,7 @@ def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
         member for member in epoch.members if member.id not in gone and member.id not in snapshot.dead
     ]
     if too_few_for(remaining, epoch.replicas) or _too_few_for_code(epoch, remaining):
-        return False  # the removal would have to copy data to other dead members, and would wait for them
+        return False  # the living cannot hold all copies or fragments, so the removal would not finish
     dead_with_unmoved_fragments = snapshot.with_misplaced & snapshot.dead  # which may exist nowhere else
     return not dead_with_unmoved_fragments
 
@@ -195,7 +196,7 @@ def add_machine(snapshot: Snapshot) -> Step:
     elif hosts := [
         snapshot.addresses(member)["host"] for member in snapshot.answering if _can_invite(snapshot, member)
     ]:
-        # An invitation, fetched from a running machine, brings all keys and options along.
+        # The command INVITATION fetches all keys and options from a running machine.
         add = step("add_machine", command=f"ssh {quote(f'root@{min(hosts)}')} {INVITATION}")
     if len(snapshot.machines) == 1:
         add["purpose"] = TWO_MACHINES  # a remark on the limits of a cluster of two machines

@@ -32,11 +32,11 @@ CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")
 """The names of the workers that restore copies, and of those that move them."""
 UNEVEN = 0.1
-"""Disks with equal shares of the ring may differ by this fraction of their bytes, although both are complete."""
+"""Disks with equal parts of the ring may differ by this fraction of their bytes, although both are complete."""
+POLL_S = 5.0
+"""A peer polls the others for its hints at least this often."""
 FEW_HINTS = 1000
 """Up to this many hints are assumed to be delivered by a single poll."""
-POLL_S = 5.0
-"""A peer asks the others for its hints at least this often."""
 
 
 class Lack(NamedTuple):
@@ -100,9 +100,7 @@ class Redundancy:
     def _dead_owners(self) -> Lack | None:
         dead = self._snapshot.dead
         if (old_ring := self._epoch.previous) is not None:
-            dead = dead.intersection(
-                old_ring.member_ids
-            )  # a member that is still joining has no copies to lose
+            dead = dead.intersection(old_ring.member_ids)  # one that is still joining has no copies to lose
         if not dead:
             return None
         partitions = sum(
@@ -115,8 +113,10 @@ class Redundancy:
             if not_taken_over := self._sum("merging"):
                 partitions = min(partitions, not_taken_over)
             return self._objects_lack(self._objects_in(partitions), self._moving_s(), self._healing)
-        lacking, until = self._objects_in(partitions), self._with_verb(dead, "is", "are")
-        return Lack(f"{self._objects_text(lacking)} lack {self._a_copy} until {until} {self._back}.", lacking)
+        lacking, they_are = self._objects_in(partitions), self._with_verb(dead, "is", "are")
+        return Lack(
+            f"{self._objects_text(lacking)} lack {self._a_copy} until {they_are} {self._back}.", lacking
+        )
 
     def _misplaced_fragments(self) -> Lack | None:
         if self._coded is None or not self._coded.moving():
@@ -157,7 +157,7 @@ class Redundancy:
         )
 
     def _damage(self) -> Lack | None:
-        if not unhealed(self._snapshot):
+        if not unhealed(self._snapshot):  # no living member reports damage or missed writes
             return None
         chunks, rows = self._sum("missing") + self._sum("damaged"), self._sum("damaged_rows")
         if chunks:
@@ -191,12 +191,13 @@ class Redundancy:
         return sum(report.get(key, 0) for report in self._healing.values())
 
     def _owners(self, partition: int) -> tuple[str, ...]:
-        """All members that should have data of a partition, including former owners during a change of the ring."""
+        """All members that should have copies or fragments of a partition, including former owners during a change."""
         epoch = self._epoch
         before = () if epoch.previous is None else epoch.previous.owners(partition)
         return (*epoch.table.owners(partition), *before, *epoch.holders(partition))
 
     def _objects_in(self, partitions: int) -> int:
+        """About how many objects this many partitions have; 0 for unknown under an erasure code."""
         return 0 if self._coded else round(self._per_partition * min(partitions, self._partitions))
 
     def _workers(self, member: str, kinds: Collection[str]) -> list[WorkerReport]:
@@ -228,8 +229,8 @@ class Redundancy:
     def _throttled_s(self, reported_s: float | None) -> float | None:
         """Seconds until the movers are done: their own estimate `reported_s`, or a better one if they are throttled.
 
-        Their estimate counts partitions, so it comes late, and is far too long if most partitions are empty. The better
-        one is the bytes that each machine still lacks, compared with complete members, divided by its bandwidth limit.
+        Their estimate counts finished partitions, so at first there is none, and it is far too long if most are empty.
+        The better one is the bytes that each machine still lacks, compared with complete members, over its bandwidth limit.
         """
         movers, snapshot = self._movers(), self._snapshot
         up_to_date = self._healing.keys() - {*movers, *snapshot.behind}
@@ -254,8 +255,8 @@ class Redundancy:
         bytes_per_s = max(self._limits.get(member, 0) for member in movers)
         if bytes_per_s and lacking_bytes > noise_bytes:
             return lacking_bytes / bytes_per_s
-        # There is no limit, or the rest is lost in the noise. The true rest is then at most the measured one plus the
-        # noise, so an estimate that implies more than twice the noise is wrong.
+        # Without a limit, `implied_bytes` is 0 and the movers' estimate stands. With one, at most `noise_bytes` seem to
+        # be lacking, give or take as much again. An estimate that implies more than that is wrong.
         implied_bytes = (reported_s or 0.0) * bytes_per_s
         return reported_s if implied_bytes <= 2 * noise_bytes else None
 
@@ -306,7 +307,7 @@ class Redundancy:
     def _objects_text(self, lacking: int) -> str:
         if not self.objects:
             return "Some objects"
-        if not lacking:  # fewer than one by the mean of all partitions
+        if not lacking:  # the number is unknown, or rounds to 0
             return f"Some of {self.objects:,} objects"
         return f"About {lacking:,} of {max(self.objects, lacking):,} objects"
 

@@ -105,7 +105,8 @@ def _absence(cluster: Assessment, members: Sequence[Member], *, is_machine: bool
 
 
 def _removal_outlook(cluster: Assessment, member: str) -> str | None:
-    """Whether and when a dead member will be removed. While data is unavailable, that is beside the point."""
+    """Whether and when a dead member will be removed, from this peer's report on repair (`healing`). While data is
+    unavailable, that is beside the point."""
     snapshot = cluster.snapshot
     return snapshot.healing(snapshot.me).get("outlook", {}).get(member) if cluster.is_available else None
 
@@ -121,11 +122,12 @@ def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
     snapshot, remedy = cluster.snapshot, peer_remedies.remedy_for_lost_majority(cluster.snapshot)
     reason = texts.no_quorum(
         cluster.without_quorum,
+        # The general hint is needless if the remedy names the machines to bring back.
         with_start_hint=not (remedy and snapshot.by_machine),
         emptied=[member.name for member in snapshot.without_database],
         rolled_back=any(member.id in snapshot.rolled_back for member in snapshot.without_database),
     )
-    yield reason | {"remedy": remedy} if remedy else reason
+    yield (reason | {"remedy": remedy}) if remedy else reason
 
 
 def _missing_peers(snapshot: Snapshot) -> int:
@@ -140,7 +142,7 @@ def _too_few_peers(cluster: Assessment) -> Iterator[Reason]:
     if missing := _missing_peers(snapshot):
         yield from snapshot.disks.non_member_faults(needed=True)
         reason = texts.too_few_peers(missing) | {"remedy": peer_remedies.remedy_to_add_peer(snapshot)}
-        if snapshot.disks.of_member:
+        if snapshot.disks.of_member:  # some members are served
             reason.update(peer_remedies.add_disks_or_machine(snapshot, missing))
         yield reason
 
@@ -158,7 +160,8 @@ def _leaving(cluster: Assessment) -> Iterator[Reason]:
 
 
 def moves(snapshot: Snapshot) -> list[Reason]:
-    """Reasons for what new owners have still to copy. Metadata moves while the ring changes; chunks may take longer."""
+    """The faults that new owners have data to copy. Each reports in how many partitions it is still `merging` the
+    metadata, which ends with the change of the ring, and still `fetching` the chunks, which may take longer."""
     healing = [snapshot.healing(member.id) for member in snapshot.living]
     reasons = []
     is_ring_changing = snapshot.epoch.kind == "joint"
@@ -174,7 +177,7 @@ def moves(snapshot: Snapshot) -> list[Reason]:
 
 
 def unhealed(snapshot: Snapshot) -> list[Reason]:
-    """Reasons for living members that may lack copies."""
+    """The faults of living members that may lack copies."""
     return [*_members_behind(snapshot), *_damage(snapshot), *_missed_changes(snapshot)]
 
 
@@ -221,12 +224,12 @@ def _peer_warnings(cluster: Assessment) -> list[Reason]:
 
 
 def _missing_key(cluster: Assessment, *, as_reasons: bool) -> list[Reason]:
-    """The peers that lack a needed master key. `keyless.degrades` decides whether they are reasons or warnings."""
+    """The peers that lack a needed master key. Both tables have this rule, and `keyless.degrades` picks one of them."""
     return cluster.keyless.faults() if cluster.keyless.degrades == as_reasons else []
 
 
 def _refused_certificates(cluster: Assessment) -> list[Reason]:
-    """The certificate warnings of served peers, as reasons, if clients can connect to no peer at all."""
+    """If clients refuse the certificate of every peer, all certificate warnings of served peers become reasons."""
     of_served_peers = [
         warning
         for warning in _with_renewal_steps(cluster)
@@ -252,9 +255,8 @@ def _with_renewal_steps(cluster: Assessment) -> Iterator[Reason]:
 
 def _no_machine_may_fail(cluster: Assessment) -> list[Reason]:
     snapshot = cluster.snapshot
-    if (
-        cluster.spread is None or not cluster.is_available
-    ):  # `spread` is None unless peers are grouped by machine
+    # `spread` knows which machines have the copies. It is None unless status groups the peers by machine.
+    if cluster.spread is None or not cluster.is_available:
         return []
     warnings = may_fail.copies_waiting_warning(snapshot.epoch, snapshot) + may_fail.tolerance_warnings(
         snapshot, cluster.spread, cluster.spare_peers
@@ -289,9 +291,7 @@ REASON_RULES: Final[Sequence[Rule]] = (
     _refused_certificates,
 )
 WARNING_RULES: Final[Sequence[Rule]] = (
-    lambda cluster: [
-        disk.warning() for disk in cluster.vital_disks
-    ],  # one disk that several members depend on
+    lambda cluster: [disk.warning() for disk in cluster.vital_disks],  # disks that several members depend on
     lambda cluster: restores.running_restore(cluster.snapshot),
     _disks_out_of_use,
     _peer_warnings,

@@ -4,10 +4,9 @@ change of the ring.
 Steps are given only for *served* members, whose disks `atoll serve` supervises. A member may keep its database on a
 separate disk (`--rows`). The steps concern the member's main disk, so they are left out if that other disk is at fault.
 
-A `step` is one instruction, and `advice` renders steps as sentences. A step's `purpose` is shown as a remark in
-parentheses, except in "wait until PURPOSE" and, for "run", in "PURPOSE: COMMAND". A step with `otherwise=CASE` reads "If
-CASE, ...", and begins an alternative to the steps before it. The step "revive" stops Atoll, checks the
-disk and mounts it again; "clone" copies it to a new disk.
+`step(ACTION, ...)` makes one instruction, and `advice` renders steps as sentences. `purpose` is free text for the
+sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative.
+"revive" stops Atoll, checks the disk and mounts it again. "clone" copies it to a new disk. "start_empty" gives it up.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ def _blockers(snapshot: Snapshot) -> set[str]:
             stalled.add(member)
     is_handing_over = epoch.kind == "joint"  # partitions have both their old and their new owners
     if stalled and is_handing_over and not lost_majorities(epoch, stalled):
-        # The old owners can do without the stalled members, so only those block that are among the new owners.
+        # The old owners have a majority without the stalled members. So the change waits only for stalled new owners.
         return {member for member in stalled if waits_for(epoch, member)}
     return stalled
 
@@ -75,15 +74,13 @@ def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
     cause, machine, path = read_only(report), member.zone, disk["path"]
     is_report_current = member.id not in snapshot.silent
-    # Older peers lack the field, and name the database's disk only in the text of the cause.
+    # "rows_read_only" says that the fault is on the database's disk. Older peers say so only in the text of the cause.
     is_database_disk = report.get("rows_read_only", ROWS_READ_ONLY.match(cause))
     if is_report_current and is_database_disk:
         return
     others_have_its_data = report.get("dispensable")
     is_only_disk_of_machine = snapshot.machines[machine] == [member]
-    if (
-        others_have_its_data and is_only_disk_of_machine
-    ):  # so the whole machine can start again with empty disks
+    if others_have_its_data and is_only_disk_of_machine:
         replace = step("start_empty", machine=machine, purpose="stop Atoll first; the others have all data")
     else:  # cloning is always safe, even if the disk has the last copy of something
         replace = step("clone", machine=machine, path=path, bytes=report.get("disk_bytes", member.weight))
@@ -96,7 +93,8 @@ def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None
 
 
 def _may_stop_by_itself(report: Report) -> bool:
-    """Whether the peer has decided to stop because of its disk (True), or has not noticed the fault yet (None)."""
+    """Whether the peer may stop because of its disk. Its report has "resigning": True if it will, False if it will
+    not, and None if it has not noticed the fault yet."""
     return report.get("resigning", False) in (True, None)
 
 
