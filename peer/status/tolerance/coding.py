@@ -28,11 +28,15 @@ MIN_REPLICAS_FOR_CODE = 3
 
 
 class Coded(CodedTolerance):
-    """The status of a coded cluster, from one snapshot of its members. The former code of a cluster counts, too, as long
-    as fragments of it are left; `_code` is None then.
+    """The status of erasure coding, from one snapshot of the members.
 
-    The base class computes what may fail. It also provides `_holders`, the `_down` members, and `_fragment_spread`,
-    which knows how the fragments are distributed over the machines.
+    The base class computes what may fail. It also provides these attributes:
+
+        _code                the code; None if it was turned off, and its fragments are still being turned into copies
+        seatmap              where the ring places the fragments, with the `k` and `width` of the code
+        _fragment_spread     how the fragments are distributed over the machines
+        _holders, _down      the ids of all holders, and of the members that are down
+        fragments_in_place   False while fragments may be misplaced, or missing on unknown members
     """
 
     @cached_property
@@ -51,7 +55,7 @@ class Coded(CodedTolerance):
 
     def reasons(self) -> list[Reason]:
         reasons: list[Reason] = []
-        if partitions := self.unreadable_partitions():
+        if partitions := self.unreadable_partitions():  # the parts of the data with fewer than k holders up
             reasons.append(texts.fragments_unreadable(partitions, self.seatmap.k, self.seatmap.width))
         some_fragments_have_no_holder = bool(self._progress.vacant_seats)
         if some_fragments_have_no_holder:
@@ -84,7 +88,7 @@ class Coded(CodedTolerance):
         suspected = snapshot.with_misplaced
         if not suspected:
             # As the last step of recoding, all members confirm to the ring that they are done. A member that still
-            # lacks fragments delays that, but has a reason of its own.
+            # lacks fragments delays that, but is reported elsewhere.
             awaits_confirmation = snapshot.epoch.unsettled
             if awaits_confirmation and not snapshot.lacking_fragments:
                 return texts.FRAGMENTS_UNCONFIRMED
@@ -109,7 +113,7 @@ class Coded(CodedTolerance):
     def exposed(self, tolerates: int) -> list[Reason]:
         """Return a warning if the failure of one machine would leave too few fragments of some chunk.
 
-        `tolerates` is the number of single disks that may fail. If it is 0, a more general warning says so.
+        `tolerates` is the number of single disks that may fail now.
         """
         code, spread = self._code, self._fragment_spread
         if code is None:
@@ -121,6 +125,7 @@ class Coded(CodedTolerance):
             most = max(fragments_by_machine.values())
             return [texts.fragments_share_machine(crowded, most, str(code), code.width, code.m)]
         # The layout is good. But while holders are down or lack fragments, a machine may be needed all the same.
+        # If not even a disk may fail, a more general warning says so.
         if self.fragments_in_place and tolerates > 0:
             machines_that_may_fail = self._fragment_margin().machines
             if machines_that_may_fail <= 0:

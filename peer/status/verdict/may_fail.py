@@ -31,7 +31,7 @@ def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> li
     and which ones are `needed` because some partition would lose its majority without them.
     """
     copies = snapshot.epoch.table.width
-    # While the ring changes, both the old and the new layout count, so the new number of copies does not tell enough.
+    # While the ring changes, `copies` describes only the new layout. The checks on `spread` cover the old one, too.
     is_ring_changing = snapshot.epoch.kind != "final"
     if copies < 3 and not is_ring_changing:
         is_ready_mirror = tolerates > 0  # nothing else tolerates a failure with so few copies
@@ -70,7 +70,8 @@ def _too_few_copies(snapshot: Snapshot, spread: Spread) -> Reason:
     warning = _no_disk_may_fail(snapshot, copies, disk_count)
     if copies == 2 and len(spread.machines) == 2:
         warning["message"] = texts.machines_needed(sorted(spread.margin().needed), machines=2)
-        # If the ring has the disks of a mirror in two zones, this was a mirror's warning. It no longer is.
+        # The two disks of a mirror can be in different zones, and then count as two machines. Their warning has the
+        # field "case", which marks a message about comparing data. The new message is not about that.
         warning.pop("case", None)
         if disk_count == 2:  # a third disk is needed anyway, and helps most in a third machine
             warning.update(advice(add_machine(snapshot)))
@@ -82,8 +83,7 @@ def _no_disk_may_fail(snapshot: Snapshot, copies: int, disk_count: int) -> Reaso
     # A disk of a mirror reports whether it could go on alone yet: True or False. Any other disk reports None.
     is_mirror = snapshot.info(snapshot.me).get("mirrors") is not None
     if copies == 2 and is_mirror:
-        # A mirror that is ready gets no warning, so this one is not. The warning says to wait for the comparison, and
-        # has the extra field "case", by which clients recognise it.
+        # `tolerance_warnings` has ruled out a mirror that is ready, so the disks are still comparing their data.
         return texts.mirror_comparing()
     if copies == 1:
         warning = texts.one_copy(disk_count)

@@ -62,14 +62,17 @@ def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[s
 
     # A peer that was rolled back to an old copy of its data may look as if it were starting, but brings nothing back.
     is_data_about_to_return = any(outage.is_starting() for outage in with_data if not outage.is_rolled_back)
-    if is_data_about_to_return:
+    if is_data_about_to_return:  # so do not offer to give it up
         return steps
     if "no_quorum" in codes and (cancel := last_resort.steps_to_cancel_join(snapshot)):
-        return cancel  # only members that were still joining are needed, so nothing has to be brought back
+        return (
+            cancel  # cancelling an unfinished join restores the majority, so nothing has to be brought back
+        )
 
-    if codes & UNREACHABLE_DATA_CODES == {"chunks_missing"}:
+    if codes & UNREACHABLE_DATA_CODES == {"chunks_missing"}:  # the cluster itself still works
         give_up = last_resort.steps_to_give_up_chunks(outages)
     else:
+        # This goes on with the surviving members, or restores a backup.
         give_up = last_resort.steps_to_recover(snapshot, outages, has_lost_majority="no_quorum" in codes)
     return with_alternative(steps, _when_to_give_up(snapshot, with_data, codes), give_up)
 
