@@ -65,9 +65,7 @@ def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[s
     if is_data_about_to_return:  # so do not offer to give it up
         return steps
     if "no_quorum" in codes and (cancel := last_resort.steps_to_cancel_join(snapshot)):
-        return (
-            cancel  # cancelling an unfinished join restores the majority, so nothing has to be brought back
-        )
+        return cancel  # cancelling an unfinished join restores the majority, with nothing brought back
 
     if codes & UNREACHABLE_DATA_CODES == {"chunks_missing"}:  # the cluster itself still works
         give_up = last_resort.steps_to_give_up_chunks(outages)
