@@ -17,7 +17,7 @@ from peer.runtime.assembly import Assembly
 from peer.runtime.cluster_file import note_cluster
 from peer.status.local.vitals import READ_ONLY
 from peer.status.timeline.journal import ERROR
-from peer.status.verdict.machines import remedy_to_continue_alone
+from peer.status.verdict.peer_remedies import remedy_to_continue_alone
 from peer.storage.datadir import DataDir
 from ring.members import Member
 

@@ -3,7 +3,10 @@
 The types of these reports are in `peer.reports`. Start at `cluster`, then `members`.
 
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
-members          a snapshot of what is known about all members at one moment
+members          a snapshot of what is known about the cluster at one moment
+member_states    the base of a snapshot: which members are dead, behind, full and so on
+overview         assembles the answer of /v1/cluster
+readiness        why this peer should not get requests from clients
 nodes            the entry of each member in the list of nodes
 stopping         whether members can be stopped without harm
 poller           asks the members for their reports about themselves

@@ -1,17 +1,15 @@
-"""Finds members whose zone in the ring is not the machine on which they really run.
+"""Finds the *strays*: disks that run on another machine than the ring says.
 
-A member is one disk. The ring spreads copies over zones, and normally a member's zone is the name of its machine.
-That stops being true if a disk is moved to another machine, or if two machines have the same host name. Status must
-count real machines, or it would promise that a machine may fail although that would stop the cluster.
+Each disk is a member of the ring, and the ring records its machine as its `zone`. That record is wrong if the disk was
+moved to another machine. It also misleads if two machines have the same host name, because they then look like one.
+Status must count real machines, or it would promise that a machine may fail although that would stop the cluster.
 
-Each machine runs one supervisor, `atoll serve`, and every member includes the supervisor's `MachineReport` in its own
-report. A machine has a *name*, which it keeps from its first start, and a *default name*, which it would get if it
-were new: the option `--zone` if that is given, and otherwise usually its host name.
+Each machine runs one *supervisor* process, `atoll serve`. Every member passes on what its supervisor says about the
+machine (a `MachineReport`).
 
-ZONE-1  All disks of one supervisor are on one machine. A member whose zone is not the name of that machine is a
-    *stray*.
+ZONE-1  All disks of one supervisor are on one machine. A member whose zone is not the name of that machine is a stray.
 ZONE-2  Two supervisors that report the same name are two machines, unless they share a network address, or the
-    operator chose that name with `--zone`.
+    operator gave them that name on purpose.
 """
 
 from __future__ import annotations
@@ -28,9 +26,10 @@ from ring.members import Member
 
 @dataclass(frozen=True, kw_only=True)
 class RealZonesEpoch(Epoch):
-    """A copy of `ring`, one version of the ring, in which each member's zone is its real machine. Only status uses it."""
+    """A corrected copy of an epoch (a version of the ring): each stray has its real machine as its zone."""
 
     ring: Epoch
+    """The uncorrected epoch."""
     strays: Mapping[str, str]
     """The real machine of each stray, by member id."""
 
@@ -52,58 +51,105 @@ class RealZonesEpoch(Epoch):
         return replace(rebalanced(replace(self.ring, members=self.members)), number=self.number + 1)
 
 
+@dataclass(frozen=True)
+class _Machine:
+    """One supervisor and its disks."""
+
+    members: list[Member]
+    reported_name: str
+    """The name with which the supervisor started. A machine keeps its name from one start to the next."""
+    default_name: str
+    """The name that the machine would get if it were new: its option `--zone`, or else usually its host name."""
+    was_rezoned: bool
+    """Whether the ring has given every one of these members another zone since that member started."""
+
+    @property
+    def name(self) -> str:
+        """Rezoning all disks renames a machine, although its running supervisor still reports the old name."""
+        return self.members[0].zone if self.was_rezoned else self.reported_name
+
+
 def find_strays(ring: Epoch, reports: Mapping[str, Report], hosts: Mapping[str, str]) -> dict[str, str]:
-    """The real machine of each stray, by id. `hosts` has the addresses of the members whose reports are current."""
-    machines = {member: machine for member, report in reports.items() if (machine := report.get("machine"))}
-    names_from_zone_option = {_default_name(machine) for machine in machines.values() if machine["given"]}
-    # A name belongs to the first machine that has it as both its name and its default name.
-    address_of_name_owner: dict[str, str] = {}
+    """Return the name of the real machine of each stray, by member id.
+
+    `reports` has each member's last report. `hosts` has the network addresses of the members that answer now.
+    """
+    machine_reports = {id: part for id, report in reports.items() if (part := report.get("machine"))}
+    machines = _group_into_machines(ring, machine_reports)
+    # "given" says that the machine was started with `--zone`. "host_name" is its default name, here that option's value.
+    zone_options = {report["host_name"] for report in machine_reports.values() if report["given"]}
+    namesakes = _find_namesakes(machines, hosts, zone_options)
     strays: dict[str, str] = {}
-    for members in _group_by_machine(ring, machines):
-        name = _present_name(members, machines)
-        default_name = _default_name(machines[members[0].id])
-        if address := next((hosts[member.id] for member in members if member.id in hosts), ""):
-            if name == default_name:
-                address_of_name_owner.setdefault(name, address)
-            belongs_to_other_machine = address_of_name_owner.get(name, address) != address
-            is_shared_on_purpose = name == default_name and name in names_from_zone_option
-            if belongs_to_other_machine and not is_shared_on_purpose:  # ZONE-2
-                name = _unused_name(ring, members, default_name)
-        strays |= {member.id: name for member in members if member.zone != name}
+    for machine in machines:
+        name = _new_name(ring, machine) if machine in namesakes else machine.name
+        strays |= {member.id: name for member in machine.members if member.zone != name}
     return strays
 
 
-def _default_name(machine: MachineReport) -> str:
-    return machine["host_name"]
-
-
-def _present_name(members: list[Member], machines: Mapping[str, MachineReport]) -> str:
-    """The name of the machine with these members: the reported one, unless the operator has since rezoned them all."""
-    zone_at_start = {member.id: machines[member.id]["zone"] for member in members}
-    if all(member.zone != zone_at_start[member.id] for member in members):
-        return members[0].zone
-    return machines[members[0].id]["name"]
-
-
-def _group_by_machine(ring: Epoch, machines: Mapping[str, MachineReport]) -> list[list[Member]]:
-    """The members of each supervisor (ZONE-1). Of two machines with one name, the one that is to keep it comes first."""
-    groups: dict[str, list[Member]] = {}
+def _group_into_machines(ring: Epoch, reports: Mapping[str, MachineReport]) -> list[_Machine]:
+    """Group the members by supervisor (ZONE-1). The machines with the best right to their names come first."""
+    by_supervisor: dict[str, list[Member]] = {}
     for member in ring.members:
-        if member.id in machines:
-            groups.setdefault(machines[member.id]["supervisor"], []).append(member)
+        if member.id in reports:
+            by_supervisor.setdefault(reports[member.id]["supervisor"], []).append(member)
+    machines = []
+    for members in by_supervisor.values():
+        report = reports[members[0].id]
+        zone_at_start = {member.id: reports[member.id]["zone"] for member in members}
+        was_rezoned = all(member.zone != zone_at_start[member.id] for member in members)
+        machines.append(
+            _Machine(
+                members,
+                reported_name=report["name"],
+                default_name=report["host_name"],
+                was_rezoned=was_rezoned,
+            )
+        )
+    return sorted(machines, key=_precedence)
 
-    def precedence(members: list[Member]) -> tuple[bool, int]:
-        machine = machines[members[0].id]
-        has_other_than_default_name = machine["name"] != _default_name(machine)
-        # Otherwise the machine that joined first wins. Members are named MACHINE-diskN, and a joining member whose
-        # name is taken gets a suffix. So the machine that joined later has a longer member name.
-        longest_member_name = max(len(member.name) for member in members)
-        return has_other_than_default_name, longest_member_name
 
-    return sorted(groups.values(), key=precedence)
+def _precedence(machine: _Machine) -> tuple[bool, int]:
+    """A sort key: first the machines that report their default names, and of those first the one that joined first.
+
+    The members' names show the order of joining. The first host called "nas" has the member "nas-disk1". The member of a
+    second host "nas" finds that name taken, and gets a longer one with a suffix.
+    """
+    reports_other_name = machine.reported_name != machine.default_name
+    return reports_other_name, max(len(member.name) for member in machine.members)
 
 
-def _unused_name(ring: Epoch, members: list[Member], default_name: str) -> str:
-    """A new name for the machine with these members: its default name, with a suffix if others have that as their zone."""
-    is_taken = any(other.zone == default_name and other not in members for other in ring.members)
-    return f"{default_name[:64]}-{members[0].id[:4]}" if is_taken else default_name
+def _find_namesakes(
+    machines: list[_Machine], hosts: Mapping[str, str], zone_options: set[str]
+) -> list[_Machine]:
+    """Return the machines that by accident have the name of another machine, and so need a new one (ZONE-2).
+
+    The name "nas" belongs to the first of the `machines` that is called "nas" and also has that as its default name. Any
+    later "nas" at another address is a namesake. It may be a second host called "nas", or a new machine that has taken the
+    name from a disk that was moved into it.
+
+    In two cases the operator wants several machines to count as one, for example as "rack":
+
+    - "rack" is the default name of none of them, so it must have been set by hand. Then it belongs to no machine.
+    - It is their default name, and at least one was started with `--zone rack`. `zone_options` has all such names.
+    """
+    owner_address: dict[str, str] = {}  # by name, the address of the machine to which it belongs
+    namesakes = []
+    for machine in machines:
+        address = next((hosts[member.id] for member in machine.members if member.id in hosts), "")
+        if not address:  # no member answers, so the machine cannot be compared with others
+            continue
+        has_default_name = machine.name == machine.default_name
+        if has_default_name and machine.name not in owner_address:
+            owner_address[machine.name] = address
+        belongs_to_other = machine.name in owner_address and owner_address[machine.name] != address
+        is_shared_by_option = has_default_name and machine.name in zone_options
+        if belongs_to_other and not is_shared_by_option:
+            namesakes.append(machine)
+    return namesakes
+
+
+def _new_name(ring: Epoch, namesake: _Machine) -> str:
+    """The machine's default name, with a suffix if another machine's members have that as their zone."""
+    name = namesake.default_name
+    is_taken = any(other.zone == name and other not in namesake.members for other in ring.members)
+    return f"{name[:64]}-{namesake.members[0].id[:4]}" if is_taken else name

@@ -1,0 +1,218 @@
+"""Sorts the members of the ring into sets by their condition: dead, behind, full and so on. Health checks use these sets.
+
+A *member* is a peer process with one disk. There are two sources about it. Gossip says whether it is alive, suspect or
+dead. And when it is polled, it sends a *report* about itself. It is *silent* if gossip believes it living, but it did not
+answer the last poll.
+
+An *epoch* is one version of the ring. `epoch.members` are its members. `epoch.everybody` also has those that a change
+under way is removing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import cached_property
+from typing import cast
+
+from peer.membership.service import MemberView
+from peer.reports.records import State
+from peer.reports.report import CodingReport, HealingReport, Report
+from peer.status import reasons
+from peer.status.disks import Disks
+from peer.status.node_status import LIVING
+from ring.epoch import Epoch
+from ring.members import Member
+
+
+class MemberStates:
+    """The members of `epoch` as the peer `me` sees them at one moment. Strings that stand for members are their ids.
+
+    `views` has what gossip knows of each member, and `infos` has each member's last report. `answered` and `silent` are the
+    members that did and did not answer the last poll.
+    """
+
+    def __init__(
+        self,
+        epoch: Epoch,
+        me: str,
+        views: Mapping[str, MemberView],
+        infos: Mapping[str, Report],
+        answered: Collection[str],
+        silent: Collection[str],
+    ) -> None:
+        self.epoch = epoch
+        self.me = me
+        self.views = views
+        self.infos = infos
+        self._answered = answered
+        self.silent = silent
+
+    # --- one member
+
+    def state(self, member: str) -> State:
+        """The state in gossip: "unknown" if gossip has not seen the member since this peer started, or has forgotten it."""
+        if member == self.me:
+            return "alive"
+        view = self.views.get(member)
+        return cast(State, view.state) if view is not None else "unknown"
+
+    def is_living(self, member: str) -> bool:
+        """A suspect still counts as living."""
+        return self.state(member) in LIVING
+
+    def info(self, member: str) -> Report:
+        """What the member last reported about itself, which may be long ago; {} if it never answered."""
+        return self.infos.get(member, {})
+
+    def healing(self, member: str) -> HealingReport:
+        """The part of its report about repair and catching up."""
+        return self.info(member).get("healing", {})
+
+    def coding(self, member: str) -> CodingReport | None:
+        """The part of its report about erasure coding; None if the member has no erasure code and no fragments."""
+        return self.healing(member).get("coding")
+
+    # --- which members run
+
+    @cached_property
+    def living(self) -> tuple[Member, ...]:
+        return tuple(member for member in self.epoch.members if self.is_living(member.id))
+
+    @cached_property
+    def answering(self) -> tuple[Member, ...]:
+        """The living members whose reports are current: those that answered the last poll, and this peer."""
+        return tuple(member for member in self.living if member.id == self.me or member.id in self._answered)
+
+    @cached_property
+    def dead(self) -> frozenset[str]:
+        """Members that are not living, including former members while the ring is being changed."""
+        return frozenset(member.id for member in self.epoch.everybody if not self.is_living(member.id))
+
+    @cached_property
+    def disks(self) -> Disks:
+        """What the supervisors (`atoll serve`, one for each machine) report about the members' disks."""
+        return Disks(self.epoch.members, self.infos, {member.id for member in self.answering})
+
+    @cached_property
+    def reports(self) -> list[reasons.Reported]:
+        """(name, report, gossip flags) for each running member. A silent member gets {}, because its report is stale."""
+        reports: list[reasons.Reported] = []
+        for member in self.living:
+            if self.disks.is_unusable(member.id):  # its process has exited, which gossip learns later
+                continue
+            view = self.views.get(member.id)
+            info: Report = {} if member.id in self.silent else self.info(member.id)
+            reports.append((member.name, info, view.flags if view is not None else ()))
+        return reports
+
+    @cached_property
+    def non_voting(self) -> frozenset[str]:
+        """Members that do not count towards the majority that a read or write needs."""
+        # After an operator has forced a new ring (`atoll recover epoch`), a member must first merge the others' data.
+        recovering = {m.id for m in self.epoch.members if self.healing(m.id).get("recovering")}
+        # With few peers left, gossip needs half a minute to declare a suspect dead. Status does not wait for that.
+        silent_suspects = {member for member in self.silent if self.state(member) == "suspect"}
+        with_unusable_disk = set(filter(self.disks.is_unusable, self.disks.of_member))
+        return self.dead | recovering | silent_suspects | with_unusable_disk
+
+    @cached_property
+    def without_database(self) -> tuple[Member, ...]:
+        """Dead members that have lost their database, and wait for a majority to admit them again."""
+        # Such a member has asked the others to admit it, and they list it under "forgetful".
+        applicants = {id for member in self.living for id in self.info(member.id).get("forgetful", ())}
+        return tuple(member for member in self.epoch.members if member.id in applicants & self.dead)
+
+    @cached_property
+    def rolled_back(self) -> frozenset[str]:
+        """Members that were started from an old copy of their data.
+
+        Such a member counts as dead, and then rejoins under a new id with its old name. The others report the old id. So
+        members are matched by name: the set has the old id at first, and the new id while the ring is replacing the old.
+        """
+        old_ids = {id for member in self.answering for id in self.info(member.id).get("rolled_back", ())}
+        names = {member.name for member in self.epoch.everybody if member.id in old_ids & self.dead}
+        return frozenset(member.id for member in self.epoch.members if member.name in names)
+
+    # --- which members cannot write
+
+    @cached_property
+    def read_only(self) -> frozenset[str]:
+        """Members whose last report says that their disk is read-only. A full disk does not count."""
+        return frozenset(m.id for m in self.epoch.members if reasons.read_only(self.info(m.id)))
+
+    @cached_property
+    def hanging(self) -> frozenset[str]:
+        """Members whose disk does not respond at all."""
+        peer_names = reasons.hanging(self.reports)
+        return frozenset(member.id for member in self.living if member.name in peer_names)
+
+    @cached_property
+    def full(self) -> frozenset[str]:
+        """Members whose disk is full, by gossip or by their reports. Either may be the newer."""
+        gossiped = frozenset(member for member, view in self.views.items() if "full" in view.flags)
+        return gossiped | {member.id for member in self.answering if self.info(member.id).get("full")}
+
+    @cached_property
+    def unwritable(self) -> frozenset[str]:
+        """Members that can store no metadata now."""
+        # A disk that is too full for chunks may still have space for metadata. Its report says so in "takes_rows".
+        full_for_metadata = {member for member in self.full if self.info(member).get("takes_rows") is False}
+        return self.non_voting | self.read_only | self.hanging | full_for_metadata
+
+    # --- which members may lack data
+
+    @cached_property
+    def behind(self) -> frozenset[str]:
+        """Living members that may lack what was written while they were away, or that are silent."""
+        return frozenset(m.id for m in self.living if m.id in self.silent or self.healing(m.id).get("behind"))
+
+    @cached_property
+    def damaged(self) -> frozenset[str]:
+        """Living members whose last report shows damaged or lost chunks or rows of metadata."""
+        return frozenset(
+            m.id
+            for m in self.living
+            if self.healing(m.id).get("damaged") or self.healing(m.id).get("damaged_rows")
+        )
+
+    @cached_property
+    def _with_missed_writes(self) -> frozenset[str]:
+        """Members for which a living member keeps hints. A hint is a note that another member has missed a write."""
+        return frozenset(target for m in self.living for target in self.healing(m.id).get("hints", {}))
+
+    @cached_property
+    def lacking_copies(self) -> frozenset[str]:
+        """Members whose faults may have left them without some of their data. Status does not count their copies."""
+        return (
+            self.non_voting
+            | self.behind
+            | self.damaged
+            | self._with_missed_writes
+            | self.read_only
+            | self.hanging
+        )
+
+    @cached_property
+    def lacking_or_spreading(self) -> frozenset[str]:
+        """The members to leave out when asking whether a machine may fail: `lacking_copies`, and those that are spreading.
+
+        Suppose that a change of the ring spreads data from one machine over three. Until the new members have fetched their
+        chunks, some chunks are still on the first machine only. For that long, the new members report "spreading".
+        """
+        return self.lacking_copies.union(
+            member.id for member in self.living if self.healing(member.id).get("spreading")
+        )
+
+    @cached_property
+    def lacking_fragments(self) -> frozenset[str]:
+        """The members to leave out when counting the fragments of erasure-coded chunks.
+
+        Besides `lacking_copies`, these are the members that have any chunk still to fetch, that cannot obtain a chunk
+        ("missing"), or that are being removed.
+        """
+        members = {member.id for member in self.epoch.members}
+        fetching = {
+            id for id in members if self.healing(id).get("fetching") or self.healing(id).get("missing")
+        }
+        leaving = {member.id for member in self.epoch.everybody} - members
+        return self.lacking_copies | fetching | leaving

@@ -1,0 +1,193 @@
+"""Assembles the answer of /v1/cluster, which `atoll status` and the web UI show.
+
+The answer has *facts*, such as health, nodes and free space, and a *summary* of them in plain words. Other modules compute
+each part from a `Snapshot`, which has what this peer knows about all members. A member is a peer with one disk. The ring
+divides all keys into *partitions*, each stored on a few members.
+
+A cluster of machines with several disks each is shown *by machine*: the answer then also has a list of machines, and says
+"disk" instead of "peer". The snapshot decides that.
+"""
+
+from __future__ import annotations
+
+from peer.base.times import iso_time
+from peer.replication.replica import Replica
+from peer.reports import records
+from peer.reports.advice import advice, for_services
+from peer.status import distances, node_status, precautions
+from peer.status.capacity import explain, room, shortage
+from peer.status.members import Snapshot
+from peer.status.placement.ringview import epoch_of
+from peer.status.reasons import hanging
+from peer.status.summary.facts import Refused, removable
+from peer.status.timeline import growth
+from peer.status.tolerance.refused_writes import refused_writes
+from peer.status.tolerance.spread import permanent_loss_remark
+from peer.status.verdict import answers, machines, peer_remedies
+from peer.status.verdict.assessment import Partitions
+from peer.status.verdict.keyless import Keyless
+from peer.status.verdict.losses import losses
+from peer.status.verdict.redundancy import Redundancy
+
+
+class Overview:
+    """Builds one answer. `partitions` counts the partitions that are available, or would be without some members."""
+
+    def __init__(self, snapshot: Snapshot, partitions: Partitions, replica: Replica) -> None:
+        self._snapshot = snapshot
+        self._partitions = partitions
+        self._replica = replica
+        self._fragments = partitions.coded(snapshot)
+        """Knows which failures the fragments of erasure-coded data survive. None if all data is stored as copies."""
+        self._down = snapshot.non_voting
+        """The members that are dead, or otherwise out of service."""
+
+    def build(
+        self, health: records.Health, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool
+    ) -> records.Cluster:
+        """`peer` is the peer that answers. With `named`, the answer has the name of the first damaged object."""
+        snapshot = self._snapshot
+        facts = self._basic_facts(health, peer, nodes, named=named)
+        if snapshot.by_machine:
+            facts["machines"] = self._machine_facts(nodes)
+        refused = refused_writes(snapshot, self._partitions, self._replica)
+        free = self._free_space(nodes, refused)
+        if free and facts["verdict"] != "unavailable":
+            facts["room"] = growth.with_forecast(free, snapshot, self._replica.env.wall_us() // 1_000_000)
+        _add_details(facts, snapshot)
+        return self._with_summary(facts, refused)
+
+    # --- the facts
+
+    def _basic_facts(
+        self, health: records.Health, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool
+    ) -> records.ClusterFacts:
+        snapshot, epoch = self._snapshot, self._snapshot.epoch  # the present version of the ring
+        can_remove_dead_members = removable(health["reasons"])
+        redundancy = Redundancy(snapshot, self._fragments, can_remove_dead_members)
+        facts: records.ClusterFacts = {
+            "cluster_id": epoch.cluster_id,
+            "time": iso_time(self._replica.env.wall_us()),
+            "peer": peer,
+            **health,  # type: ignore[typeddict-item]
+            "redundancy": redundancy.to_map(),
+            "losses": losses(snapshot, named=named),
+            "epoch": epoch_of(epoch),
+            "replicas": epoch.replicas,
+            "partition_power": epoch.partition_power,
+            "chunk_bytes": epoch.chunk_bytes,
+            "format_level": epoch.format_level,
+            "upgrade_to": snapshot.upgrade_to,  # a higher format level that is possible
+            "nodes": nodes,
+            "add_machine": advice(peer_remedies.add_machine(snapshot))["remedy"],  # how to add one, in words
+        }
+        # While a member is dead, it may still have the data of the damaged objects.
+        if facts["losses"]["objects"] and not snapshot.dead:
+            facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
+        return facts
+
+    def _machine_facts(self, nodes: list[records.Node]) -> records.Machines:
+        """The machines, and how many of them may fail before reads do ("tolerates"), and before writes do.
+
+        A *margin* says how many machines may fail while every partition keeps a majority of usable members. The number is
+        -1 if some partition has none even now. It allows for cut network links, which `snapshot.reach` knows.
+        """
+        snapshot = self._snapshot
+        placement = self._partitions.spread(snapshot.epoch)  # which machines store each partition
+        may_lack_data = snapshot.lacking_or_spreading
+        read_margin = snapshot.reach.margin(placement, unusable=may_lack_data)
+        if self._fragments:  # each chunk must also keep enough fragments
+            read_margin = self._fragments.margin(read_margin)
+        # If only some machines have the master key of the encrypted buckets, one of those must keep running, too.
+        may_fail = Keyless(snapshot).spare_machines(limit=read_margin.machines)
+        cannot_write = self._down | snapshot.read_only | snapshot.full
+        write_margin = snapshot.reach.margin(placement, unusable=cannot_write)
+        return {
+            "each": machines.machine_states(snapshot, placement, nodes, self._fragments),
+            "tolerates": max(0, may_fail),
+            "tolerates_writing": write_margin.machines,  # -1 is kept: it tells clients that writes fail already
+        }
+
+    def _free_space(self, nodes: list[records.Node], refused: Refused) -> records.Room | None:
+        """How much more the cluster can store, with a remedy if a disk is filling up; None if that is unknown.
+
+        `refused` says which writes fail now because disks are full or faulty.
+        """
+        snapshot = self._snapshot
+        unusable = self._down | snapshot.read_only
+        free = room.of_cluster(snapshot.epoch, shortage.free_after_moves(snapshot), unusable)
+        if not free:
+            return None
+        if free["bytes"] and refused != "none":
+            free = {"bytes": 0, "message": "no room for more: too few disks take writes"}
+        is_filling = any(
+            node["standing"]["space"] in (node_status.CAUTION, node_status.URGENT) for node in nodes
+        )
+        if is_filling and (steps := shortage.steps_for_room(snapshot)):
+            # The commands differ on machines where `atoll setup` has installed Atoll as a system service.
+            free["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
+        return free
+
+    # --- the summary
+
+    def _with_summary(self, facts: records.ClusterFacts, refused: Refused) -> records.Cluster:
+        """Complete the facts with the summary: a title, answers to the usual questions, and advice."""
+        snapshot = self._snapshot
+        cluster = answers.with_summary(
+            facts,
+            limit=self._limit_on_permanent_losses(may_fail=facts["tolerates"]),
+            paused=bool(snapshot.paused_workers),
+            hanging=hanging(snapshot.reports),  # the peers whose disks do not respond
+            refused=refused,
+        )
+        if overdue := self._overdue_and_needed():  # the summary must then not promise that clients can work
+            cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
+        if snapshot.is_drill:  # the cluster only rehearses a restore from a backup, and the summary says so
+            return answers.as_drill(cluster, snapshot.paused_workers)
+        return cluster
+
+    def _limit_on_permanent_losses(self, may_fail: int) -> str:
+        """A clause such as "only 1 disk may be lost for good"; "" unless that number is less than `may_fail`.
+
+        `may_fail` members may be down for a while. But to replace lost ones, enough must be left to agree on a new ring.
+        """
+        snapshot = self._snapshot
+        if self._fragments:  # the facts about the erasure code have a clause of their own
+            return ""
+        if snapshot.is_mirror:  # the cluster is two disks of one machine, and each can continue alone
+            return ""
+        noun = "disk" if snapshot.by_machine else "peer"
+        return permanent_loss_remark(snapshot.epoch, self._down, may_fail, noun)
+
+    def _overdue_and_needed(self) -> set[str]:
+        """The distant members that are probably down, if some data is unavailable without them; otherwise none.
+
+        Suppose that a machine at another site has just failed. Gossip takes long to declare a distant member dead. But the
+        last poll gave it extra time for the distance, and it still did not answer: it is `silent`.
+        """
+        snapshot = self._snapshot
+        is_distant = self._replica.preference.is_far
+        overdue = set(filter(is_distant, snapshot.silent)) - snapshot.dead
+        if not overdue:
+            return set()
+        counts, _ = self._partitions.count(snapshot, gone=overdue, coded=self._fragments)
+        return overdue if counts["unavailable"] else set()
+
+
+def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
+    """Add the use of space, and the keys that are present only if there is something to show."""
+    facts["space"], notes = explain.describe_space(snapshot)
+    if joining := machines.joining(snapshot):
+        facts["joining"] = joining
+    if leaving := machines.leaving(snapshot):
+        facts["leaving"] = leaving
+    if round_trips := distances.between_machines(snapshot):
+        facts["round_trips"] = round_trips
+    if snapshot.backups:
+        facts["backups"] = [backup.summary() for backup in snapshot.backups]
+    if alerts := precautions.alert_summary(snapshot):
+        facts["alerts"] = alerts
+    if facts["verdict"] == "healthy":
+        notes += precautions.missing_precaution_notes(snapshot)
+    if notes:
+        facts["notes"] = notes

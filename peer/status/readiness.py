@@ -1,0 +1,61 @@
+"""Lists the reasons why this peer should not get requests from clients now. They answer the readiness probe.
+
+`replica` is this peer's part of the replicated store. An *epoch* is one version of the ring.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peer.replication.replica import Replica
+from peer.reports.report import Report
+from peer.status.reasons import lacks_master, read_only
+from peer.status.tolerance.reach import cut_from
+from ring.epoch import Epoch
+from ring.eviction import sees_majority
+
+
+def unready_reasons(
+    replica: Replica, own_report: Report, is_living: Callable[[str], bool], *, for_reads: bool
+) -> list[str]:
+    """All reasons; [] if this peer is ready. With `for_reads`, a disk that only refuses writes is no reason."""
+    reasons = inactive_reasons(replica)
+    if (epoch := replica.epochs.current) is not None:
+        behind_cut_links = cut_from(own_report)  # they may be alive, but this peer cannot connect to them
+        unreachable = {m.id for m in epoch.members if not is_living(m.id) or m.id in behind_cut_links}
+        reasons += _minority_reasons(epoch, unreachable)
+    if own_report.get("full") and not for_reads:
+        reasons.append("the disk is below its free-space floor")
+    if read_only(own_report) and not for_reads:
+        reasons.append("the disk is read-only")
+    # Most peers were lost, and an operator has forced a new ring. This peer may lack data that other survivors have.
+    if own_report.get("healing", {}).get("recovering"):
+        reasons.append("merging the data of the other surviving peers")
+    if missing_master_key := lacks_master(own_report):  # it could not read encrypted buckets
+        reasons.append(missing_master_key)
+    return reasons
+
+
+def inactive_reasons(replica: Replica) -> list[str]:
+    """The first reason why this peer does not take part in the ring, or []. Faults of its disk are not considered."""
+    if replica.epochs.current is None:
+        return ["not joined yet"]
+    if not replica.is_member:
+        return ["not in the ring any more"]
+    if not replica.identity.confirmed:
+        return ["waiting for the other peers to confirm this peer's identity"]
+    if (
+        replica.epochs.fenced
+    ):  # the ring is about to change, and this peer refuses requests under the old epoch
+        return ["waiting for the next epoch"]
+    return []
+
+
+def _minority_reasons(epoch: Epoch, unreachable: set[str]) -> list[str]:
+    """Return a reason, unless this peer reaches a majority of the peers or of the machines."""
+    reached = len(epoch.members) - len(unreachable)
+    reaches_most_peers = 2 * reached > len(epoch.members)
+    # With three machines or more, `sees_majority` counts machines, because one of them may have most of the peers.
+    if reaches_most_peers or sees_majority(epoch.members, unreachable):
+        return []
+    return [f"no majority of the peers is in reach: {reached} of {len(epoch.members)}"]
