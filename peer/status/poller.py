@@ -1,8 +1,9 @@
 """Polls the other peers for their reports about themselves (the message INFO), and answers their polls.
 
 A poll also measures how far each peer's clock is from this one's. A peer behind a broken network link is asked through
-another peer that still reaches it. A request's first field names the sender's version of the ring. It is 0 here, because
-a report does not depend on that.
+another peer that still reaches it.
+
+The request is `Info(0)`. Other messages have the version of the ring in place of the 0, but a report does not depend on it.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from peer.status.tolerance.reach import cut_from
 REUSE_S = 0.25
 """The result of a poll is reused for this long."""
 DEADLINE_S = 1.0
-"""A distant member gets more time (`Preference.patient`)."""
+"""How long a poll waits for an answer. A distant member gets more time (`_send_patiently`)."""
 MAX_ROUND_TRIP_S = 1.0
 """The clock in an answer that took longer is ignored: its time may be off by half of the round trip."""
 
@@ -46,10 +47,10 @@ class ReportPoller:
         self._bases: dict[str, bytes] = {}
         self._encoder = deltas.Encoder()
         self.counters = own_report
-        """Builds this peer's request counters. The full report has them, but a peer sets a cheaper function here."""
+        """Builds this peer's request counters. The default builds the full report; start-up replaces it by a cheaper one."""
         self.is_watcher = False
-        """Set while this peer polls to detect faults, and finds no alert to send. Its polls carry this flag, so the other
-        peers know that someone is watching and that all is quiet, and can save their own polls (ALERT-7)."""
+        """True while this peer watches the cluster for faults and has no alert to send. Its polls carry this flag, so the
+        other peers know that someone is watching and that all is quiet, and can save their own polls (ALERT-7)."""
         self.on_watcher: Callable[[str], None] = lambda member: None
         """Called with the id of a member whose poll carries that flag."""
         self._last_poll_s = -1e9
@@ -73,14 +74,14 @@ class ReportPoller:
         """Answer with this peer's report, or fetch that of a member that the sender cannot reach."""
 
         def pass_on(answer: Answer[InfoOk]) -> None:
-            if isinstance(answer, Refusal):  # the refusal must name the member that was asked about
+            if isinstance(answer, Refusal):  # (status, code, member): name the member that was asked about
                 status_and_code = answer[:2]
                 answer = refusal_in((*status_and_code, message.about))
             reply(InfoOk(answer.report, message.about) if isinstance(answer, InfoOk) else answer)
 
         if message.watcher:
             self.on_watcher(message.watcher)
-        if message.known:  # the digest of the report that the sender already has
+        if message.known:  # the sender wants a delta; this is the digest of the report that it has, if any
             reply(InfoOk({}, delta=self._encoder.encode(self._own_report(), message.known)))
         elif not message.about:
             reply(InfoOk(self.counters() if message.counters else self._own_report()))
@@ -103,8 +104,8 @@ class ReportPoller:
     async def refresh(self, force: bool = False) -> None:
         """Poll the other living members, suspects included. Raises Unavailable before this peer has a ring.
 
-        A poll under way is awaited first. Without `force` that poll suffices, as does a recent one that asked the same
-        members. If no other member is living, nothing changes.
+        A poll under way is awaited first. Without `force`, its result is reused, and so is that of a recent poll of the
+        same members. If no other member is living, nothing changes.
         """
         replica = self._replica
         while self._running_poll is not None:
@@ -123,7 +124,8 @@ class ReportPoller:
             await poll.run()
             reports = {member: reply.report for member, reply in poll.oks}
             if silent := set(others) - reports.keys():
-                reports |= await self._fetch_through_relays(silent & cut_from(self._own_report()), reports)
+                behind_cut_links = cut_from(self._own_report())
+                reports |= await self._fetch_through_relays(silent & behind_cut_links, reports)
             self._last_poll_s = now
             self._forget_former_members()
             self._reports |= reports
@@ -185,7 +187,7 @@ class ReportPoller:
                 except ProtocolError as error:
                     reply = error
             if isinstance(reply, InfoOk) and "wall_us" in reply.report:
-                # "own_us" is the uncorrected clock. Older versions lack it, but their "wall_us" is uncorrected.
+                # "own_us" is the machine's clock. Peers correct "wall_us", except older versions, which send only that.
                 theirs_us = reply.report.get("own_us", reply.report["wall_us"])
                 offset = offset_s(theirs_us, sent_us, env.now() - sent_s)
                 if offset is not None:

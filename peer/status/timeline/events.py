@@ -6,7 +6,7 @@ There are two kinds of events, which together keep a client up to date without p
   the last 200 entries of the log.
 - A *state* (`cluster`, `repair`, `ring`, `views`, `history`, `requests`) is sent in full at first, and again when it
   has changed, about once a second. `history` has only the newest sample. `requests` is the last state sent after
-  every poll, so its arrival shows that the client's other states are current.
+  every poll, so its arrival shows that the client has got all that this poll sends.
 
 The first event is `hello`, which names the peer whose view the events show. The peer sends something at least once a
 second, if only a comment, so silence means that it is dead or blocked.
@@ -141,7 +141,8 @@ class Events:
         """Subscribe to these types of events. The caller must call `leave` when the client is done.
 
         The recent log entries and the last states are queued at once. The first client instead starts the polling
-        task, and gets them from its first poll. Log entries that hold mails are included only with `mails`.
+        task, and gets them from its first poll. A development cluster logs its mails instead of sending them.
+        Their links sign users in, so those entries are included only with `mails`.
 
         Raises Unavailable if there are CLIENTS_MOST clients already, or if the peer is stopping.
         """
@@ -225,7 +226,7 @@ class Events:
             await asyncio.sleep(max(PAUSE_S, began_s + EVERY_S - now()))
 
     async def check(self) -> None:
-        """Poll the peers, unless that was just done, and send the states that are due and the new log entries."""
+        """Refresh the peers' reports, and send the states that are due and the new log entries."""
         await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
         infos = {member.id: snapshot.info(member.id) for member in snapshot.answering}
@@ -256,8 +257,11 @@ class Events:
         A change is left to a later call if sending it now would exceed BYTES_S.
         """
         now = asyncio.get_running_loop().time()
-        sent_s, last_summary, event = self._last_sent.get(kind, (0.0, None, b""))
-        has_news = summary != last_summary and now - sent_s >= len(event) / BYTES_S - EVERY_S
+        sent_s, last_summary, last_event = self._last_sent.get(kind, (0.0, None, b""))
+        min_gap_s = (
+            len(last_event) / BYTES_S - EVERY_S
+        )  # less one poll, so that a small state is never delayed
+        has_news = summary != last_summary and now - sent_s >= min_gap_s
         if has_news or now - sent_s >= AGAIN_S.get(kind, math.inf):
             event = encoded(kind, state)
             self._last_sent[kind] = now, summary, event
@@ -284,7 +288,7 @@ def encoded(kind: str, what: object) -> bytes:
 
 def _overview_summary(overview: records.Cluster) -> dict[str, object]:
     """The parts of the cluster's overview whose change is worth an event. Volatile figures are left out."""
-    volatile = ("time", "peer", "room", "space", "round_trips", "nodes")
+    volatile = ("time", "peer", "room", "space", "round_trips", "nodes")  # parts of nodes are added below
     kept = {key: value for key, value in overview.items() if key not in volatile}
     if coding := overview.get("coding"):
         used_fraction = round(coding["used_bytes"] / max(1, coding["usable_bytes"]), 3)
