@@ -6,8 +6,8 @@ Progress is measured by the *claim*, the time up to which the backup is complete
 A backup is *held* while it waits for an operator's confirmation, because it may have data that the cluster has lost. After
 a forced recovery (`atoll recover epoch`) it records no deletions. If it is newer than the cluster, it copies nothing at all.
 
-A remedy is a fixed sentence, or a list of *steps* that `advice` turns into sentences. In a step, `purpose` is a clause that
-is added to the action, and `otherwise` is the condition under which the step replaces all earlier ones.
+A remedy is a fixed sentence, or a list of *steps* that `advice` turns into sentences. A step's `purpose` is free text
+that is shown with its action. A step with `otherwise=CASE` reads "If CASE, ...": it is an alternative to the steps before.
 
 Unprivileged users see summaries and warnings, so these name no bucket, key or store. Only `BackupHealth.problem`, which is
 for operators, may.
@@ -154,7 +154,7 @@ class BackupHealth:
             where = f" of the machine {machine}" if machine else ""
             self.problem = f"no peer{where} is copying now"
             self._cause = "machine" if machine else "peers"
-        # Too few peers, or an unreadable object, are blamed on the unwritable members if there are any.
+        # Faulty members, if there are any, are the likely cause of too few "peers" and of an unreadable object ("key").
         self._waits_for = unwritable if self._cause in ("peers", "key") else ""
         if self._waits_for:
             self.problem = f"the backup waits for {unwritable}"
@@ -164,8 +164,8 @@ class BackupHealth:
     def _without_claim_since_us(self) -> int:
         """Return since when the backup has had no claim, as far as that is known.
 
-        A backup gets its claim by comparing the cluster with the target. It loses it if its buckets or the target's files
-        change, and then compares again.
+        A backup loses its claim if its buckets or the target's files change. It then compares the cluster with the target
+        to get a new one. So the claim is missing since that comparison began, or since an earlier failure.
         """
         report = self.report
         has_ever_compared = report["compared_us"] != 0
@@ -268,9 +268,8 @@ class BackupHealth:
                 return or_add_backup(remount, "the disk is broken")
             case "machine":
                 return or_add_backup(step("start", machine=machine), "it will not return")
-            case "machine-gone" if self.report[
-                "held"
-            ]:  # "them" are the old backup's files, which the step mentions
+            case "machine-gone" if self.report["held"]:
+                # The step's own sentence mentions the old backup's files, and "them" refers to those.
                 return [step("add_backup", backup=name, purpose="restore from them what you miss")]
             case "machine-gone":
                 return [step("add_backup", backup=name)]
@@ -278,7 +277,7 @@ class BackupHealth:
                 return []
 
     def _new_disk_steps(self, settings: SettingsReport) -> list[Step]:
-        """The steps that set the backup up again on an empty disk at the same path."""
+        """The steps that add the backup again on an empty disk: by `atoll setup` if possible, otherwise by hand."""
         name, machine = self.name, self.report["machine"]
         folder, keep_s = settings["folder"], settings["keep_s"]
         argv = ["atoll", "backup", "add", name, "--to", f"{machine}:{folder}"]
@@ -348,7 +347,7 @@ class BackupHealth:
         ]
 
     def alert_warnings(self) -> list[Reason]:
-        """One warning for each fault, except for a failure that is recent or is just a rotation of disks."""
+        """The warnings to notify the operator of: one for each fault, except a recent failure or a rotation of disks."""
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
         has_lasted = self._seconds_since(since_us) >= FAILURE_GRACE_S or self._is_late or self._is_orphaned
@@ -457,8 +456,8 @@ def evaluate_backups(
 
 
 def _report_priority(backup: BackupHealth) -> tuple[int, bool, int]:
-    """Prefer the backup that was added last, then a leader's report. Of two leaders the less advanced counts, to be safe;
-    of other peers, which repeat what was stored, the most advanced."""
+    """If a name was reused, prefer the newer backup. Then prefer a leader's report. If two peers believe that they lead,
+    the less advanced counts, to be safe. Other peers only repeat what was stored, so of them the most advanced counts."""
     report = backup.report
     progress = -report["complete_us"] if report["leads"] else report["complete_us"]
     return report["created_us"], report["leads"], progress

@@ -34,11 +34,13 @@ from peer.status.verdict.service import UPLOAD_POOL
 
 
 def about(sources: Sources) -> Report:
-    """Raises Unavailable before this peer is in a ring."""
-    why_full = sources.files.full  # read first, because it measures the free space that `stats` shows
+    """Build this peer's complete report. Raises Unavailable before this peer is in a ring."""
+    # This property says why chunks are refused, if they are. It also measures the free space for `stats`, so it is first.
+    why_full = sources.files.full
     chunk_stats, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     pending, suspected_or_dead = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
+    # The board is shared memory, on which the machine's supervisor (`atoll serve`) posts a notice for its peers.
     disks = sources.board.notice().disks if sources.board is not None else ()
     database_bytes = rows.used_bytes
     # This path is None unless the database is on another disk than the chunks.
@@ -69,7 +71,9 @@ def about(sources: Sources) -> Report:
             for member, view in suspected_or_dead.items()
             if view is not None
         },
-        "called_at": {member: sources.address_of(member) for member in suspected_or_dead},
+        "called_at": {
+            member: sources.address_of(member) for member in suspected_or_dead
+        },  # where it dials them
         "unreached": running.membership.links.unreached() if running.membership is not None else {},
         "lossy": running.membership.links.lossy() if running.membership is not None else {},
         "round_trips_s": distances.to_report(
@@ -81,7 +85,7 @@ def about(sources: Sources) -> Report:
         "mirrors": running.mirrors,  # in a cluster of two disks: this one could continue alone
         "resigning": running.resigning,  # its disk has failed, and it will exit
         "dispensable": running.dispensable,  # its disk has failed, and the others can do without it
-        "arriving": ARRIVALS.expected(),
+        "arriving": ARRIVALS.expected(),  # peers that wait to be admitted
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),
         "own_us": replica.env.own_us(),  # the machine's clock, uncorrected
@@ -137,7 +141,7 @@ def watched(sources: Sources) -> Report:
         time.monotonic(), failed=requests.answered(500), refused=requests.answered(503), pools=pools
     )
     database_disk = sources.vitals.rows
-    database_has_own_disk = bool(database_disk.place)
+    database_has_own_disk = bool(database_disk.place)  # only then does it have a label
     return {
         "service": lasting_errors,
         "replication": {
@@ -175,7 +179,7 @@ def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0) -> str:
     """Describe what this peer's full disk refuses; "" if it is not full.
 
     `why` is the reason why chunks are refused, if they are. `roomy` is true if the metadata database has space left.
-    `stranded_bytes` is free space inside the database file, which chunks cannot use.
+    `stranded_bytes` is free space inside the database file. Small objects are stored there, but chunks are not.
     """
     if why and stranded_bytes >> 20:
         why += f"; {stranded_bytes >> 20} MiB in its database are free only for small objects"
@@ -205,9 +209,9 @@ def _machine(sources: Sources) -> Report:
     """Empty unless this peer runs under `atoll serve`."""
     if (board := sources.board) is None:
         return {}
-    name, host_name, is_given = board.notice().machine
+    name, default_name, is_from_zone_option = board.notice().machine
     machine = MachineReport(
-        supervisor=board.id, name=name, host_name=host_name, given=is_given, zone=sources.zone
+        supervisor=board.id, name=name, host_name=default_name, given=is_from_zone_option, zone=sources.zone
     )
     if is_service():
         machine["service"] = True

@@ -21,6 +21,7 @@ STALE_DAYS = 7
 
 
 def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | None:
+    """None if a file system does not report its size."""
     directory, replica = sources.directory, sources.replica
     store, garbage = sources.chunks.store, sources.healing.garbage
     # The database and the chunks may be on one file system or on two. Peers that share one report it under the same id,
@@ -39,13 +40,12 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
         "file_systems": file_systems,
         "copies": store.held_bytes,
         "fragments": store.fragments.held_bytes,
-        "waiting_copies": garbage.orphans.waiting_bytes,
+        "waiting_copies": garbage.orphans.waiting_bytes,  # garbage that waits to be deleted
         "waiting_fragments": garbage.fragment_orphans.waiting_bytes,
-        "counted": garbage.has_counted and not sources.files.counting,
+        "counted": garbage.has_counted and not sources.files.counting,  # the four above are complete
         "database": sources.rows.file_bytes,
-        "ballast": directory.ballast.size
-        if directory.ballast.held
-        else 0,  # a file that reserves space for emergencies
+        # The ballast is a file that reserves space for emergencies.
+        "ballast": directory.ballast.size if directory.ballast.held else 0,
         "floor": directory.floor_bytes,  # the space that is kept free
     }
 
@@ -69,7 +69,7 @@ def content(sums: Sums, me: str, not_alive: Collection[str], now_us: int) -> Con
     totals = sums.of([*labels, weights.ALL_UPLOADS, *days], is_first_living_owner)
     *objects, (upload_bytes, upload_count) = totals[: -len(days)]
     recent_uploads = totals[-len(days) :]
-    # A bucket's history holds the old versions of its objects, and some of the current ones.
+    # The history holds old versions, and also some current ones (ALL_KEPT). ALL_HEADS counts the other current ones.
     current_outside_history, current_in_history, history, saved, inline = (size for size, _ in objects)
     return {
         "current": current_outside_history + current_in_history,

@@ -1,7 +1,7 @@
 """Watches this peer's disks and event loop, and announces faults, so that other peers prefer healthy ones.
 
-Each fault is a flag in gossip: `full`, `slow` and `read-only` for the disk, `blocked` for the event loop. The others
-ask a peer with a flag last, or not at all. If it answers, its answer counts like any other.
+Each fault is a flag in gossip: `full`, `slow` and `read-only` for the disk, `blocked` for the event loop. Other
+peers ask a slow, read-only or blocked peer last, or not at all. If it answers, its answer counts like any other.
 
 The flags `idle` and `waking` are not faults. They let requests wait for a disk that spins up (`peer.replication.spinup`).
 """
@@ -38,8 +38,7 @@ before."""
 
 
 class _Disk:
-    """A disk that is watched. While it is slow, stalled or read-only, it is tested by writing a small file: beside `path` if
-    that is the database, in it if it is the directory of segments."""
+    """Tests a disk by writing a small file near `path`, while it is slow, read-only or stalled (no operation ends)."""
 
     def __init__(self, monitor: DiskMonitor, path: Path) -> None:
         self.monitor = monitor
@@ -72,8 +71,7 @@ class _Disk:
 class Listener(Protocol):
     """Its methods are called on the loop's thread when a peer's condition changes."""
 
-    def flags(self, flags: frozenset[str]) -> None:
-        """The flags have changed to these."""
+    def flags(self, flags: frozenset[str]) -> None: ...
 
     def writable(self) -> None:
         """The disk is no longer read-only, or no longer full."""
@@ -83,8 +81,8 @@ class Listener(Protocol):
 
 
 class Vitals:
-    """One peer's own condition. `rows` is its metadata database, `segments` its directory of chunks. If they are on two
-    disks, each disk is watched separately. Call all methods on the event loop's thread."""
+    """One peer's own condition. It is given the paths of the metadata database (`rows`) and of the chunks (`segments`),
+    and has a monitor of the same name for each. Call all methods on the event loop's thread."""
 
     def __init__(self, rows: Path, segments: Path, listener: Listener) -> None:
         """Make one DiskMonitor, or two if the paths are on different file systems. Raises OSError if a directory is
@@ -101,7 +99,7 @@ class Vitals:
 
     @property
     def flags(self) -> frozenset[str]:
-        """The gossip flags that this peer has set now: faults such as FULL or READ_ONLY, and whether it uses TLS."""
+        """The gossip flags that this peer has set now, including those that other modules set through `flag`."""
         return self._flags
 
     @property
@@ -126,7 +124,7 @@ class Vitals:
         return {disk.monitor: disk.start_test_write() for disk in self._disks if disk.monitor.may_sleep()}
 
     async def is_waking(self, spin: bool) -> bool:
-        """Whether a disk is spinning up. With `spin`, idle disks are woken first."""
+        """Whether a disk is spinning up. With `spin`, idle disks first get a test write, and a slow one means yes."""
         writes = self.wake() if spin else {}
         if writes:
             await asyncio.wait(writes.values(), timeout=AWAKE_S)

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
 """The health classes, from best to worst.
 
-MOVED and MOVING are caused by a ring change, not by a fault. In a MOVING partition a new owner is still fetching the
-data from the others, perhaps after the change has ended. A MOVED partition only waits for the change to end.
+MOVED and MOVING are caused by a ring change, not by a fault. A partition is MOVING while a new owner fetches its data, which
+can outlast the change. It is MOVED if the change under way gives it new owners, and they have nothing left to fetch.
 """
 CLASSES = ("full", "moved", "moving", "degraded", "unavailable", "unknown")
 WIDTH_MOST = 31
@@ -248,9 +248,9 @@ def ranks_of(table: Ownership, standing: Standing) -> bytes:
 def with_pending(ranks: bytes, pending: Collection[int]) -> bytes:
     """The ranks, with the `pending` partitions raised to at least MOVING."""
     raised = bytearray(ranks)
-    moving = bytes(_at_least(MOVING, rank) for rank in range(256))
+    raised_rank = bytes(_at_least(MOVING, rank) for rank in range(256))  # a lookup table
     for partition in pending:
-        raised[partition] = moving[ranks[partition]]
+        raised[partition] = raised_rank[ranks[partition]]
     return bytes(raised)
 
 
@@ -260,7 +260,7 @@ def _at_least(health_class: int, rank: int) -> int:
 
 
 def _rank(health_class: int, live: int) -> int:
-    return health_class << 5 | WIDTH_MOST - live
+    return (health_class << 5) | (WIDTH_MOST - live)
 
 
 def _ranks_by_table(owners: Owners, standing: Standing) -> bytearray:
@@ -302,7 +302,7 @@ def counts_of(ranks: bytes) -> Counts:
 def corrected_counts(counts: Counts, reported: Partitions) -> tuple[Counts, int]:
     """Correct the map's `counts` where the cluster's own totals, `reported`, are worse.
 
-    The peer knows of faults that it does not report by partition. Returns the corrected counts, and the number of
+    The totals include faults that the API does not list by partition. Returns the corrected counts, and the number of
     partitions that no longer count as full. Nothing is corrected unless both have the same total.
     """
     total = sum(counts.values())
@@ -310,7 +310,7 @@ def corrected_counts(counts: Counts, reported: Partitions) -> tuple[Counts, int]
         return counts, 0
     reported_full, reported_unavailable = reported.get("full"), reported.get("unavailable")
     unavailable = max(counts["unavailable"], reported_unavailable or 0)
-    # The remaining partitions are handed out to the classes, none of which may grow. What is left over is degraded.
+    # The rest goes to full, moving and moved, each at most as many as it had. What is left over is degraded.
     left = max(0, total - unavailable - counts["unknown"])
     full = min(counts["full"], left)
     if reported_full is not None:

@@ -94,9 +94,9 @@ class RingAdmin:
         replicas; this is refused if no majority is left to copy from. For a suspect, the method first waits up to
         SUSPECT_S, even with `plan`.
 
-        If all the named peers are dead, a change under way may be waiting for them. That change is then restarted
-        without them, or aborted if too few peers would be left for it. If aborting it would bring back peers that it
-        removes, the command is refused.
+        If all the named peers are dead, a change under way may be waiting for them. That earlier change is then
+        restarted without them, or aborted if too few peers would be left. Suppose that it removes the peer X. Aborting it
+        would bring X back, so in that case the command is refused.
         """
         nodes = await self._find_all(name)
         ids, title = [node.id for node in nodes], f"remove {self._describe_target(name, nodes)}"
@@ -145,9 +145,8 @@ class RingAdmin:
 
         answer = await self._run(f"code {normalized_code}", change, plan, about_code=True)
         outlook = answer["outlook"]
-        if (
-            normalized_code == AUTO and outlook["after"]["code"] is None
-        ):  # "auto" chose copies: no code saves enough
+        if normalized_code == AUTO and outlook["after"]["code"] is None:
+            # "auto" chose copies, because no code would add 10 % of usable space.
             explanation = "No code that `auto` takes gains a tenth of space on these disks."
             outlook["afterwards"] = f"{explanation} {outlook['afterwards']}".strip()
         return answer
@@ -200,7 +199,7 @@ class RingAdmin:
         origin = _ring_before_change(base)
         data = self._estimate_stored(origin)
         planned = _plan(title, base, wanted, data)
-        if about_code or base.has_fragments:
+        if about_code or base.has_fragments:  # fragments of a former code count, too
             planned = self._with_coded_outlook(planned, nodes, origin, wanted, data, about_code)
         else:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
@@ -238,11 +237,11 @@ class RingAdmin:
         """Refuse to remove these dead peers if the change could never end, because no majority is left to copy from."""
         dead = {member.id for member in base.everybody if not self._view.is_living(member.id)}
         for node in nodes:
-            if lost := lost_majorities(base, dead, node.id):
+            if what_is_lost := lost_majorities(base, dead, node.id):  # the beginning of a sentence
                 raise ChangeRefused(
                     "MajorityLost",
-                    f"{lost}, from which what {node.name} held would have to be copied; start the peers that are missing,"
-                    " or see docs/troubleshoot.md, A lost majority",
+                    f"{what_is_lost}, from which what {node.name} held would have to be copied; start the peers that are"
+                    " missing, or see docs/troubleshoot.md, A lost majority",
                 )
 
     async def _remove_dead(self, nodes: Sequence[Member], base: Epoch) -> Epoch:
@@ -258,7 +257,7 @@ class RingAdmin:
     async def _abort(self, joint: Epoch) -> Epoch:
         """Abort the change of the epoch `joint`, and return the epoch that is then in force.
 
-        Raises RingRefused unless the partitions have their former owners again, ignoring any later change under way.
+        Raises RingRefused if the partitions did not get their former owners back. Another change may have begun since.
         """
         new_epoch = await self._replica.change_ring(lambda base: aborted(base) if base == joint else base)
         if not same_owners(_ring_before_change(new_epoch).table, _ring_before_change(joint).table):
@@ -323,7 +322,8 @@ class RingAdmin:
         about_code: bool,
     ) -> RingChange:
         """Add the outlook for a ring that has, had or is to get an erasure code: space and safety before and after."""
-        supervised = self._view.snapshot().disks.served  # the members that run under `atoll serve`
+        # The members that `atoll serve` runs. Only under it can one of two disks continue alone.
+        supervised = self._view.snapshot().disks.served
         before = forecast.space_and_safety(base, per_partition, supervised)
         after = forecast.space_and_safety(wanted, per_partition, supervised)
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
@@ -363,7 +363,7 @@ class RingAdmin:
         """Warn if dead members put erasure-coded data at risk, or would block recoding."""
         dead = {member.id: member for member in base.members if not self._view.is_living(member.id)}
         removed = [member.name for member in dead.values() if wanted.member(member.id) is None]
-        risk = lost_fragments(base, dead)
+        risk = lost_fragments(base, dead)  # the beginning of a sentence, if there is a risk
         are_fragments_moving = base.unsettled
         if not risk and are_fragments_moving and len(dead) > 1:
             risk = "Several peers are down while fragments are being moved or recoded"

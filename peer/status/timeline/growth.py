@@ -47,7 +47,7 @@ RECODING_PART = 0.05
 
 
 def merged(samples: Iterable[Sample], now_s: int) -> list[Sample]:
-    """Keep the last sample of each day, in order. Of the days before the last DAYS, keep only the newest sample."""
+    """Keep the last sample of each day, in order. All days that are more than DAYS ago count as one day."""
     today = now_s // DAY_S
     last_by_day: dict[int, Sample] = {}
     for at_s, size in sorted({(at_s, size) for at_s, size in samples if at_s <= now_s + AHEAD_S}):
@@ -101,15 +101,16 @@ def days_left(room_bytes: float, growth_bytes: int) -> int | None:
 def estimate_per_partition(snapshot: Snapshot) -> forecast.Stored | None:
     """The bytes of data in an average partition; None while the estimate would be unreliable (GROW-1).
 
-    Only members that have all their copies are used. The result has `small` chunks, which are always stored as copies,
-    and large chunks, which are `copies` or erasure-`coded`.
+    Only members that have all their copies are used. The result has three fields for bytes: `small` (chunks too small
+    for an erasure code), `coded`, and `copies` (large chunks that are not coded).
     """
     epoch = snapshot.epoch
     complete = [member.id for member in snapshot.answering if member.id not in snapshot.lacking_copies]
     reports = {member: snapshot.info(member) for member in complete if "used_bytes" in snapshot.info(member)}
     is_data_moving = epoch.unsettled or bool(moves(snapshot))
-    all_scanned_for_data_to_recode = all(map(snapshot.has_counted_misplaced, reports))
-    if is_data_moving or not all_scanned_for_data_to_recode:
+    # After a change of the code, each member must first count the data that it has to recode, its "misplaced" data.
+    have_all_counted = all(map(snapshot.has_counted_misplaced, reports))
+    if is_data_moving or not have_all_counted:
         return None
     if not any(map(epoch.table.partitions_of, reports)):
         return None
@@ -141,7 +142,7 @@ def with_forecast(room: Room, snapshot: Snapshot, now_s: int) -> Room:
         return room
     space_per_byte = 1.0
     if (code := epoch.code) is not None:
-        # The free space is counted in large, coded objects. Small ones stay copies, and so use it up faster.
+        # The figure for free space assumes that all new data is coded. Small objects stay copies, and so use it up faster.
         replicas, fragments_per_chunk = epoch.table.width, code.width
         cost_of_small_byte = replicas * code.k / fragments_per_chunk  # if a byte of a coded object costs 1
         space_per_byte += data.small / data.total * (cost_of_small_byte - 1)
