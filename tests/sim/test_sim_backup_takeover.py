@@ -23,7 +23,8 @@ from tools.lab.sim.backup.controls import SCHEDULED
 from tools.lab.sim.backup.drill import Drill, random_drills
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, SALT, BackupWorld, run_backup_seed
-from tools.restoring.choice import Candidate, choose_backup
+from tools.restoring.candidates import Candidate
+from tools.restoring.choice import choose_backup
 from tools.restoring.source import Source
 
 

@@ -36,11 +36,20 @@ lost_files      finds the files that the target has lost
 Running a restore:
 plan            which buckets and keys are restored, and their size
 parts           what the plan has for each bucket
-sending         sends the plan to the cluster, step by step
-heartbeat       reports progress to the cluster
 decisions       the questions to ask, the exit code and the final advice (pure)
 lagging_backup  warnings and questions for a backup that had not caught up with its cluster
 takeover        checks whether a restored cluster can safely continue the old cluster's backup
+
+Sending it to the cluster:
+sending         puts the steps of a restore in order
+full_restore    begins and ends the restore of an entire backup
+account_steps   sends the accounts
+bucket_steps    creates a bucket, and opens it at the end
+uploading       sends the objects of a bucket
+entries         reads the versions to send, in batches
+step_client     sends one step, and retries it
+report          counts and prints failures, warnings and remarks
+heartbeat       reports progress to the cluster
 
 Undeleting:
 deletion_scan   lists the deletions in a bucket or folder
@@ -50,11 +59,13 @@ undelete_advice  the commands that restore what is left out
 Access:
 grants          withholds recent grants, and finds revoked access that a restore brings back
 readers         reports who can read the restored files
+object_acls     finds the objects whose own ACL would make them public again
 shares          prints the commands that recreate the shares of a removed bucket
 
 Several backups in one recovery kit:
 scanning        summarizes one backup
-choice          chooses the backup to read, and finds what it lacks of the others (pure)
+candidates      finds where one backup is ahead of another (pure)
+choice          chooses the backup to read, and warns of what it lacks of the others (pure)
 comparing       scans all backups of a kit, and applies `choice`
 
 Messages:

@@ -1,11 +1,20 @@
 """The base class of `atoll backup restore`, `ls` and `get`: opens a backup, describes it, and collects warnings.
 
-All three commands begin by printing where the backup is stored (its target) and how far it is complete. That comes from its
-**claims**, the cluster's statements that the backup is complete up to a time. While they work, they collect **caveats**
-(reasons why the backup may lack something) and faults (files that it has lost or cannot read). Either makes the exit code 7.
+All three commands begin by printing where the backup is stored (its target) and how far it is complete. While they work,
+they collect **caveats** (reasons why the backup may lack something) and faults (files that it has lost or cannot read).
+Either makes the exit code 7 (partial success).
 
-Two options name a time. `--at` (`at_us`) selects the state of the cluster to read. `--target-at` (`target_at_us`) reads the
-backup's own files as they were then, from an S3 bucket with versioning, in case somebody has damaged them since.
+A backup holds past states of its cluster, until it **prunes** (deletes) the old ones. `--at` (`at_us`) selects one,
+and None means the newest. How good a state is depends on what the cluster has written into the backup about it:
+
+- A **claim** says that the backup is complete up to a time: it has all changes until then, and perhaps some later ones.
+- An **interruption** is a period in which the backup was not running, or had fallen behind. A state from within that period
+  may lack changes.
+- The **exact time** is the last for which the backup is known to have every object just as it was then. That state lacks
+  nothing, even if it is within an interruption. The plan's `cover` has this time for the backup, and for each bucket.
+
+`--target-at` (`target_at_us`) is a different thing. It reads the backup's own files as they were at some time, from an S3
+bucket with versioning, in case somebody has damaged them since.
 """
 
 from __future__ import annotations
@@ -14,6 +23,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 
 from peer.backup.target.ciphers import Cipher
+from peer.backup.target.marks import BackupClaim, ClaimHistory
 from peer.errors import NotFound
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
@@ -33,25 +43,27 @@ class BaseCommand:
     _undeletes = False
     """`restore --undelete` sets this. It needs the files of earlier states, too, so their loss is reported."""
 
-    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
-        """Open the backup with the private keys in `identities`, and describe it. Without `at`, the newest state is read."""
+    def __init__(self, source: Source, private_keys: Cipher | None, at: datetime | None) -> None:
+        """Open the backup, and print its description. An unencrypted backup needs no `private_keys`."""
         self._source = source
-        self._marks = source.open(identities)
-        """Facts about the backup itself, such as its encryption, and the time before which old states were pruned."""
+        self._marks = source.open(private_keys)
+        """The backup's bookkeeping. `marker` has its id, encryption and creation time. States before `pruned_us` may
+        have been pruned."""
         at_us = None if at is None else datetime_to_us(at)
         stored_claims = source.claims(at_us)
-        self._last_claim_us = stored_claims.last_us if stored_claims else 0
-        """The highest date of any claim, even if a wrong clock has put it in the future."""
         created_us = datetime_to_us(datetime.fromisoformat(self._marks.marker.created))
         self._plan = RestorePlan(source, at_us, stored_claims, created_us)
-        # What the user is told about completeness must not rest on a claim that is dated in the future.
-        last_past_claim, self._future_claim_us = source.latest_claim()
-        self._claims = stored_claims
-        """The times of the first and the last claim, and as `selected` the claim that applies at the requested time."""
-        if stored_claims and last_past_claim:
-            selected = last_past_claim if at_us is None else stored_claims.selected
-            self._claims = stored_claims._replace(last_us=last_past_claim.time_us, selected=selected)
-        print_notes(self._header_lines())
+
+        # Suppose that the cluster's clock was a year ahead for a while. The backup then has a claim for next year.
+        self._last_claim_us = stored_claims.last_us if stored_claims else 0
+        """The highest date of any claim, even that one. It is compared with the dates of the backup's files, which come
+        from the same clock."""
+        reliable_claim, future_claim_us = source.latest_claim()
+        self._claims = _ending_with(reliable_claim, stored_claims, at_us)
+        """What the user is told about completeness, which must not rest on a claim from the future. It has the times of
+        the first and the last claim, and as `selected` the claim for --at. It is None if the backup was never complete."""
+
+        print_notes(self._header_lines(future_claim_us))
         if at_us is not None and self._claims and at_us < self._claims.first_us:
             print_notes(f"warning: {caveat_text(caveat)}" for caveat in source.caveats)
             raise NotFound(
@@ -59,49 +71,45 @@ class BaseCommand:
                 f"the earliest state is {at_option(self._earliest_us)}"
             )
         self._caveats = [*source.caveats, *time_caveats(at_us, self._claims, self._marks.pruned_us)]
-        # The backup names the last time for which it is a consistent snapshot. An interruption cannot affect that state.
-        consistent_us = self._plan.cover.exact_us
-        if at_us is not None and at_us != consistent_us:
+        if at_us is not None and at_us != self._plan.cover.exact_us:  # no interruption affects the exact time
             self._check_interruption(at_us)
         self._faults: list[str] = []
         self._lost_count = 0
 
     @property
     def _earliest_us(self) -> int:
-        """The earliest time that --at can name."""
-        if self._claims is None:
-            return self._plan.covered_us  # never complete; this usually is when the backup was set up
-        return max(self._claims.first_us, self._marks.pruned_us)
+        """The earliest time that messages may suggest for --at."""
+        if self._claims is not None:
+            return max(self._claims.first_us, self._marks.pruned_us)
+        # The first copy was never finished, so no state is complete. The best to suggest is the time up to which no renamed
+        # file can be missing. Unless the backup has recorded such a time, the plan uses the backup's creation for it.
+        return self._plan.covered_us
 
     def _check_interruption(self, at_us: int) -> None:
-        """Add a caveat if the backup was interrupted or behind at that time."""
+        """Add a caveat if that time is within an interruption."""
         if period := self._source.interruption_at(at_us):
             caveat = Caveat(CaveatKind.INTERRUPTED, period)
             if caveat not in self._caveats:
                 self._caveats.append(caveat)
 
     def prepare(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
-        """Fill the plan and print its amounts.
+        """Fill the plan with what is to be read, and print how much that is.
 
-        `named` is what to read, and `into` is where to restore it. Each is a pair of a bucket and a path in it, which is a
-        folder, a key or empty. Without `named`, the plan includes everything."""
+        named    the (bucket, path) that the user asked for, or None for everything; a path is a folder, a key or empty
+        into     the (bucket, path) to restore it to, or None for its own place
+        tenant   the owner who is to get the restored objects, or "" for the original one
+        """
         self._plan.tenant = tenant
         if named:
             bucket, _ = named
-            # A single bucket can be a consistent snapshot at another time than the backup as a whole.
-            if self._plan.at_us == self._plan.cover.exact_for(bucket):
-                self._caveats = [
-                    caveat for caveat in self._caveats if caveat.kind is not CaveatKind.INTERRUPTED
-                ]
+            self._drop_interruption_if_exact(bucket)
         self._check_lost_files(named)
         with Steps("counted") as steps:
             if named is None:
                 self._plan.add_everything(lambda: steps.advance(1))
-                if self._claims is not None:
-                    self._caveats += [
-                        Caveat(CaveatKind.LEFT_OUT, names=[omission])
-                        for omission in self._claims.selected.left_out
-                    ]
+                # An unencrypted backup, for example, omits the encrypted buckets.
+                omissions = self._claims.selected.left_out if self._claims else ()
+                self._caveats += [Caveat(CaveatKind.LEFT_OUT, names=[omission]) for omission in omissions]
             else:
                 try:
                     self._add_named(named, into, lambda: steps.advance(1))
@@ -109,13 +117,21 @@ class BaseCommand:
                     if not self._lost_count:
                         print_notes(self._warnings())
                         raise
-                    # The name may be missing only because the target has lost its files, so this is a fault.
+                    # The name may be missing only because the target has lost its files. So this is a fault of the backup,
+                    # which says: judging by the files that are left, there is no such name.
                     self._faults.append(f"by what is left at the target, {error}")
         if self._claims is not None:
             self._caveats += uncopied_bucket_caveats(
                 self._claims.selected, (part.scope.bucket for part in self._plan.parts)
             )
         print_notes(self._amount_lines())
+
+    def _drop_interruption_if_exact(self, bucket: str) -> None:
+        """The constructor knew only the exact time of the entire backup. But one busy bucket can hold that back, while the
+        others have a later one. If --at is this bucket's own exact time, an interruption does not affect it."""
+        at_us = self._plan.at_us
+        if at_us is not None and at_us == self._plan.cover.exact_for(bucket):
+            self._caveats = [caveat for caveat in self._caveats if caveat.kind is not CaveatKind.INTERRUPTED]
 
     def _add_named(
         self, named: tuple[str, str], into: tuple[str, str] | None, on_progress: Callable[[], None]
@@ -136,6 +152,7 @@ class BaseCommand:
             )
         print_notes(lost.lines())
         self._lost_count = lost.count
+        # The restore must not record these buckets ("areas") and accounts as complete.
         self._plan.lost_areas, self._plan.lost_accounts = lost.areas, lost.accounts
         self._faults += lost.warnings()
 
@@ -148,20 +165,22 @@ class BaseCommand:
     def _warnings(self) -> list[str]:
         return [f"warning: {text}" for text in (*map(caveat_text, self._caveats), *self._faults)]
 
-    def _header_lines(self) -> Iterator[str]:
+    def _header_lines(self, future_claim_us: int) -> Iterator[str]:
         encryption = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
         yield f"backup at {self._source.address}, {encryption}"
         if self._source.target_at_us is not None:
             yield f"  as the target was on {human_time(self._source.target_at_us)}"
         if self._claims is not None:
             yield f"  complete up to {human_time(self._claims.last_us)}"
-            if self._future_claim_us:
+            if future_claim_us:
                 yield (
-                    f"  has a claim of {human_time(self._future_claim_us)}; either that clock was wrong,"
+                    f"  has a claim of {human_time(future_claim_us)}; either that clock was wrong,"
                     " or this machine's is"
                 )
-            has_past = self._earliest_us <= self._claims.last_us
-            yield f"  goes back to {human_time(self._earliest_us)}" if has_past else "  has no earlier state"
+            if self._earliest_us <= self._claims.last_us:
+                yield f"  goes back to {human_time(self._earliest_us)}"
+            else:  # pruning has passed even the last claim
+                yield "  has no earlier state"
             if self._claims.selected.buckets:
                 yield f"  covers only the buckets {join_names(list(self._claims.selected.buckets))}"
             yield from (f"  leaves out {omission}" for omission in self._claims.selected.left_out)
@@ -176,12 +195,12 @@ class BaseCommand:
             return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
 
         plan, total = self._plan, Amount()
-        for number, part in enumerate(plan.parts):
+        for number, part in enumerate(plan.parts):  # one for each bucket
             scope, amount = part.scope, part.amount
             total = Amount(
                 total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
             )
-            is_moved = scope.into or scope.new_name
+            is_moved = scope.into or scope.new_name  # it gets another bucket, or another path
             into = f", into {scope.destination}/{scope.destination_name}" if is_moved else ""
             if number < MAX_BUCKETS_SHOWN:
                 yield f"{scope}: {amount_text(amount)}{into}"
@@ -190,10 +209,11 @@ class BaseCommand:
             accounts = count_text(plan.account_count, "record")
             yield f"in all: {count_text(len(plan.parts), 'bucket')}, {amount_text(total)}; {accounts} of accounts"
         if plan.deleted_buckets:
-            # A restore of such a bucket by its name fails with a message that gives the last --at at which it existed.
+            # The advice works because restoring such a bucket by its name fails, and the error gives the --at to use.
             yield f"deleted, and so not restored: {join_names(plan.deleted_buckets)}; name one to learn the --at that has it"
 
     def _deletion_lines(self, part: Part) -> Iterator[str]:
+        """Point to the part's deleted files. `part.deleted_us` is when the last burst of deletions began, or 0."""
         if part.deleted_us and not part.amount.objects:
             yield (
                 "  its objects were deleted; name it with `atoll backup restore --undelete`, or for the state before"
@@ -201,6 +221,15 @@ class BaseCommand:
             )
         elif part.deleted_count and not self._plan.is_full_restore:
             yield f"  without {count_text(part.deleted_count, 'deleted file')}; see `atoll backup restore --undelete`"
+
+
+def _ending_with(
+    last: BackupClaim | None, claims: ClaimHistory | None, at_us: int | None
+) -> ClaimHistory | None:
+    """Return `claims` as if none had followed `last`. Without a `last`, return them unchanged."""
+    if claims is None or last is None:
+        return claims
+    return claims._replace(last_us=last.time_us, selected=last if at_us is None else claims.selected)
 
 
 def print_notes(lines: Iterable[str]) -> None:

@@ -1,214 +1,141 @@
-"""Chooses which of several backups to read, and finds what the others have that the chosen one lacks. Pure functions.
+"""Chooses which of a cluster's backups to read, and warns of what the others have beyond it. The functions are pure.
 
-The backups are those of a recovery kit, the file that lists a cluster's backups. A command reads only one, the **source**.
-They are compared subject by subject: the accounts, and for each bucket its settings and its files. Each backup comes with a
-summary of every subject, and with its **claim**, the cluster's statement that it is complete up to a time. The findings are
-`Caveat`s, which are printed as warnings.
+A command reads only one backup, the **source**. The user asks it either for one `bucket`, or, if `bucket` is None, for a
+**full restore** of all buckets and the accounts.
 
-CHOICE-1  If another backup has a newer state than the source of a requested bucket, of its settings or of the accounts, a
-    caveat names that backup. An unreadable backup makes the exit code 7 (partial success) if the source does not copy all
-    that is requested, and is otherwise only a note.
+A `Candidate` summarizes one backup. Its `place` is its address. Its `claim` is the statement that it is complete up
+to a time, or None if there is none. A **gap** is a subject in which another backup may have a change that the source lacks.
+The subjects are the accounts, the settings of each bucket, and the files of each bucket.
 
-A later claim makes a backup newer only if the contents differ, too. A state is never ignored for being dated in the future,
-since this machine's clock may be the wrong one. But in the choice of the source, such a date only breaks ties.
+The findings are `Caveat`s. Each has a kind, and the times and names for the text of its warning.
+
+CHOICE-1  If another backup is ahead of the source in the requested files, their bucket's settings or the accounts, a
+    caveat names that backup. An unreadable backup makes the exit code 7 (partial success) if the source is not set to copy
+    all that is requested, and is otherwise only a note.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from enum import IntEnum, auto
-from types import MappingProxyType
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.backup.target.marks import BackupClaim
-from tools.restoring.caveats import Caveat, CaveatKind, copies_bucket
-
-
-class Aspect(IntEnum):
-    ACCOUNTS = auto()
-    SETTINGS = auto()
-    FILES = auto()
-
-
-class Subject(NamedTuple):
-    """The unit in which backups are compared. The accounts have no bucket."""
-
-    aspect: Aspect
-    bucket: str = ""
-
-
-class Summary(NamedTuple):
-    """What one backup has of one subject at the requested time."""
-
-    digest: int | None = 0
-    """A checksum of the keys and version ids, or 0 if there are none. It is None if the backup omits some by design, as
-    an unencrypted backup does with accounts."""
-    changed_us: int = 0
-    """The time of the last change. A change in place, as of an ACL or an access key, shows only here."""
-    last_versions: Mapping[str, str] = MappingProxyType({})
-    """Only for --undelete: for each key, even a deleted one, the id of its newest object. Version ids sort by age. This
-    reveals a file that was both created and deleted while another backup was offline."""
-    omitted_up_to: str = ""
-    """`last_versions` has a limited size, so it omits the oldest objects: those up to this version id."""
-    last_versions_digest: int = 0
-    """A checksum of `last_versions`, including the omitted keys."""
-
-
-class Candidate(NamedTuple):
-    """One backup, summarized for the comparison."""
-
-    place: str
-    """Its address."""
-    claim: BackupClaim | None
-    """How far it was complete at the requested time, which `buckets` it copied (none listed: all), and what it `left_out`.
-    For example, an unencrypted backup leaves out secrets and encrypted buckets. This is never dated in the future."""
-    future_us: int = 0
-    """If its most recently written claim is dated in the future, and so is not `claim`, that date. Otherwise 0."""
-    writer: str = ""
-    """The id of the cluster that writes it. Claims of different clusters cannot be compared."""
-    summaries: Mapping[Subject, Summary] = MappingProxyType({})
-    at_us: int = 0
-    """The --at with which to read it, or 0 for the newest state."""
-
-    def summary(self, subject: Subject) -> Summary:
-        return self.summaries.get(subject, Summary())
-
-    def has_bucket(self, name: str) -> bool:
-        return bool(self.summary(Subject(Aspect.SETTINGS, name)).digest)
-
-    def copies(self, bucket: str | None) -> bool:
-        """Return whether the backup is set up to copy this bucket, or everything if `bucket` is None."""
-        if (claim := self.claim) is None:
-            return False
-        if bucket is None:
-            return not (claim.buckets or claim.left_out)
-        return copies_bucket(claim, bucket)
-
-    def complete_us(self, bucket: str | None) -> int:
-        """Return the time up to which it has all changes of the bucket (without one: of the accounts), or 0 if unknown."""
-        return self.claim.time_us if self.claim and (not bucket or self.copies(bucket)) else 0
+from tools.restoring.candidates import Aspect, Candidate, Subject, find_gaps, may_have_uncompared_files
+from tools.restoring.caveats import Caveat, CaveatKind
 
 
 class Verdict(NamedTuple):
-    """Both lists are printed as warnings, but only `caveats` make the exit code 7."""
+    """Two lists of warnings. Both are printed."""
 
     caveats: list[Caveat]
+    """These make the exit code 7."""
     notes: list[Caveat]
+    """These leave the exit code as it is."""
+
+
+class _Rank(NamedTuple):
+    """How good a backup is as the source. The highest wins, and earlier fields weigh more."""
+
+    is_usable: bool
+    """For one bucket: it is set to copy that bucket. For a full restore: it has the secrets of the accounts, which an
+    unencrypted backup leaves out."""
+    has_no_gaps: bool
+    copies_all_requested: bool
+    """This matters only for a full restore, where a usable backup may still be limited to some buckets."""
+    complete_up_to_us: int
+    future_claim_us: int
+    """The date of a further claim that is dated in the future, or 0. Some clock is wrong then, so this only breaks ties."""
 
 
 def choose_backup(
-    candidates: Sequence[Candidate], bucket: str | None = None, others: Sequence[Candidate] = ()
+    candidates: Sequence[Candidate], bucket: str | None = None, only_compared: Sequence[Candidate] = ()
 ) -> tuple[Candidate, list[Caveat]]:
-    """Return the backup to read, and the reasons why another one may be newer. `bucket` is None for a full restore.
-    `others` take part in the comparison, but cannot be chosen."""
+    """Return the best of `candidates`, and a caveat for each other one that cannot be reliably compared with it.
 
-    def rank(candidate: Candidate) -> tuple[int, ...]:
-        if bucket is None:  # a full restore needs the accounts with their secrets
-            is_usable = candidate.claim is not None and not candidate.claim.left_out
-        else:
-            is_usable = candidate.copies(bucket)
-        lacks_nothing = not any(_gaps(candidate, [*candidates, *others]))
-        time_us = candidate.complete_us(None)
-        return is_usable, lacks_nothing, candidate.copies(bucket), time_us, candidate.future_us
+    `only_compared` may add backups that can be listed but not restored from, for example for lack of their private key."""
+
+    def rank(candidate: Candidate) -> _Rank:
+        claim = candidate.claim
+        has_secrets = claim is not None and not claim.left_out
+        return _Rank(
+            is_usable=has_secrets if bucket is None else candidate.is_set_to_copy(bucket),
+            has_no_gaps=not any(find_gaps(candidate, [*candidates, *only_compared])),
+            copies_all_requested=_copies_all_requested(candidate, bucket),
+            complete_up_to_us=claim.time_us if claim else 0,
+            future_claim_us=candidate.future_us,
+        )
 
     best, caveats = max(candidates, key=rank), []
-    for other in candidates:
-        omits_bucket = bucket is not None and other.claim is not None and not other.copies(bucket)
-        if other is best or omits_bucket:
+    for loser in candidates:
+        excludes_bucket = bucket is not None and loser.claim is not None and not loser.is_set_to_copy(bucket)
+        if loser is best or excludes_bucket:
             continue
-        if other.future_us:
-            caveats.append(Caveat(CaveatKind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
-        elif other.writer != best.writer:
-            caveats.append(Caveat(CaveatKind.OTHER_WRITER, names=[best.place, other.place]))
+        if loser.future_us:  # if this machine's clock is the wrong one, that backup may be the newer one
+            caveats.append(Caveat(CaveatKind.OTHER_IN_FUTURE, [loser.future_us], [best.place, loser.place]))
+        elif loser.writer != best.writer:  # different clusters wrote them, so their claims cannot be compared
+            caveats.append(Caveat(CaveatKind.OTHER_WRITER, names=[best.place, loser.place]))
     return best, caveats
+
+
+def _copies_all_requested(backup: Candidate, bucket: str | None) -> bool:
+    return backup.is_set_to_copy_everything() if bucket is None else backup.is_set_to_copy(bucket)
 
 
 def compare_candidates(
     source: Candidate, others: Sequence[Candidate], unreadable: Sequence[str] = (), bucket: str | None = None
 ) -> Verdict:
-    """Report what the source lacks (CHOICE-1). The `names` of each caveat are the other backup's address, then buckets."""
-    # There is one caveat for each kind and backup. The inner dict is an ordered set of its buckets.
-    buckets_by_caveat: dict[tuple[CaveatKind, str, int], dict[str, None]] = {}
-    for other, subject in _gaps(source, [source, *others]):
-        if subject.aspect is Aspect.ACCOUNTS:
-            kind = CaveatKind.OTHER_HAS_ACCOUNTS
-        elif subject.aspect is Aspect.SETTINGS and source.has_bucket(subject.bucket):
-            kind = CaveatKind.OTHER_HAS_SETTINGS
-        else:
-            kind = (
-                CaveatKind.OTHER_HAS_FILES_IN_BUCKETS
-                if bucket is None
-                else CaveatKind.OTHER_HAS_REQUESTED_FILES
-            )
-        buckets_by_caveat.setdefault((kind, other.place, other.at_us), {})[subject.bucket] = None
-    caveats = [
-        Caveat(kind, [at_us] if at_us else [], [place, *filter(None, buckets)])
+    """Report what the source lacks (CHOICE-1). `unreadable` has the addresses of backups that could not be summarized."""
+    caveats = _gap_caveats(source, others, bucket)
+    reported_places = {caveat.names[0] for caveat in caveats}
+    for other in others:
+        # In a very large bucket, the deleted files are not all compared, so a gap may have gone unnoticed.
+        if bucket and other.place not in reported_places and may_have_uncompared_files(source, other, bucket):
+            caveats.append(_caveat_about(CaveatKind.OTHER_NOT_COMPARED, other.place, other.at_us))
+    if _copies_all_requested(source, bucket):
+        # An unreadable backup can at most have a newer state of what the source has.
+        notes = [Caveat(CaveatKind.OTHER_UNREADABLE, names=[place]) for place in unreadable]
+        return Verdict(caveats, notes)
+    # An unreadable backup may be the only one that has the rest.
+    caveats += [Caveat(CaveatKind.OTHER_UNKNOWN, names=[place]) for place in unreadable]
+    return Verdict(caveats, notes=[])
+
+
+def _gap_caveats(source: Candidate, others: Sequence[Candidate], bucket: str | None) -> list[Caveat]:
+    """Return one caveat for each kind of gap and each backup. It names all buckets in which that backup is ahead."""
+    buckets_by_caveat: dict[tuple[CaveatKind, str, int], list[str]] = {}
+    for other, subject in find_gaps(source, [source, *others]):
+        kind = _kind_of_gap(source, subject, is_full_restore=bucket is None)
+        buckets = buckets_by_caveat.setdefault((kind, other.place, other.at_us), [])
+        if subject.bucket:  # the accounts have none
+            buckets.append(subject.bucket)
+    return [
+        _caveat_about(kind, place, at_us, list(dict.fromkeys(buckets)))  # without duplicates
         for (kind, place, at_us), buckets in buckets_by_caveat.items()
     ]
-    reported = {place for _, place, _ in buckets_by_caveat}
-    caveats += [
-        Caveat(CaveatKind.OTHER_NOT_COMPARED, [other.at_us] if other.at_us else [], [other.place])
-        for other in others
-        if bucket and other.place not in reported and _may_differ_in_omitted(source, other, bucket)
-    ]
-    # If the source does not copy all that is requested, it is unknown whether an unreadable backup has the rest.
-    if source.copies(bucket):
-        return Verdict(caveats, [Caveat(CaveatKind.OTHER_UNREADABLE, names=[place]) for place in unreadable])
-    return Verdict(caveats + [Caveat(CaveatKind.OTHER_UNKNOWN, names=[place]) for place in unreadable], [])
+
+
+def _kind_of_gap(source: Candidate, subject: Subject, *, is_full_restore: bool) -> CaveatKind:
+    if subject.aspect is Aspect.ACCOUNTS:
+        return CaveatKind.OTHER_HAS_ACCOUNTS
+    if subject.aspect is Aspect.SETTINGS and source.has_bucket(subject.bucket):
+        return CaveatKind.OTHER_HAS_SETTINGS
+    # The source lacks files, or an entire bucket. Either way, restoring that bucket from the other backup helps.
+    return CaveatKind.OTHER_HAS_FILES_IN_BUCKETS if is_full_restore else CaveatKind.OTHER_HAS_REQUESTED_FILES
+
+
+def _caveat_about(kind: CaveatKind, place: str, at_us: int, buckets: Sequence[str] = ()) -> Caveat:
+    """The warning suggests a command that reads the backup at `place`, with `at_us` as its --at unless that is 0."""
+    return Caveat(kind, times_us=[at_us] if at_us else [], names=[place, *buckets])
 
 
 def better_source(source: Candidate, others: Sequence[Candidate]) -> Candidate | None:
     """Return a backup for which it is worth starting the full restore over, rather than adding single buckets from it.
 
-    That is one that lacks nothing of the others, or else one with newer accounts, since only a full restore brings those."""
+    That is one without any gaps, or else one with newer accounts, since only a full restore brings accounts."""
     backups = [source, *others]
-    if not (gaps := list(_gaps(source, backups))):
+    if not (gaps := list(find_gaps(source, backups))):
         return None
-    complete = (other for other in others if other.copies(None) and not any(_gaps(other, backups)))
-    with_accounts = (other for other, subject in gaps if subject.aspect is Aspect.ACCOUNTS)
-    return next(complete, None) or next(with_accounts, None)
-
-
-def _gaps(source: Candidate, backups: Sequence[Candidate]) -> Iterator[tuple[Candidate, Subject]]:
-    """Yield (backup, subject) wherever a backup is ahead of the source, unless a third backup has superseded it."""
-    for subject in sorted({subject for backup in backups for subject in backup.summaries}):
-        newest = max(backups, key=lambda backup: (backup.complete_us(subject.bucket), backup is source))
-        for other in backups:
-            is_current = other is newest or _is_ahead(other, newest, subject)
-            if other is not source and is_current and _is_ahead(other, source, subject):
-                yield other, subject
-
-
-def _is_ahead(backup: Candidate, other: Candidate, subject: Subject) -> bool:
-    """Return whether `backup` may have a change of this subject that `other` lacks."""
-    own, theirs = backup.summary(subject), other.summary(subject)
-    for key, version in own.last_versions.items():
-        if version > theirs.last_versions.get(key, theirs.omitted_up_to):
-            return True  # `other` has never seen this object
-    if own.digest == theirs.digest == 0:
-        return False  # neither has anything
-    if subject.aspect is Aspect.FILES and _lacks_bucket(backup, subject.bucket):
-        return False  # the removal of a bucket is reported as a change of its settings
-    if backup.writer != other.writer:
-        # The claims of one cluster say nothing about the changes of another, so only the times of changes count. Equal
-        # files with a later time were merely restored from one cluster into the other.
-        is_restored = subject.aspect is Aspect.FILES and own.digest == theirs.digest
-        return own.changed_us > theirs.changed_us and not is_restored
-    other_complete_us = other.complete_us(subject.bucket)
-    if own.changed_us > max(other_complete_us, theirs.changed_us):
-        return True  # the change came after everything that `other` is known to have
-    # A difference need not show in `changed_us`. Then the backup that reaches further in time is taken to be right.
-    differs = None not in (own.digest, theirs.digest) and own.digest != theirs.digest
-    reaches_further = max(backup.complete_us(subject.bucket), own.changed_us) > other_complete_us
-    return differs and reaches_further
-
-
-def _may_differ_in_omitted(source: Candidate, other: Candidate, bucket: str) -> bool:
-    """Return whether `other` may have further deleted files among those that `last_versions` has no space for."""
-    own, theirs = (backup.summary(Subject(Aspect.FILES, bucket)) for backup in (source, other))
-    has_omissions = bool(own.omitted_up_to or theirs.omitted_up_to)
-    return has_omissions and theirs.last_versions_digest not in (0, own.last_versions_digest)
-
-
-def _lacks_bucket(backup: Candidate, bucket: str) -> bool:
-    return not (backup.has_bucket(bucket) or backup.summary(Subject(Aspect.FILES, bucket)).digest)
+    without_gaps = (
+        other for other in others if other.is_set_to_copy_everything() and not any(find_gaps(other, backups))
+    )
+    with_newer_accounts = (other for other, subject in gaps if subject.aspect is Aspect.ACCOUNTS)
+    return next(without_gaps, None) or next(with_newer_accounts, None)

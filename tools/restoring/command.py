@@ -53,14 +53,17 @@ from tools.restoring.caveats import (
 )
 from tools.restoring.decisions import Action, Conclusion, Preview, Result, Risks
 from tools.restoring.deleting import delete_later_objects
+from tools.restoring.entries import Version
 from tools.restoring.formatting import at_option, datetime_to_us, join_names
 from tools.restoring.gaps import WasDeleted
 from tools.restoring.grants import revived_access
 from tools.restoring.lagging_backup import LaggingBackup, missing_rename_notes
+from tools.restoring.object_acls import FirstNames, RevokedAcls, version_is_public
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
-from tools.restoring.readers import FirstNames, RevokedAcls, report_readers, version_is_public
-from tools.restoring.sending import RestoreSender, Version
+from tools.restoring.readers import report_readers
+from tools.restoring.report import RestoreReport
+from tools.restoring.sending import RestoreSender
 from tools.restoring.shares import share_again_lines
 from tools.restoring.source import Source
 from tools.restoring.takeover import read_relation
@@ -265,7 +268,7 @@ class RestoreCommand(BaseCommand):
             else:
                 outcomes = sender.preview(includes_new_buckets=dry_run)
             if decisions.needs_preview(
-                dry_run=dry_run, has_yes=current().yes, is_repeated=sender.is_repeated
+                dry_run=dry_run, has_yes=current().yes, is_repeated=sender.report.is_repeated
             ):
                 return sender, _count_preview(outcomes, steps, self._revoked_acls, dry_run), refusal
             return sender, None, refusal
@@ -276,7 +279,7 @@ class RestoreCommand(BaseCommand):
             sender.begin(self._backup_id, self._source.salt(self._marks), dry=dry)
 
     def _send(self, client: Client, jobs: int, may_replace: bool) -> RestoreSender:
-        def report(version: Version) -> None:
+        def print_restored(version: Version) -> None:
             output.add(_output_row(version), version.name)
             if version_is_public(version):
                 public.add(version.name)
@@ -285,9 +288,9 @@ class RestoreCommand(BaseCommand):
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as output:
             client.on_trouble(progress.say)
             sender = RestoreSender(self._plan, client, jobs, progress.say, self._last_claim_us)
-            sender.on_restored = report
+            sender.on_restored = print_restored
             sender.has_warned_unversioned = bool(self._unversioned_warning)
-            sender.damaged = sender.tally.failed = self._lost_count
+            sender.report.damaged = sender.report.tally.failed = self._lost_count
             try:
                 self._begin(sender, dry=False)
                 sender.run(self._backup_id, progress, may_replace=may_replace)
@@ -297,13 +300,13 @@ class RestoreCommand(BaseCommand):
                     progress.say(f"stopped after {done}; to go on, {self._rerun_advice()}")
                 raise
             progress.summary(
-                sender.tally.failed, f", {progress.same:,} there already" if progress.same else ""
+                sender.report.tally.failed, f", {progress.same:,} there already" if progress.same else ""
             )
         print_notes([f"note: the public can read these by their own ACL: {public}"] if public else [])
         return sender
 
     def _finish_dry_run(self, sender: RestoreSender, preview: Preview, refusal: str) -> int:
-        print_notes(sender.pop_remarks())
+        print_notes(sender.report.pop_remarks())
         print_notes(self._undeletion.left_out_lines(self._from_options) if self._undeletion else ())
         print_notes([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
         result = self._result(sender)
@@ -312,7 +315,7 @@ class RestoreCommand(BaseCommand):
 
     def _finish(self, sender: RestoreSender, client: Client) -> int:
         """Print the final warnings and advice, and return the exit code."""
-        print_notes(sender.pop_remarks())
+        print_notes(sender.report.pop_remarks())
         print_notes(share_again_lines(self._plan, client))
         self._check_pruning()
         if self._undeletion and (files := self._undeletion.count_late_deletions()):
@@ -322,19 +325,20 @@ class RestoreCommand(BaseCommand):
         print_notes(self._warnings())
         print_notes(self._lagging.consistent_state_commands() if self._lagging else ())
         print_notes(self._undeletion.left_out_lines(self._from_options) if self._undeletion else ())
-        print_notes(self._remedy_lines(sender))
+        print_notes(self._remedy_lines(sender.report))
         conclusion = decisions.conclusion_of(result, everything=self._plan.is_full_restore)
         print_notes(self._conclusion_lines(conclusion, sender))
         # Usually a run in which every version failed gets the exit code of that failure. But a full restore also brings
         # accounts and buckets, and the user was warned that an unversioned bucket rejects old versions.
         any_failure_is_partial = self._plan.is_full_restore or bool(self._unversioned_warning)
         return decisions.exit_code(
-            result, sender.tally.exit_code(), any_failure_is_partial=any_failure_is_partial
+            result, sender.report.tally.exit_code(), any_failure_is_partial=any_failure_is_partial
         )
 
     def _result(self, sender: RestoreSender) -> Result:
-        caveats = sender.caveats + len(self._warnings())
-        return Result(sender.tally.failed, sender.damaged, sender.rejected, caveats, sender.is_refused)
+        report, is_refused = sender.report, sender.full_restore.is_refused
+        caveats = report.warnings + len(self._warnings())
+        return Result(report.tally.failed, report.damaged, report.rejected, caveats, is_refused)
 
     def _warnings(self) -> list[str]:
         warnings = super()._warnings()
@@ -350,28 +354,29 @@ class RestoreCommand(BaseCommand):
             options += f", with {at_option(target_at_us).replace('--at', '--target-at')}"
         return f"run this again{options}"
 
-    def _remedy_lines(self, sender: RestoreSender) -> Iterator[str]:
-        if sender.damaged:
+    def _remedy_lines(self, report: RestoreReport) -> Iterator[str]:
+        if report.damaged:
             yield (
-                f"the backup is damaged in {count_text(sender.damaged, 'place')}, as told above; "
+                f"the backup is damaged in {count_text(report.damaged, 'place')}, as told above; "
                 "if these objects have an earlier state, it may be whole: name one, with --at"
             )
-        if (sender.damaged or self._claims is None) and (advice := self._source.damage_advice()):
+        if (report.damaged or self._claims is None) and (advice := self._source.damage_advice()):
             yield advice
-        if sender.rejected_accounts:
+        if report.rejected_accounts:
             yield (
-                f"{count_text(sender.rejected_accounts, 'record')} of accounts, named above, could not be restored; "
+                f"{count_text(report.rejected_accounts, 'record')} of accounts, named above, could not be restored; "
                 f"if something is in the way, remove it, and {self._rerun_advice()}"
             )
 
     def _conclusion_lines(self, conclusion: Conclusion, sender: RestoreSender) -> Iterator[str]:
+        report = sender.report
         match conclusion:
             case Conclusion.UNFINISHED:
                 yield f"the restore is not finished, for the reasons above; to go on, {self._rerun_advice()}"
             case Conclusion.SOME_REJECTED:
-                is_only_problem = not (sender.damaged or sender.rejected_accounts or sender.caveats)
+                is_only_problem = not (report.damaged or report.rejected_accounts or report.warnings)
                 rest = "; nothing else is left to restore" if is_only_problem else ""
-                yield f"{count_text(sender.rejected, 'version')} cannot go there as things are, for the reasons above{rest}"
+                yield f"{count_text(report.rejected, 'version')} cannot go there as things are, for the reasons above{rest}"
             case Conclusion.BACKUP_DAMAGED:
                 for part in self._plan.parts:
                     if isinstance(part.settings, AtollError):
@@ -379,7 +384,11 @@ class RestoreCommand(BaseCommand):
                 yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
             case Conclusion.FINISHED:
                 yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
-                yield from self._next_backup_lines() if self._suggests_backup and sender.may_take_over else ()
+                yield from (
+                    self._next_backup_lines()
+                    if self._suggests_backup and sender.full_restore.may_take_over
+                    else ()
+                )
 
     def _next_backup_lines(self) -> Iterator[str]:
         if self._source.target_at_us is not None:

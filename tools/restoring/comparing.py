@@ -18,8 +18,9 @@ from peer.backup.target.ciphers import for_recipient
 from peer.backup.target.marks import Marks
 from peer.errors import AtollError
 from tools.restoring import choice
+from tools.restoring.candidates import Candidate
 from tools.restoring.caveats import Caveat, CaveatKind, uncopied_bucket_caveats
-from tools.restoring.choice import Candidate, Verdict
+from tools.restoring.choice import Verdict
 from tools.restoring.formatting import datetime_to_us
 from tools.restoring.scanning import Selection, now_us, scan_backup
 from tools.restoring.source import Source

@@ -147,7 +147,10 @@ def revived_access(plan: RestorePlan) -> Iterator[str]:
             continue
         if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
             last_state = last.description.state
-            if allows_more(restored.state, last_state) or restored.state["tenant"] != last_state["tenant"]:
+            if (
+                allows_more(restored.state, than=last_state)
+                or restored.state["tenant"] != last_state["tenant"]
+            ):
                 yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
     for history in plan.source.histories(prefix_of(ACCOUNTS)):
         kind = "a link or share to" if _is_link(history) else _account_kind(history)
@@ -172,9 +175,9 @@ def last_settings_if_changed(
     return last if has_changed else None
 
 
-def allows_more(state: Fields, other: Fields) -> bool:
-    """Return whether one state of a bucket allows outsiders something that the other does not."""
-    return bool(narrow_rights(other["rights"], state["rights"]) != state["rights"])
+def allows_more(state: Fields, than: Fields) -> bool:
+    """Return whether a bucket's `state` allows outsiders something that the state `than` does not."""
+    return bool(narrow_rights(than["rights"], state["rights"]) != state["rights"])
 
 
 def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:

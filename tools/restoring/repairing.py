@@ -20,7 +20,7 @@ from tools.clikit.output import Records, clean, count_text
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Transfers
 from tools.clikit.session import note
-from tools.restoring.sending import content_of, entry_of
+from tools.restoring.entries import content_of, entry_of
 from tools.restoring.source import Source
 
 DamagedVersion = dict[str, Any]

@@ -17,7 +17,7 @@ from peer.backup.target.folders import summand_of
 from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
 from tools.clikit.progress import Steps
-from tools.restoring.choice import Aspect, Candidate, Subject, Summary
+from tools.restoring.candidates import Aspect, Candidate, Subject, Summary
 from tools.restoring.deletions import newest_content
 from tools.restoring.grants import LINK_PREFIX
 from tools.restoring.history import History

@@ -15,9 +15,9 @@ from typing import Any
 from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import AtollError
+from tools.restoring.entries import entry_of
 from tools.restoring.parts import Scope
 from tools.restoring.plan import RestorePlan
-from tools.restoring.sending import entry_of
 
 Share = Mapping[str, Any]
 """Who made it ("maker"), what it shows ("key", "is_prefix", "version"), to whom ("to", empty for a link), the remaining

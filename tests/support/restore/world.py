@@ -269,7 +269,7 @@ def commands_in_memory(places=("/a", "/b")):
         "tools.cli.backup.restore.connect": lambda: _RUNNING["world"].cluster,
         "tools.cli.setup.kit.read": lambda _: kit,
         "tools.cli.setup.kit.read_input": lambda _: kit.text(),
-        "tools.restoring.sending.run_parallel": _in_turn,
+        "tools.restoring.uploading.run_parallel": _in_turn,
         "tools.restoring.sending.RestoreHeartbeat": lambda *_: SimpleNamespace(
             start=int, send_now=int, stop=int
         ),

@@ -85,7 +85,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
 
     monkeypatch.setattr(Folder, "__init__", counting)
     for bound in (
-        "restoring.sending.MAX_BATCH_RECORDS",
+        "restoring.entries.MAX_BATCH_RECORDS",
         "restoring.source.FILES_PER_PAGE",
         "clikit.parallel.PAGE",
     ):

@@ -23,8 +23,9 @@ from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds
 from tests.support.restore.cluster import Bucket, Cluster
 from tests.support.restore.world import Disk, World, commands_in_memory
+from tools.restoring.candidates import Aspect, Candidate, Subject, Summary
 from tools.restoring.caveats import CaveatKind
-from tools.restoring.choice import Aspect, Candidate, Subject, Summary, better_source, compare_candidates
+from tools.restoring.choice import better_source, compare_candidates
 
 PLACES, BUCKETS, KEYS = ("/a", "/b", "/c"), ("docs", "photos"), ("x", "y")
 PLACE, BUCKET, KEY = map(st.sampled_from, (PLACES, BUCKETS, KEYS))
