@@ -1,6 +1,7 @@
 """`atoll backup restore`: runs one restore from the first message to the exit code.
 
-The constructor opens the backup (`_source`), and `prepare` fills `_plan` with a part for each bucket. Then `run`:
+The base class opens the backup (`_source`, at its **target**, a folder or S3 bucket). Its `prepare` fills `_plan` with a
+part for each bucket, and collects the first `_caveats`. Then `run`:
 
 1. prints the **caveats**, which are reasons why the backup may lack something, and make the exit code 7 (PARTLY);
 2. previews the restore against the cluster, and asks before it replaces, deletes or exposes anything;
@@ -93,7 +94,7 @@ class RestoreCommand(BaseCommand):
         self.is_finished = False
         """After `run`: whether another run could restore nothing more."""
         self.is_refused = False
-        """After `run`: whether it restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
+        """After `run`: whether a repeated run restored nothing, as access may have been revoked since the earlier one."""
         self._from_options = from_options
         self._lagging: LaggingBackup | None = None
         """Set for a full restore of the newest state. See `_check_lagging_backup`."""
@@ -183,7 +184,7 @@ class RestoreCommand(BaseCommand):
         return code
 
     def _print_early_warnings(self, client: Client, dry_run: bool) -> bool:
-        """Return whether the caveats were printed. A small restore prints them only at its end."""
+        """Finish the plan and its caveats, and warn. Return False if the caveats wait for the end, in a small restore."""
         self._consult_cluster(client)
         self._check_lagging_backup()
         if prints_caveats := dry_run or not _is_small(self._plan):
@@ -194,7 +195,7 @@ class RestoreCommand(BaseCommand):
         return prints_caveats
 
     def _warn_of_revived_access(self) -> bool:
-        """Return whether revoked accounts or links may work again."""
+        """Warn if revoked accounts or links may work again, and return whether to ask about that."""
         if revived := join_names(list(revived_access(self._plan)), MAX_LISTED):
             text = "this was revoked or changed since that time, and works again unless you revoke it anew"
             print_notes([f"warning: {text}: {revived}"])
@@ -290,11 +291,13 @@ class RestoreCommand(BaseCommand):
             sender = RestoreSender(self._plan, client, jobs, progress.say, self._last_claim_us)
             sender.on_restored = print_restored
             sender.has_warned_unversioned = bool(self._unversioned_warning)
+            # The files that the backup has lost were printed during the planning, and count as failures of this run.
             sender.report.damaged = sender.report.tally.failed = self._lost_count
             try:
                 self._begin(sender, dry=False)
                 sender.run(self._backup_id, progress, may_replace=may_replace)
             except (AtollError, KeyboardInterrupt) as problem:
+                # If the request was invalid from the start, running it again would not help.
                 if progress.done or not isinstance(problem, Invalid):
                     done = count_text(progress.done, "version")
                     progress.say(f"stopped after {done}; to go on, {self._rerun_advice()}")
@@ -314,7 +317,6 @@ class RestoreCommand(BaseCommand):
         return decisions.exit_code(result, PARTLY, any_failure_is_partial=True)
 
     def _finish(self, sender: RestoreSender, client: Client) -> int:
-        """Print the final warnings and advice, and return the exit code."""
         print_notes(sender.report.pop_remarks())
         print_notes(share_again_lines(self._plan, client))
         self._check_pruning()
@@ -328,8 +330,8 @@ class RestoreCommand(BaseCommand):
         print_notes(self._remedy_lines(sender.report))
         conclusion = decisions.conclusion_of(result, everything=self._plan.is_full_restore)
         print_notes(self._conclusion_lines(conclusion, sender))
-        # Usually a run in which every version failed gets the exit code of that failure. But a full restore also brings
-        # accounts and buckets, and the user was warned that an unversioned bucket rejects old versions.
+        # Usually a run in which every version failed gets the exit code of that failure. Not so in a full restore,
+        # which also brings accounts and buckets, or if the user was warned that the bucket rejects old versions.
         any_failure_is_partial = self._plan.is_full_restore or bool(self._unversioned_warning)
         return decisions.exit_code(
             result, sender.report.tally.exit_code(), any_failure_is_partial=any_failure_is_partial
@@ -393,7 +395,7 @@ class RestoreCommand(BaseCommand):
     def _next_backup_lines(self) -> Iterator[str]:
         if self._source.target_at_us is not None:
             yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
-        else:
+        else:  # a drill is a rehearsal of the restore
             yield "to end a drill of `atoll setup`, run it with --no-drill, in place of the command below"
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
             yield f"  {self._takeover_command}"

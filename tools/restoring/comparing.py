@@ -2,7 +2,8 @@
 
 This module opens and scans the backups, which gives a `Candidate` (a summary) for each. The module `choice` compares those.
 The result is a `Verdict` with two lists of warnings that the source may lack something: its `caveats` make the exit code 7,
-and its `notes` do not. Only file names are compared, so no private key is needed. A backup's `place` is its address.
+and its `notes` do not. A backup stores each change of an object, account or bucket in a file whose name says what changed
+and when. Only these names are compared, so no private key is needed. A backup's `place` is its address.
 
 `--at` selects the state of the cluster to read. `--target-at` reads the backup's own files as they were at some time.
 """
@@ -84,7 +85,7 @@ def coverage_caveats(source: Source, at_us: int | None, *, may_have_others: bool
     `may_have_others` says that the cluster may have had backups that the kit does not name."""
     own = scan_backup(source, Selection(at_us=at_us, files=False), now_us())
     claim = own.claim  # it says which buckets the backup copied (none listed: all), and what it left out
-    if claim is None:
+    if claim is None:  # the backup was not complete then, which the command reports itself
         return []
     caveats = [Caveat(CaveatKind.LEFT_OUT, names=[omission]) for omission in claim.left_out]
     buckets = sorted({subject.bucket for subject in own.summaries})
@@ -99,11 +100,13 @@ class BackupComparer:
 
     def __init__(self, opener: Opener, target_at: datetime | None, selection: Selection) -> None:
         self._open, self._target_at, self._began_us = opener, target_at, now_us()
-        # A folder cannot be read with --target-at, so without --at, all backups are compared at that time.
+        # --target-at hides the later files only of backups in S3, not of those in a local folder. So that the latter do not
+        # seem newer, its time also serves as --at if the user gave none.
         self._selection = selection._replace(
             at_us=selection.at_us or (datetime_to_us(target_at) if target_at else None)
         )
         is_full_restore = selection.bucket is None
+        # See `_revocation_notes`. With --target-at, the later files that would show revocations are not trusted.
         self._checks_revocations = is_full_restore and selection.at_us is not None and not target_at
         self._newest_by_place: dict[str, Candidate] = {}
         self.unreadable: list[str] = []
@@ -140,7 +143,7 @@ class BackupComparer:
     def _revocation_notes(self, chosen_place: str) -> list[Caveat]:
         """Name the backups whose newest accounts or bucket settings are ahead of those in the chosen backup.
 
-        A full restore with --at lists the access that was revoked after that time, because it will work again. But it sees
+        A full restore with --at lists the access that was revoked after that time and will work again. That list has
         only the revocations in its own backup, and a backup that is ahead may hold more."""
         if (own := self._newest_by_place.get(chosen_place)) is None:
             return []

@@ -3,9 +3,9 @@
 It deletes an object only if the backup holds that very version. So nothing is lost, and anything that was stored but never
 backed up stays.
 
-It also cleans up after a full restore. A backup may have copied only the deleting half of its last renames, so a full
-restore **recovers** whatever was deleted or replaced after the backup's **covered time**, up to which all renames are
-complete. A recovered object gets its own key if that is free, and otherwise the new key `NAME (recovered TIME)`.
+It also deletes the extra objects that an earlier **full restore**, of the entire backup, has **recovered**. A rename is a
+deletion plus a write, and after its **covered time**, a backup may have only the deletion. So a full restore brings back
+whatever was deleted or replaced since: under its own key if that is free, and otherwise as `NAME (recovered TIME)`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_
                     raise
                 raise Invalid("this peer's version has no --delete; upgrade all peers first") from None
             for entry, outcome in zip(batch, outcomes, strict=True):
-                is_already_done = outcome.outcome == "there"  # the cluster does not have this object
+                is_already_done = outcome.outcome == "there"  # "there" is the API's word for "nothing to do"
                 if not is_already_done:
                     count += 1
                     if dry and (names_all or count <= MAX_NAMED):
@@ -52,12 +52,12 @@ def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
     """Yield a request entry for each object to delete. The cluster skips an entry unless the key's current object has
     exactly the entry's version, so several versions of one key may be named."""
     assert plan.at_us is not None
-    scope = plan.parts[0].scope
+    scope = plan.parts[0].scope  # --delete works on one bucket, so the plan has one part
     since_us = min(plan.at_us, plan.covered_us)  # far enough back for all later and all recovered objects
     for history in plan.histories(scope):  # one for each key
         key_existed = history.current(plan.at_us) is not None
-        # These are the versions that a full restore sends. Each `current` one is the object of its own key or, with
-        # `needs_new_key`, of a recovered key. Old versions and delete markers (which have no content) stay.
+        # These are the versions that a full restore sends. Several can be `current`, as each with `needs_new_key` becomes
+        # an object of its own. Old versions and delete markers (which have no content) stay.
         for version in versions_since(history, since_us):
             content = version.record.content
             if not (version.current and content):
@@ -69,9 +69,9 @@ def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
             description = plan.source.read_record(version.record)
             key = description.key.decode()
             if not key.startswith(scope.name):
-                continue  # the listing can include long keys from outside the requested folder
+                continue  # the backup's file names shorten long keys, so only now is it clear that this one is outside
             entry = entry_of(description._replace(state={}))  # a deletion needs none of the metadata
-            if not key_existed:
+            if not key_existed:  # the cluster may have this version under its own key
                 yield entry
-            if version.needs_new_key:
+            if version.needs_new_key:  # or as a recovered object
                 yield entry | {"key": recovered_key(key, content)}

@@ -130,9 +130,8 @@ class FullRestore:
         at_start = self._snapshot
         if at_start is None:
             return
-        serial, _ = self._source.read(
-            read_serial
-        )  # a counter in the backup, which a running cluster keeps advancing
+        # The serial is a counter in the backup, which a running cluster keeps advancing.
+        serial, _ = self._source.read(read_serial)
         if serial == at_start.serial:
             return
         change = change_between(at_start, snapshot_of(self._source, at_start))
@@ -140,9 +139,8 @@ class FullRestore:
             return
         self.may_take_over = False
         text = outdated_text(RestoreState(self._at_us), change, str(self._source.address))
-        if (
-            self._at_us and not self._report.is_repeated
-        ):  # the user asked for an earlier state, and has got all of it
+        if self._at_us and not self._report.is_repeated:
+            # The user asked for an earlier state, and has got all of it.
             self._report.remark(text)
         else:
             self._report.warn(text)

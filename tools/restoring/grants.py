@@ -9,7 +9,8 @@ but restores no share, link, bucket policy or ACL from after the **covered time*
 The backup stores each user, access key, group, policy, provider, link and share as a key under ACCOUNTS, and each bucket's
 settings as a key under BUCKETS. A `History` gives the **state** of such a key at any time, as a dict. An account's state
 holds its rows from the cluster's database, by id, under "rows". A bucket's state holds its "tenant" and its "rights":
-policy, ACL, public access block and ownership.
+policy, ACL, public access block and ownership. The plan has a `Part` for each bucket, with the `settings` to restore, or
+the error from reading them.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _ACCOUNT_KINDS = {
 }
 _BOOKKEEPING_FIELDS = ("used", "seen", "generation", "moving", "email", "phone", "limits", "receive")
 _RESTRICTING_FIELDS = ("revoked", "factors")
-"""The mark of a revoked access key, and a user's second factors. Neither kind of field in a row grants access to files."""
+"""The fields of a row that only restrict access: the mark of a revoked access key, and a user's second factors."""
 
 
 class LateGrants:
@@ -52,13 +53,13 @@ class LateGrants:
         self.kept: list[str] = []
         """Descriptions of the late changes that stay in the plan, because they may revoke access as well as grant it."""
         self.shared_buckets: set[str] = set()
-        """The buckets that are restored with a share, a link, a policy or an ACL."""
+        """The buckets that are restored with a share, a link, a policy or an ACL, so that others may read them."""
         self._plan, self._source = plan, plan.source
 
     def withhold(self) -> None:
         """Remove the late grants from the plan.
 
-        The plan's `recovered_buckets` had been deleted, and are restored only in case their files were being moved. Nobody
+        The plan's `recovered_buckets` had been deleted, and come back as a precaution against losing moved files. Nobody
         expects them to be readable, so all access to them counts as late."""
         for part in self._plan.parts:
             self._narrow_bucket(part)
@@ -184,10 +185,10 @@ def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]
     """Return the bucket rights `now`, without anything that they allow outsiders beyond the rights `before`."""
     rights = dict(now)
     # If a Deny was lifted, even an unchanged Allow may allow more than before.
-    unchanged = [] if _lifts_denials(before, now) else _statements(before)
-    statements = [rule for rule in _statements(now) if rule["Effect"] == "Deny" or rule in unchanged]
+    safe_statements = [] if _lifts_denials(before, now) else _statements(before)
+    statements = [rule for rule in _statements(now) if rule["Effect"] == "Deny" or rule in safe_statements]
     if statements != _statements(now):
-        policy = json.loads(rights.pop("policy"))
+        policy = json.loads(rights.pop("policy"))  # if no statement is left, there is no policy
         if statements:
             rights["policy"] = json.dumps(
                 policy | {"Statement": statements}, ensure_ascii=False, separators=(",", ":")

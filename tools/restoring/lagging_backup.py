@@ -1,17 +1,17 @@
 """Warns and asks the user when a restore reads a backup that was still catching up with its cluster (BACKUP-7).
 
-Such a backup has some of the last changes and lacks others. Two times describe it:
+Such a backup has some of the last changes and lacks others. Two times describe it, which it records as its `cover`:
 
 - At the **exact time**, it has every key just as it was. Later states may mix files of different times. `cover.exact_us`
   is that time for the entire backup, and `cover.exact_for(bucket)` for one bucket.
-- Up to the **covered time**, it has both halves of every rename: the deletion and the new name. This time usually equals
-  the exact time. `plan.covered_us` is `cover.covered_us`, or the backup's creation time if it has recorded none.
+- Up to the **covered time**, it has both halves of every rename: the deletion and the new name. This time equals the exact
+  time, or is later. A time of 0 is unknown; `plan.covered_us` then has the backup's creation time instead.
 
 A full restore distrusts what happened after the covered time, in two ways:
 
-- It **recovers** the files that were deleted or replaced since, because they may only have been renamed.
-- It withholds the access that was granted since (links, shares, policies and ACLs), because the backup may have a share but
-  lack the deletion of a secret that preceded it. Changes that may also revoke access, as of users, are restored.
+- It brings back, or **recovers**, the files that were deleted or replaced since, because they may only have been renamed.
+- It withholds the access that was granted since (links, shares, policies and ACLs), since somebody may have deleted a secret
+  and then shared its folder. Changes that may also revoke access, such as changes of users, are restored.
 
 The plan has a `Part` for each bucket, whose `scope` says which keys are restored, and where to.
 """
@@ -51,7 +51,7 @@ class LaggingBackup:
         self._grants.withhold()
         self._inexact_parts = [part for part in plan.parts if self._is_inexact(part)]
         self._recovering_parts = [
-            part for part in plan.parts if part.recovered_count and not _is_renamed(part)
+            part for part in plan.parts if part.recovered_count and not _is_recovered_bucket(part)
         ]
 
     def _is_inexact(self, part: Part) -> bool:
@@ -90,10 +90,10 @@ class LaggingBackup:
     def confirm_recovery(self) -> None:
         """Ask before deleted files come back where others may read them. Call this before anything is written.
 
-        If the user declines for a bucket, it is restored without those files. A script cannot answer, so without --yes
-        that question stops it. The first question, about changed accounts, is only for a terminal."""
+        If the user declines for a bucket, it is restored without those files. A script cannot answer for a bucket, so
+        without --yes it stops."""
         late_access_changes = self._grants.kept  # they are restored, and may let new people read
-        if late_access_changes and can_ask():
+        if late_access_changes and can_ask():  # a script only gets the warning
             confirm(f"Restore {join_names(late_access_changes)} all the same?")
         for part in self._recovering_parts:
             if late_access_changes or part.scope.bucket in self._grants.shared_buckets:
@@ -122,7 +122,7 @@ class LaggingBackup:
         for part in self._inexact_parts[:MAX_ROLLBACK_COMMANDS]:
             bucket = part.scope.bucket
             exact_us = self._plan.cover.exact_for(bucket)
-            if exact_us >= max(self._earliest_us, part.created_us) and not _is_renamed(part):
+            if exact_us >= max(self._earliest_us, part.created_us) and not _is_recovered_bucket(part):
                 command = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--delete"]
                 yield (
                     f"if the files of {bucket} belong together, put it back to {human_time(exact_us)},"
@@ -131,8 +131,9 @@ class LaggingBackup:
                 yield f"  {shlex.join([*command, *self._from_options, *self._cluster_options])}"
 
 
-def _is_renamed(part: Part) -> bool:
-    """Return whether this is a deleted bucket that is recovered under a new name, because its own is in use."""
+def _is_recovered_bucket(part: Part) -> bool:
+    """Return whether this is a deleted bucket that is recovered under a new name, because its own is in use. It has
+    a caveat of its own, and nobody has access to it, so its files need no list and no question."""
     return bool(part.scope.into)
 
 

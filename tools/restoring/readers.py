@@ -88,15 +88,13 @@ def _readers_by_other_settings(plan: RestorePlan, part: Part, client: Client) ->
     A bucket was public on Monday, made private on Tuesday, and removed on Wednesday. The user restores Monday's state. By
     Monday's settings, the public is no new reader. By the bucket's last settings, it is."""
     restored = part.settings
-    restores_earlier_state = (
-        plan.at_us or part.undeleted
-    )  # the user gave --at, or --undelete has found deletions
+    # The user gave --at, or --undelete has found deletions.
+    restores_earlier_state = plan.at_us or part.undeleted
     if plan.is_full_restore or not restores_earlier_state or not isinstance(restored, VersionDescription):
         return
     for other, links_at_us in _other_settings(plan, part, restored):
-        if other.state.get("tenant") != restored.state.get(
-            "tenant"
-        ):  # the bucket changed its owner in between
+        if other.state.get("tenant") != restored.state.get("tenant"):
+            # The bucket changed its owner in between.
             user_named_tenant = bool(plan.tenant)  # giving --tenant is the user's consent
             yield Reader("the users of another tenant than at that time", is_new=not user_named_tenant)
         else:

@@ -155,9 +155,8 @@ class RestoreSender:
         transient_before = report.transient_failures
         problems_before = report.tally.failed + report.warnings
         if not self._buckets.prepare(part, dry=False):
-            progress.expect(
-                -part.amount.versions, -part.amount.size
-            )  # take the bucket out of the bar's totals
+            # Take the bucket out of the bar's totals.
+            progress.expect(-part.amount.versions, -part.amount.size)
             return
         # From here on, each step fails if somebody recreates this bucket or gives it to another owner.
         self._steps.checked_bucket = self._client.bucket(part.scope.destination)

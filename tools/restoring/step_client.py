@@ -68,9 +68,8 @@ class StepClient:
             if error.status in (401, 403) or error.code in _CODES_ABOUT_ALL_ENTRIES:
                 raise
             if len(entries) == 1:
-                return [
-                    EntryResult("left", str(error))
-                ]  # "left" is the cluster's own answer for a rejected entry
+                # "left" is the cluster's own answer for a rejected entry.
+                return [EntryResult("left", str(error))]
             half = len(entries) // 2
             return [
                 *self.send_batch(step, entries[:half], dry=dry),

@@ -54,7 +54,7 @@ class BackupRelation(NamedTuple):
 def check_takeover(source: Source, client: Client) -> str:
     """Raise Conflict if the cluster must not take over the opened backup. Otherwise return a warning, or "".
 
-    This changes nothing, but lists all files of the backup."""
+    This changes nothing, but lists all files of the backup. `takeover_warnings` is the variant that never refuses."""
     relation = read_relation(source, client)
     if relation.is_writer:
         # The cluster may still lack files, if its disks were rolled back since it took the backup over.
@@ -77,8 +77,8 @@ def _earlier_state_warning(source: Source, restore: RestoreState | None) -> str:
     """Warn if the cluster was restored with --at, and name the revoked access that this brought back."""
     if restore is None or not restore.at_us:
         return ""
-    plan = RestorePlan(source, restore.at_us, claims=None)
-    plan.add_everything(lambda: None)
+    plan = RestorePlan(source, restore.at_us, claims=None)  # what that restore has brought
+    plan.add_everything(on_progress=lambda: None)
     revived = join_names(list(revived_access(plan)), MAX_LISTED)
     detail = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
     return f"this cluster has the state of {human_time(restore.at_us)}{detail}"
@@ -112,6 +112,7 @@ def takeover_warnings(
     try:
         with closing(open_source(address)) as source:
             relation = read_relation(source, client)
+            # A cluster that has neither written nor restored this backup is refused anyway.
             if relation.is_writer or relation.restore or not relation.is_known:
                 yield _missing_files_warning(source, client)
             if relation.restore and relation.restore.at_us and not relation.is_writer:
@@ -147,7 +148,7 @@ def _missing_in_cluster(client: Client, entries: list[dict[str, Any]]) -> list[d
     """Return the entries whose version is not the current object of its key in the cluster.
 
     The restore API can compare versions without their metadata in only one way: a dry run of deleting exactly those."""
-    nothing_to_delete = "there"
+    nothing_to_delete = "there"  # the API's answer for "already as requested", which here means absent
     results = client.restore_step("delete", entries, dry=True)
     return [
         entry for entry, result in zip(entries, results, strict=True) if result.outcome == nothing_to_delete
@@ -175,7 +176,7 @@ def _missing_files_text(source: Source, count: int, examples: list[str], newest_
     """Format the warning about `count` missing files, the last of which reached the backup at `newest_us`."""
     if not count:
         return ""
-    # Suggest the time up to which the backup claims to be complete, rather than now: this machine's clock may be fast.
+    # The text suggests an --at that still has those files. It comes from the backup, as this machine's clock may be fast.
     claim, _ = source.latest_claim()
     at = at_option(max(newest_us, claim.time_us if claim else 0))
     return (
@@ -191,7 +192,7 @@ def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str,
 
     The rest of a very long key is in its metadata, which may be encrypted. So the key is looked up among the cluster's keys
     with the same beginning. If none fits, the cluster lacks the file, and the entry just names the beginning."""
-    long_keys = lru_cache(1)(partial(_long_keys_by_folder, client))
+    long_keys = lru_cache(1)(partial(_long_keys_by_folder, client))  # keys with one beginning are adjacent
     for bucket, history in _object_histories(source):
         if current := history.current(None):
             _, beginning, is_complete = key_of(history.name)
@@ -218,7 +219,7 @@ def _long_keys_by_folder(client: Client, bucket: str, prefix: str) -> dict[str, 
 
 def read_relation(source: Source, client: Client) -> BackupRelation:
     marks = source.read(Marks.read)
-    # A dry "end" step returns the cluster's id, and the state of its restore from this backup.
+    # A dry run of the request that ends a restore returns the cluster's id, and the state of its restore.
     (outcome,) = client.restore_step("end", [], dry=True, note={"backup": marks.marker.id})
     return BackupRelation(
         msgspec.convert(outcome.restore, RestoreState | None),
@@ -242,12 +243,12 @@ def has_all_buckets(plan: RestorePlan) -> bool:
     ]
     for bucket in plan.source.read_records(records):
         if isinstance(bucket, VersionDescription):
-            state = states.get((bucket.key, bucket.state["created_us"]))
-            if not state:
+            planned_state = states.get((bucket.key, bucket.state["created_us"]))
+            if not planned_state:
                 return False
-            # A restore withholds recently granted access, so the planned rights may allow less than the backup's. They
-            # pass if `narrow_rights`, which drops whatever they allow beyond the backup's, leaves them unchanged.
-            rights = narrow_rights(bucket.state["rights"], state["rights"])
-            if state != bucket.state | {"rights": rights}:
+            # A restore withholds recently granted access, so the planned rights may allow less than the backup's, but not
+            # more. `narrow_rights` drops whatever they allow beyond the backup's, and so must leave them unchanged.
+            rights = narrow_rights(bucket.state["rights"], planned_state["rights"])
+            if planned_state != bucket.state | {"rights": rights}:
                 return False
     return True

@@ -132,9 +132,8 @@ class Uploader:
                 item.worked = answer.outcome == "restored"
                 return answer
         except AtollError as error:
-            if (
-                error.code == DESTINATION_CHANGED
-            ):  # the bucket was recreated or has another owner, so all must stop
+            if error.code == DESTINATION_CHANGED:
+                # The bucket was recreated or has another owner, so all must stop.
                 raise
             return error
 
