@@ -31,7 +31,7 @@ from tests.support.effort import only
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 from tools.dev.layout import peer_environment
-from tools.restoring import sending
+from tools.restoring import entries, sending, uploading
 from tools.restoring.caveats import CaveatKind, time_caveats
 from tools.restoring.command import is_local
 from tools.restoring.formatting import datetime_to_us
@@ -93,7 +93,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
 def atoll(made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
     runner = Atoll(tmp_path, monkeypatch)
     runner.use_real(made.world, 0)
-    monkeypatch.setattr(sending, "MAX_BATCH_RECORDS", 3)
+    monkeypatch.setattr(entries, "MAX_BATCH_RECORDS", 3)
     return runner
 
 
@@ -170,7 +170,7 @@ def test_it_warns_of_lifecycle_rules_and_of_losses_only_where_they_apply(made: M
 def test_a_refusal_that_repeats_is_counted_and_not_listed(
     made: Made, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sending, "MAX_NAMED", 2)
+    monkeypatch.setattr(uploading, "MAX_NAMED", 2)
     made.client.create_bucket("refusing")
     monkeypatch.setattr(sending.RestoreSender, "preview", lambda *_, **__: ())
     for key in DOCS:
