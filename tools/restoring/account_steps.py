@@ -30,12 +30,9 @@ USERS, TENANTS, PERMISSIONS, LINKS = b"1/", b"2/", b"3/", b"4/"
 
 
 class AccountSteps:
-    def __init__(
-        self, plan: RestorePlan, steps: StepClient, report: RestoreReport, last_claim_us: int
-    ) -> None:
-        """The backup is complete up to `last_claim_us`."""
+    def __init__(self, plan: RestorePlan, steps: StepClient, report: RestoreReport) -> None:
         self._source, self._steps, self._report = plan.source, steps, report
-        self._reader = VersionReader(plan, report, last_claim_us)
+        self._reader = VersionReader(plan, report)
         self._unreadable = list(plan.lost_accounts)
         """The accounts that are lost or damaged in the backup, by the names of their directories there."""
 

@@ -43,12 +43,9 @@ class BucketSteps:
         plan: RestorePlan,
         steps: StepClient,
         report: RestoreReport,
-        last_claim_us: int,
         on_closed_or_opened: Callable[[], None],
     ) -> None:
-        """The backup is complete up to `last_claim_us`."""
         self._plan, self._steps, self._report = plan, steps, report
-        self._last_claim_us = last_claim_us
         self._on_closed_or_opened = on_closed_or_opened
         self.backup_id = ""
         """A real run sets this. A preview does without it."""
@@ -176,6 +173,6 @@ class BucketSteps:
         # has restored by name in between, if that gave the same files and rights. For this, the cluster stores with each
         # bucket the time up to which it is complete ("claimed_us"), where 0 means that it is incomplete.
         if plan.matches_full_restore(part):
-            complete_up_to_us = 0 if is_incomplete else max(self._last_claim_us, part.changed_us, 1)
+            complete_up_to_us = 0 if is_incomplete else max(self._plan.last_claim_us, part.changed_us, 1)
             note |= {"backup": self.backup_id, "at_us": plan.at_us or 0, "claimed_us": complete_up_to_us}
         return note

@@ -9,9 +9,9 @@ The subjects are the accounts, the settings of each bucket, and the files of eac
 
 The findings are `Caveat`s. Each has a kind, and the times and names for the text of its warning.
 
-CHOICE-1  If another backup is ahead of the source in the requested files, their bucket's settings or the accounts, a
-    caveat names that backup. An unreadable backup makes the exit code 7 (partial success) if the source is not set to copy
-    all that is requested, and is otherwise only a note.
+CHOICE-1  The requested files, their bucket's settings and the accounts come from the backup that has their newest state
+    at the restored time. Where another backup is ahead of the source, a caveat names it. An unreadable backup makes the exit
+    code 7 (partial success) if the source is not set to copy all that is requested, and is otherwise only a note.
 """
 
 from __future__ import annotations

@@ -258,7 +258,7 @@ class RestoreCommand(BaseCommand):
         with Steps("compared") as steps:
             client.on_trouble(steps.say)
             print_line = steps.say if dry_run else lambda text: None
-            sender = RestoreSender(self._plan, client, jobs, print_line, self._last_claim_us)
+            sender = RestoreSender(self._plan, client, jobs, print_line)
             refusal = ""
             try:
                 self._begin(sender, dry=True)
@@ -288,7 +288,7 @@ class RestoreCommand(BaseCommand):
         public = FirstNames()
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as output:
             client.on_trouble(progress.say)
-            sender = RestoreSender(self._plan, client, jobs, progress.say, self._last_claim_us)
+            sender = RestoreSender(self._plan, client, jobs, progress.say)
             sender.on_restored = print_restored
             sender.has_warned_unversioned = bool(self._unversioned_warning)
             # The files that the backup has lost were printed during the planning, and count as failures of this run.

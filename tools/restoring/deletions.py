@@ -137,13 +137,8 @@ def versions_before(history: History, deletion: Deletion) -> Iterator[ListedVers
 
 def is_stored_again(history: History, time_us: int) -> bool:
     """Return whether the key got an object both up to a time and after it. A restore to that time would undo a change."""
-    was_stored_before = was_stored_after = False
-    for record in _object_records(history, at_us=None):
-        if record.time_us > time_us:
-            was_stored_after = True
-        else:
-            was_stored_before = True
-    return was_stored_before and was_stored_after
+    is_later = {record.time_us > time_us for record in _object_records(history, at_us=None)}
+    return is_later == {False, True}
 
 
 def newest_content(history: History, at_us: int | None) -> Record | None:

@@ -73,9 +73,8 @@ class VersionReader:
 
     The progress bar's totals begin with all planned versions. Methods that get the bar subtract those that they skip."""
 
-    def __init__(self, plan: RestorePlan, report: RestoreReport, last_claim_us: int) -> None:
-        """The backup is complete up to `last_claim_us`."""
-        self._plan, self._report, self._last_claim_us = plan, report, last_claim_us
+    def __init__(self, plan: RestorePlan, report: RestoreReport) -> None:
+        self._plan, self._report = plan, report
 
     def object_batches(self, part: Part, progress: Transfers | None = None) -> Iterator[list[Version]]:
         scope = part.scope
@@ -114,7 +113,7 @@ class VersionReader:
             for version in self._plan.versions(history, part):
                 newest_content = version.record.content
                 yield version
-            if without_record := unrecorded_contents(history, self._plan.at_us, self._last_claim_us):
+            if without_record := unrecorded_contents(history, self._plan.at_us, self._plan.last_claim_us):
                 # The names of content files begin with their time.
                 gets_older_version = newest_content is not None and newest_content.name < max(without_record)
                 self._report.warn(

@@ -39,7 +39,8 @@ _ACCOUNT_KINDS = {
     b"3/policy": "policy",
     b"3/provider": "provider",
 }
-_BOOKKEEPING_FIELDS = ("used", "seen", "generation", "moving", "email", "phone", "limits", "receive")
+_HARMLESS_FIELDS = ("used", "seen", "generation", "moving", "email", "phone", "limits", "receive")
+"""The fields of accounts and links whose changes let nobody read more."""
 _RESTRICTING_FIELDS = ("revoked", "factors")
 """The fields of a row that only restrict access: the mark of a revoked access key, and a user's second factors."""
 
@@ -243,5 +244,5 @@ def _access_fields(row: Fields) -> tuple[Fields, object, object]:
 
 def _granting_fields(row: Fields) -> Fields:
     fields = row | (row.get("more") or {})  # "more" holds the optional fields of a row
-    ignored = ("more", *_BOOKKEEPING_FIELDS, *_RESTRICTING_FIELDS)
+    ignored = ("more", *_HARMLESS_FIELDS, *_RESTRICTING_FIELDS)
     return {name: value for name, value in fields.items() if name not in ignored}

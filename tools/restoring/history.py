@@ -103,6 +103,7 @@ class History:
 def unrecorded_contents(listing: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
     """Name the key's content files that have no record, and that a restore to `at_us` may therefore miss.
 
-    The backup is complete up to `last_claim_us`. Later contents do not count, as they may still be being copied."""
+    `last_claim_us` is the highest time up to which the backup has claimed to be complete. Later contents do not count,
+    as they may still be being copied."""
     until_us = min(last_claim_us, at_us or last_claim_us)
     return [content.name for content in listing.unrecorded(at_us) if content.modified_us <= until_us]

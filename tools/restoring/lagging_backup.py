@@ -42,8 +42,7 @@ class LaggingBackup:
     def __init__(self, plan: RestorePlan, earliest_us: int, now_us: int, from_options: Sequence[str]) -> None:
         """`earliest_us` is the earliest possible --at. `from_options` are the command line options that open the backup."""
         self._plan, self._earliest_us = plan, earliest_us
-        complete_up_to_us = plan.last_claim_us
-        self._is_dated_in_future = complete_up_to_us > now_us + MINUTE_US
+        self._is_dated_in_future = plan.last_claim_us > now_us + MINUTE_US
         self._from_options, self._cluster_options = from_options, cluster_options()
         self.declined_recovery_warnings: list[str] = []
         """A warning for each bucket in which the user has declined the recovery of files."""
@@ -51,7 +50,7 @@ class LaggingBackup:
         self._grants.withhold()
         self._inexact_parts = [part for part in plan.parts if self._is_inexact(part)]
         self._recovering_parts = [
-            part for part in plan.parts if part.recovered_count and not _is_recovered_bucket(part)
+            part for part in plan.parts if part.recovered_count and not _has_new_name(part)
         ]
 
     def _is_inexact(self, part: Part) -> bool:
@@ -122,7 +121,7 @@ class LaggingBackup:
         for part in self._inexact_parts[:MAX_ROLLBACK_COMMANDS]:
             bucket = part.scope.bucket
             exact_us = self._plan.cover.exact_for(bucket)
-            if exact_us >= max(self._earliest_us, part.created_us) and not _is_recovered_bucket(part):
+            if exact_us >= max(self._earliest_us, part.created_us) and not _has_new_name(part):
                 command = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--delete"]
                 yield (
                     f"if the files of {bucket} belong together, put it back to {human_time(exact_us)},"
@@ -131,7 +130,7 @@ class LaggingBackup:
                 yield f"  {shlex.join([*command, *self._from_options, *self._cluster_options])}"
 
 
-def _is_recovered_bucket(part: Part) -> bool:
+def _has_new_name(part: Part) -> bool:
     """Return whether this is a deleted bucket that is recovered under a new name, because its own is in use. It has
     a caveat of its own, and nobody has access to it, so its files need no list and no question."""
     return bool(part.scope.into)

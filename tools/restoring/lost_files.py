@@ -102,8 +102,9 @@ class LostFiles:
     ) -> None:
         """Check the keys in `scopes` and the settings of their buckets, or everything if there are no scopes.
 
-        `at_us` is the restored time, or None for the newest state. The backup is complete up to `last_claim_us`. With
-        `needs_earlier_states` (for --undelete), the loss of any state up to the restored time counts."""
+        `at_us` is the restored time, or None for the newest state. `last_claim_us` is the highest time up to which the
+        backup has claimed to be complete. With `needs_earlier_states` (for --undelete), the loss of any state up to
+        the restored time counts."""
         self._needs_earlier_states, self._now_us = needs_earlier_states, time.time_ns() // 1000
         self._at_us, self._last_claim_us, self._on_progress = at_us, last_claim_us, on_progress
         self._reads_past_of_target = source.target_at_us is not None  # with --target-at

@@ -22,8 +22,7 @@ MAX_FAULTS = 30
 class OfflineCommand(BaseCommand):
     def _check_unrecorded(self, history: History) -> None:
         """Add a fault if the backup has the bytes of one of the key's versions, but not its metadata (its record)."""
-        complete_until_us = self._last_claim_us  # later versions may still be being copied
-        if contents := unrecorded_contents(history, self._plan.at_us, complete_until_us):
+        if contents := unrecorded_contents(history, self._plan.at_us, self._last_claim_us):
             self._add_fault(
                 history.name, f"{join_names(contents, 1)} has no record, so a version may be missing"
             )

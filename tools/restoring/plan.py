@@ -52,6 +52,7 @@ class RestorePlan:
         self.at_us = at_us
         self.first_claim_us = claims.first_us if claims else 0
         self.last_claim_us = claims.last_us if claims else 0
+        """The highest time up to which the backup has claimed to be complete. A wrong clock can put it in the future."""
         self._omissions = claims.selected.left_out if claims else ()
         """Phrases that name what the backup did not copy at the restored time."""
         self.cover = source.cover()

@@ -2,7 +2,7 @@
 
 There are three levels:
 
-- A **failure** means that something was not restored. It is printed at once.
+- A **failure** means that something was not restored. It is printed at once, unless it was announced or printed before.
 - A **warning** means that something may be missing. It is printed at once, and makes the exit code 7 (partial success).
 - A **remark** only informs. Remarks are collected, so that each text is printed once, however often it came up.
 """

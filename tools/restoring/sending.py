@@ -52,15 +52,10 @@ class RestoreSender:
     """Serves one preview or one run. For a full restore, call `begin` first. Results are in `report` and `full_restore`."""
 
     def __init__(
-        self,
-        plan: RestorePlan,
-        client: Client,
-        jobs: int,
-        print_line: Callable[[str], None],
-        last_claim_us: int,
+        self, plan: RestorePlan, client: Client, jobs: int, print_line: Callable[[str], None]
     ) -> None:
-        """`jobs` is the number of parallel uploads. The backup is complete up to `last_claim_us`."""
-        self._plan, self._client, self._jobs, self._last_claim_us = plan, client, jobs, last_claim_us
+        """`jobs` is the number of parallel uploads."""
+        self._plan, self._client, self._jobs = plan, client, jobs
         self.on_restored: Callable[[Version], None] = lambda version: None
         self.has_warned_unversioned = False
         """Set this if the user already knows that the bucket accepts neither old versions nor delete markers."""
@@ -69,9 +64,9 @@ class RestoreSender:
         report = self.report = RestoreReport(jobs, print_line)
         steps = self._steps = StepClient(client, plan.source.stopped)
         self.full_restore = FullRestore(plan, steps, report)
-        self._accounts = AccountSteps(plan, steps, report, last_claim_us)
-        self._buckets = BucketSteps(plan, steps, report, last_claim_us, self._heartbeat.send_now)
-        self._reader = VersionReader(plan, report, last_claim_us)
+        self._accounts = AccountSteps(plan, steps, report)
+        self._buckets = BucketSteps(plan, steps, report, self._heartbeat.send_now)
+        self._reader = VersionReader(plan, report)
 
     def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
         """Start or resume a full restore, or raise if this cluster cannot accept one. `salt` is that of the backup's
@@ -81,7 +76,7 @@ class RestoreSender:
         # the backup's accounts, and must say so before anything is written.
         if dry and self._steps.format_level() < SHARES_LEVEL:
             silent = RestoreReport(self._jobs, lambda _: None)  # the real run reports any other problem
-            AccountSteps(self._plan, self._steps, silent, self._last_claim_us).try_all()
+            AccountSteps(self._plan, self._steps, silent).try_all()
 
     def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:
         """Yield each version with the cluster's answer to a dry step."""

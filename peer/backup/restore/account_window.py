@@ -1,8 +1,9 @@
 """Decides when a restore may write accounts: users, access keys, share links and the like.
 
-Only a *full restore*, of a whole backup, brings accounts. Its command sends the steps `begin`, `account` (several times),
-`accounts-done`, those that fill the buckets, and `end`. It may be run again later, when people already use the cluster and
-have revoked keys or deleted users. That run must not bring these back. So accounts are written only during a *window*:
+Only a *full restore*, of a whole backup, brings accounts. Its command sends `begin`, the tenants, all buckets (still
+closed, but links need them), the other accounts, and `accounts-done`. It then fills the buckets, and sends `end`. It may be
+run again later, when people already use the cluster and have revoked keys or deleted users. That run must not bring these
+back. So accounts are written only during a *window*:
 
 CATALOG-1  The window opens with `begin`, which requires an empty cluster. It closes with `accounts-done` or `end`.
     Later, only an account that was left out, and so has never existed here, may be restored.

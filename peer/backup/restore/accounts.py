@@ -201,7 +201,7 @@ class AccountsRestore:
             return ""
         if record.id == self._replica.epoch.root_access_key:
             return f"access key {record.id} is this cluster's root key"
-        reservation = Reference(record.user)
+        reservation = Reference(record.user)  # GIVEN-1
         owner = await self._tables.given.change(record.id.encode(), lambda current: current or reservation)
         is_reserved = owner is not None and owner.id == record.user
         return "" if is_reserved else f"access key {record.id} was given to another user of this cluster"

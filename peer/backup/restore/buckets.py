@@ -147,7 +147,9 @@ class BucketsRestore:
         is_closed = bucket.is_closed or UNSET
         if not desired.is_being_restored_in(bucket):  # finished already, or not created by a restore
             return Outcome("there", is_closed=is_closed)
-        is_reserved_for_other = FULL_RESTORE_MARK in (bucket.more or ()) and not may_finish_reserved
+        is_reserved_for_other = (
+            FULL_RESTORE_MARK in (bucket.more or ()) and not may_finish_reserved
+        )  # BACKUP-7
         # A closed or reserved bucket was created by a restore of all its keys.
         awaits_all_objects = bucket.is_closed or is_reserved_for_other
         if prefix and awaits_all_objects:
@@ -226,7 +228,7 @@ class BucketsRestore:
         need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
         if policy := policy_in(desired.rights, desired.record.name):
             need(self._replica.epoch, policy.level)  # the level at which all peers can parse the policy
-            # Older peers can parse some statements, but interpret them differently.
+            # Older peers can parse some statements, but interpret them differently (NAMES-2).
             need_level_for_policy_text(self._replica.epoch, desired.rights[POLICY])
 
     async def _warnings(self, bucket: Bucket, desired: DesiredBucket) -> str:

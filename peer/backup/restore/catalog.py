@@ -11,8 +11,8 @@ To restore one bucket, the command sends:
     bucket-done  gives the bucket its saved settings
     shares       asks which share links ended when the old bucket was deleted
 
-A *full restore* brings a whole backup into an empty cluster. Its steps have `note.everything` set. The command sends
-`begin`, then restores the accounts and every bucket, and sends `end`. If it is interrupted, the operator runs it again.
+A *full restore* brings a whole backup into an empty cluster. The command sends `begin`, then restores the accounts and
+every bucket with `note.everything` set, and sends `end`. If it is interrupted, the operator runs it again.
 """
 
 from __future__ import annotations

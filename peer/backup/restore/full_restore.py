@@ -124,7 +124,7 @@ class FullRestore:
             if current is None or current.backup_id != note.backup:
                 return _not_begun_error()
             if note.snapshot == current.state.snapshot:
-                # This run has restored the backup as it was last seen, so the cluster has caught up.
+                # This run has restored the backup as it was last seen, so the cluster has caught up (TAKEOVER-1).
                 current = current.with_snapshot(note.snapshot, is_behind=False)
             # Each completed run permits one takeover. `used` records that this permission has been spent.
             return current._replace(complete=True, used=False)

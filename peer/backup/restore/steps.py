@@ -71,7 +71,7 @@ class Note(Struct):
     tenant: Annotated[str, Meta(max_length=200)] = ""
     """For `readers`, `bucket` and `bucket-done`: the name of the tenant that gets the objects, or "" for the former."""
     destination: Annotated[str, Meta(max_length=200)] = ""
-    """For `version` and `bucket-done`: the token `destination` from an earlier outcome. The step fails with
+    """For `version`, `mend` and `bucket-done`: the token `destination` from an earlier outcome. The step fails with
     DestinationChanged if the bucket has since been given to another tenant, or deleted and created again."""
     close: bool = False
     """For `bucket`: create the bucket closed, so that it answers 503 to clients until `bucket-done`. The cluster's storage

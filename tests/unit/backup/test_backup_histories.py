@@ -104,7 +104,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
             assert len(atoll("backup", "ls", "many/a", *options).json) == versions
             source.open(identities)
             (plan := RestorePlan(source, None, None)).add_named("many", "", None, lambda: None)
-            sent = sum(1 for _ in RestoreSender(plan, cast(Any, None), 1, print, 0).preview_empty_cluster())
+            sent = sum(1 for _ in RestoreSender(plan, cast(Any, None), 1, print).preview_empty_cluster())
             assert sent == plan.parts[0].amount.versions == (1 if null else versions)
     finally:
         gc.unfreeze()
