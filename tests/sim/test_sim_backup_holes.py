@@ -24,9 +24,9 @@ from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, 
 from tests.support.effort import seeds
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, BackupWorld
-from tools.restoring.history import History
-from tools.restoring.key_versions import versions_at
-from tools.restoring.recovering import versions_since
+from tools.restoring.reading.history import History
+from tools.restoring.reading.key_versions import versions_at
+from tools.restoring.reading.recovering import versions_since
 
 PLACES = [(bucket, b"f%d" % number) for bucket in BUCKETS for number in range(5)]
 FILES = ("one", "two", "three")

@@ -23,9 +23,9 @@ from tools.lab.sim.backup.controls import SCHEDULED
 from tools.lab.sim.backup.drill import Drill, random_drills
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, SALT, BackupWorld, run_backup_seed
-from tools.restoring.candidates import Candidate
-from tools.restoring.choice import choose_backup
-from tools.restoring.source import Source
+from tools.restoring.choosing.candidates import Candidate
+from tools.restoring.choosing.choice import choose_backup
+from tools.restoring.reading.source import Source
 
 
 def drills(seed: int) -> Counter[str]:
@@ -99,7 +99,7 @@ def copy_of(target: MemoryStore) -> MemoryStore:
 
 def candidate(place: str, target: MemoryStore, now_us: int) -> Candidate:
     with (
-        patch("tools.restoring.source.open_to_read", return_value=target),
+        patch("tools.restoring.reading.source.open_to_read", return_value=target),
         patch("time.time_ns", return_value=now_us * 1000),
         closing(Source(Address(folder="/unused"), None)) as source,
     ):

@@ -30,10 +30,10 @@ from tools.clikit.progress import Steps
 from tools.clikit.session import note
 from tools.restoring.caveats import Caveat, CaveatKind, time_caveats, uncopied_bucket_caveats
 from tools.restoring.formatting import at_option, datetime_to_us, human_time, join_names
-from tools.restoring.lost_files import LostFiles
 from tools.restoring.parts import Amount, Part
 from tools.restoring.plan import RestorePlan
-from tools.restoring.source import Source
+from tools.restoring.reading.lost_files import LostFiles
+from tools.restoring.reading.source import Source
 from tools.restoring.wording import caveat_text
 
 MAX_BUCKETS_SHOWN = 20

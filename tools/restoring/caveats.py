@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, ClaimHistory, encrypted_bucket_phrase
-from tools.restoring.deletion_groups import MINUTE_US
+from tools.restoring.undelete.deletion_groups import MINUTE_US
 
 
 class CaveatKind(Enum):

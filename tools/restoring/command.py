@@ -44,6 +44,10 @@ from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
+from tools.restoring.access.grants import revived_access
+from tools.restoring.access.object_acls import FirstNames, RevokedAcls, version_is_public
+from tools.restoring.access.readers import report_readers
+from tools.restoring.access.shares import share_again_lines
 from tools.restoring.base_command import BaseCommand, print_notes
 from tools.restoring.caveats import (
     Caveat,
@@ -54,21 +58,17 @@ from tools.restoring.caveats import (
 )
 from tools.restoring.decisions import Action, Conclusion, Preview, Result, Risks
 from tools.restoring.deleting import delete_later_objects
-from tools.restoring.entries import Version
 from tools.restoring.formatting import at_option, datetime_to_us, join_names
-from tools.restoring.gaps import WasDeleted
-from tools.restoring.grants import revived_access
 from tools.restoring.lagging_backup import LaggingBackup, missing_rename_notes
-from tools.restoring.object_acls import FirstNames, RevokedAcls, version_is_public
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
-from tools.restoring.readers import report_readers
-from tools.restoring.report import RestoreReport
-from tools.restoring.sending import RestoreSender
-from tools.restoring.shares import share_again_lines
-from tools.restoring.source import Source
+from tools.restoring.reading.gaps import WasDeleted
+from tools.restoring.reading.source import Source
+from tools.restoring.sending.entries import Version
+from tools.restoring.sending.report import RestoreReport
+from tools.restoring.sending.sender import RestoreSender
 from tools.restoring.takeover import read_relation
-from tools.restoring.undeleting import Undeletion
+from tools.restoring.undelete.undeleting import Undeletion
 from tools.restoring.wording import MAX_LISTED, caveat_text, preview_lines, question_text, target_at_text
 
 MAX_SMALL_VERSIONS, MAX_SMALL_BYTES = 100, 100_000_000

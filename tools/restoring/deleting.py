@@ -18,9 +18,9 @@ from peer.client.sync import Client
 from peer.errors import Invalid
 from tools.clikit.output import clean, count_text
 from tools.clikit.progress import Steps
-from tools.restoring.entries import MAX_BATCH_RECORDS, entry_of
 from tools.restoring.plan import MAX_NAMED, RestorePlan
-from tools.restoring.recovering import recovered_key, versions_since
+from tools.restoring.reading.recovering import recovered_key, versions_since
+from tools.restoring.sending.entries import MAX_BATCH_RECORDS, entry_of
 
 
 def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_all: bool = False) -> int:

@@ -25,12 +25,12 @@ from tools.clikit.common_options import cluster_options
 from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
 from tools.clikit.session import can_ask, confirm
+from tools.restoring.access.grants import LateGrants
 from tools.restoring.caveats import Caveat, CaveatKind
-from tools.restoring.deletion_groups import MINUTE_US
 from tools.restoring.formatting import at_option, human_time, join_names
-from tools.restoring.grants import LateGrants
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
+from tools.restoring.undelete.deletion_groups import MINUTE_US
 
 MAX_ROLLBACK_COMMANDS = 10
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from peer.backup.target.names import Record, key_of
 from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError
-from tools.restoring.deletion_groups import DeletionGroup
-from tools.restoring.key_versions import ListedVersion
+from tools.restoring.reading.key_versions import ListedVersion
+from tools.restoring.undelete.deletion_groups import DeletionGroup
 
 
 @dataclass(frozen=True, slots=True)

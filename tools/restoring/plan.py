@@ -22,21 +22,21 @@ from collections.abc import Callable, Iterable, Iterator
 from peer.backup.target.marks import ClaimHistory, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS, prefix_of
 from peer.errors import Invalid, NotFound
-from tools.restoring.bucket_states import BucketState, read_bucket_states
-from tools.restoring.deletion_groups import ClassifiedDeletion, KeyStatus, group_deletions
-from tools.restoring.deletions import Deletion, last_deletion, versions_before
 from tools.restoring.formatting import join_names, key_label
-from tools.restoring.gaps import Gap, gap_around, not_found_error
-from tools.restoring.history import History
-from tools.restoring.key_versions import ListedVersion, last_change_us, versions_at
 from tools.restoring.parts import Amount, Part, Scope
-from tools.restoring.recovering import versions_since
-from tools.restoring.settings_history import (
+from tools.restoring.reading.bucket_states import BucketState, read_bucket_states
+from tools.restoring.reading.deletions import Deletion, last_deletion, versions_before
+from tools.restoring.reading.gaps import Gap, gap_around, not_found_error
+from tools.restoring.reading.history import History
+from tools.restoring.reading.key_versions import ListedVersion, last_change_us, versions_at
+from tools.restoring.reading.recovering import versions_since
+from tools.restoring.reading.settings_history import (
     SettingsHistory,
     read_all_settings_histories,
     read_settings_history,
 )
-from tools.restoring.source import Source
+from tools.restoring.reading.source import Source
+from tools.restoring.undelete.deletion_groups import ClassifiedDeletion, KeyStatus, group_deletions
 
 MAX_NAMED = 20
 

@@ -20,8 +20,8 @@ from tools.clikit.output import Records, clean, count_text
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Transfers
 from tools.clikit.session import note
-from tools.restoring.entries import content_of, entry_of
-from tools.restoring.source import Source
+from tools.restoring.reading.source import Source
+from tools.restoring.sending.entries import content_of, entry_of
 
 DamagedVersion = dict[str, Any]
 """A row of `atoll repair damaged`. Its "place" is the id under which the backup stores the version."""

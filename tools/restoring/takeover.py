@@ -31,11 +31,11 @@ from peer.errors import AtollError, NotFound
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
+from tools.restoring.access.grants import narrow_rights, revived_access
 from tools.restoring.formatting import at_option, human_time, join_names
-from tools.restoring.grants import narrow_rights, revived_access
-from tools.restoring.history import History
 from tools.restoring.plan import RestorePlan
-from tools.restoring.source import Source, spool_folder
+from tools.restoring.reading.history import History
+from tools.restoring.reading.source import Source, spool_folder
 from tools.restoring.wording import MAX_LISTED
 
 MAX_EXAMPLES = 3

@@ -31,7 +31,7 @@ from tests.support.importing import other_stores
 from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 from tools.restoring.formatting import datetime_to_us
-from tools.restoring.verifying import CheckCommand
+from tools.restoring.offline.verifying import CheckCommand
 
 LOST = [f"2026/{number:02}" for number in range(68)]
 KEYS = 68 + 3 + 1 + 2

@@ -124,7 +124,7 @@ def test_a_restore_by_name_finishes_only_a_covered_bucket(
         raise AtollError("cut")
 
     with monkeypatch.context() as patch:
-        patch.setattr("tools.restoring.sending.RestoreSender._restore_bucket", cut)
+        patch.setattr("tools.restoring.sending.sender.RestoreSender._restore_bucket", cut)
         atoll(*lost.restore, "--yes")
     assert atoll(*lost.restore, "calm").code == 0 and objects(world, "calm") == FILES
     client.delete("calm", "old/moved.bin")

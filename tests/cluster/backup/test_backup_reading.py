@@ -22,8 +22,8 @@ from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
-from tools.restoring import folder_rows
 from tools.restoring.formatting import datetime_to_us
+from tools.restoring.offline import folder_rows
 
 Run = Callable[..., Ran]
 LONG = "l" * 150

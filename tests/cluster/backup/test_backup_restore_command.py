@@ -31,10 +31,11 @@ from tests.support.effort import only
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 from tools.dev.layout import peer_environment
-from tools.restoring import entries, sending, uploading
 from tools.restoring.caveats import CaveatKind, time_caveats
 from tools.restoring.command import is_local
 from tools.restoring.formatting import datetime_to_us
+from tools.restoring.sending import entries, uploading
+from tools.restoring.sending import sender as sending
 
 LONG = "2026/" + "x" * 900
 DOCS = {"2026/a": b"a, changed", "2026/sub/b": b"b", LONG: b"long", "2026-other": b"c", "late": b"d"}

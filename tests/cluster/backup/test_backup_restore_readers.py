@@ -17,7 +17,7 @@ from tests.support.backup.drills import Target, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import BEFORE_CONTENT, earlier_code
-from tools.restoring.source import Damaged, Source
+from tools.restoring.reading.source import Damaged, Source
 
 Restore = Callable[..., Ran]
 

@@ -21,8 +21,8 @@ from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code, replace_code
 from tests.support.s3.comparison import Account
-from tools.restoring import sending
-from tools.restoring.source import Source
+from tools.restoring.reading.source import Source
+from tools.restoring.sending import sender as sending
 from tools.restoring.takeover import check_takeover
 
 slow = pytest.mark.slow

@@ -155,7 +155,7 @@ def test_an_older_and_larger_group_is_named_with_the_command_that_gets_it(docs, 
     docs.delete(*TRIP)
     backed_up(docs.world, beyond_s=2)
     docs.delete(*other)
-    monkeypatch.setattr("tools.restoring.deletion_groups.MINUTE_US", 1_000_000)
+    monkeypatch.setattr("tools.restoring.undelete.deletion_groups.MINUTE_US", 1_000_000)
     ran = docs.restore("", "--undelete")
     assert ran.code == 7 and docs.files() == other, ran.err
     for line in re.findall(r"(?m)^  atoll (.*)", ran.err):

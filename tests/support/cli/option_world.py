@@ -130,16 +130,16 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     },
     **{name: {
         "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
-        "tools.restoring.browsing.ListCommand": SimpleNamespace(
+        "tools.restoring.offline.browsing.ListCommand": SimpleNamespace(
             list_buckets=print, list_objects=lambda *given, **how: print(given, how)
         ),
-        "tools.restoring.fetching.GetCommand": SimpleNamespace(
+        "tools.restoring.offline.fetching.GetCommand": SimpleNamespace(
             resolve=lambda *given: SimpleNamespace(folder=given), get_folder=print
         ),
     } for name in ("backup ls", "backup get")},
     "backup check": {
         "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
-        "tools.restoring.verifying.CheckCommand": SimpleNamespace(run=print),
+        "tools.restoring.offline.verifying.CheckCommand": SimpleNamespace(run=print),
     },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},

@@ -40,8 +40,8 @@ from tools.cli.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
 from tools.cli.setup.options import SECRET_FILES
 from tools.cli.setup.plan import Answers
 from tools.cli.setup.state import SetupState
-from tools.restoring.choice import Verdict
-from tools.restoring.comparing import Comparison
+from tools.restoring.choosing.choice import Verdict
+from tools.restoring.choosing.comparing import Comparison
 
 DISK, HOME = Path("/mnt/disk"), "/home/ann"
 CREDENTIALS = {"access_key": "a", "secret_key": "s"}

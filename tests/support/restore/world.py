@@ -28,7 +28,7 @@ from tools.cli.root import run
 from tools.cli.setup.kit import KIT, Kit, KitTarget
 from tools.clikit.parallel import JobResult
 from tools.lab.sim.backup.target import MemoryStore
-from tools.restoring.source import Source
+from tools.restoring.reading.source import Source
 
 SALT = bytes(32)
 KEEP_S = 30 * 86_400
@@ -234,7 +234,9 @@ class _Source(Source):
         with (
             patch.object(threading.Thread, "start"),
             patch("asyncio.new_event_loop", lambda: loop),
-            patch("tools.restoring.source.open_to_read", lambda *_: _RUNNING["world"].disks[place].store),
+            patch(
+                "tools.restoring.reading.source.open_to_read", lambda *_: _RUNNING["world"].disks[place].store
+            ),
         ):
             super().__init__(Address(folder=place), None)
         self._lister = Lister(self._store, None)
@@ -269,8 +271,8 @@ def commands_in_memory(places=("/a", "/b")):
         "tools.cli.backup.restore.connect": lambda: _RUNNING["world"].cluster,
         "tools.cli.setup.kit.read": lambda _: kit,
         "tools.cli.setup.kit.read_input": lambda _: kit.text(),
-        "tools.restoring.uploading.run_parallel": _in_turn,
-        "tools.restoring.sending.RestoreHeartbeat": lambda *_: SimpleNamespace(
+        "tools.restoring.sending.uploading.run_parallel": _in_turn,
+        "tools.restoring.sending.sender.RestoreHeartbeat": lambda *_: SimpleNamespace(
             start=int, send_now=int, stop=int
         ),
         # In this order: a module that is imported after the last would keep the replacement.

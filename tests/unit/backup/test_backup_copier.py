@@ -25,7 +25,7 @@ from peer.errors import Corrupt, Unavailable
 from tests.support.backup.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
 from tools.lab.sim.backup.target import BLOCK_BYTES, File
-from tools.restoring.history import unrecorded_contents
+from tools.restoring.reading.history import unrecorded_contents
 
 KEY = b"a.jpg"
 KINDS = ["put", "put", "version", "marker", "tag", "tag", "remove", "remove", "day", "lose", "cut"]

@@ -17,9 +17,9 @@ from peer.backup.target.listings import Listing
 from peer.backup.target.marks import COVER_BYTES, MAX_BUSY_BUCKETS, Cover
 from peer.backup.target.names import LAST_US, Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
-from tools.restoring.grants import narrow_rights
-from tools.restoring.history import History
-from tools.restoring.recovering import recovered_key, versions_since
+from tools.restoring.access.grants import narrow_rights
+from tools.restoring.reading.history import History
+from tools.restoring.reading.recovering import recovered_key, versions_since
 
 MINUTE_US = 60_000_000
 

@@ -24,10 +24,10 @@ from tests.support.backup.copier_world import CopierWorld
 from tests.support.backup.windows import tiny_windows
 from tests.support.cli.runner import Atoll
 from tests.support.effort import examples
-from tools.restoring.history import History
 from tools.restoring.plan import RestorePlan
-from tools.restoring.sending import RestoreSender
-from tools.restoring.source import Source
+from tools.restoring.reading.history import History
+from tools.restoring.reading.source import Source
+from tools.restoring.sending.sender import RestoreSender
 
 KINDS = st.sampled_from(["put", "version", "marker", "tag", "remove", "lose"])
 
@@ -50,7 +50,7 @@ def test_a_history_in_pages_says_the_same_as_its_folder(steps: list[tuple[str, i
         del world.memory.files[sorted(world.memory.files)[pick % len(world.memory.files)]]
     with (
         tiny_windows(size),
-        patch("tools.restoring.source.open_to_read", return_value=world.store),
+        patch("tools.restoring.reading.source.open_to_read", return_value=world.store),
         closing(Source(Address(folder="/disk"), None)) as source,
     ):
         folder, history = source.folder("photos/a@/"), source.history("photos/a@/")
@@ -116,7 +116,7 @@ def test_listings_that_are_cut_off_log_no_error(tmp_path: Path, caplog: pytest.L
         (folder := tmp_path / f"photos/{number}@").mkdir(parents=True)
         (folder / "2026-01-01T00-00-00.000000Z_deleted_null").touch()
     with (
-        patch("tools.restoring.source.FOLDERS_PER_PAGE", 1),
+        patch("tools.restoring.reading.source.FOLDERS_PER_PAGE", 1),
         patch("peer.backup.target.folder_store.PAGE", 1),
         closing(Source(Address(folder=str(tmp_path)), None)) as source,
     ):

@@ -16,8 +16,8 @@ from tests.support.backup.copier_world import CopierWorld
 from tests.support.cli.runner import Atoll, Ran
 from tools.lab.sim.backup.target import File
 from tools.restoring.caveats import Caveat, CaveatKind
-from tools.restoring.source import Source
-from tools.restoring.verifying import CheckCommand
+from tools.restoring.offline.verifying import CheckCommand
+from tools.restoring.reading.source import Source
 
 
 class Backup(CopierWorld):
@@ -26,7 +26,7 @@ class Backup(CopierWorld):
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         super().__init__()
         self._atoll, self._monkeypatch = Atoll(home, monkeypatch), monkeypatch
-        monkeypatch.setattr("tools.restoring.source.open_to_read", lambda *_: self.store)
+        monkeypatch.setattr("tools.restoring.reading.source.open_to_read", lambda *_: self.store)
         asyncio.run(self.found())
         self.take_inventory()
 

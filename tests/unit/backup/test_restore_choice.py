@@ -23,9 +23,9 @@ from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds
 from tests.support.restore.cluster import Bucket, Cluster
 from tests.support.restore.world import Disk, World, commands_in_memory
-from tools.restoring.candidates import Aspect, Candidate, Subject, Summary
 from tools.restoring.caveats import CaveatKind
-from tools.restoring.choice import better_source, compare_candidates
+from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary
+from tools.restoring.choosing.choice import better_source, compare_candidates
 
 PLACES, BUCKETS, KEYS = ("/a", "/b", "/c"), ("docs", "photos"), ("x", "y")
 PLACE, BUCKET, KEY = map(st.sampled_from, (PLACES, BUCKETS, KEYS))
@@ -196,7 +196,7 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
     newer = [("put", "photos", "z"), ("put", "photos", "x")]
     steps = [*away, ("put", "photos", "y"), *newer, *back[:2], ("rm", "photos", "y"), *back[2:]]
     story = Story([()] * 3, steps)
-    with patch("tools.restoring.scanning.MAX_CONTENTS", 1):
+    with patch("tools.restoring.choosing.scanning.MAX_CONTENTS", 1):
         ran = story.world.atoll("backup", "restore", "photos", "--undelete", "--from", "KIT")
         assert ran.code == (7 if swapped else 0), ran.said
         for options in re.findall("repeat this with `(.*?)`", ran.said)[:1]:

@@ -10,11 +10,11 @@ from peer.backup.target.listings import Listing
 from peer.backup.target.marks import BackupClaim
 from peer.backup.target.names import Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
-from tools.restoring.candidates import Candidate
-from tools.restoring.choice import choose_backup
+from tools.restoring.choosing.candidates import Candidate
+from tools.restoring.choosing.choice import choose_backup
 from tools.restoring.decisions import Conclusion, Result, conclusion_of, exit_code
-from tools.restoring.deletions import last_deletion
-from tools.restoring.history import History
+from tools.restoring.reading.deletions import last_deletion
+from tools.restoring.reading.history import History
 
 FOLDER = "docs/a@/"
 COUNT = st.integers(0, 2)

@@ -12,7 +12,7 @@ from peer.base.times import iso_time
 from peer.client.model import parse_time
 from tests.support.restore.world import World, commands_in_memory
 from tools.restoring.command import RestoreCommand
-from tools.restoring.lost_files import LostFiles
+from tools.restoring.reading.lost_files import LostFiles
 
 A, B, C, X = FILL = [("put", key) for key in ("w/a", "w/b", "w/c", "x")]
 LATER = "wait", 600

@@ -334,7 +334,7 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
       atoll backup check --from /mnt/usb/atoll --identity backup.key --all
     """
     if place is not None:
-        from tools.restoring.verifying import CheckCommand
+        from tools.restoring.offline.verifying import CheckCommand
 
         with opened(place, **target) as (source, identities):
             return CheckCommand(source, identities).run(1.0 if everything else share)

@@ -37,7 +37,7 @@ def ls(wanted: str | None, at: datetime | None, recursive: bool, **target: Any) 
     \b
       atoll backup ls photos/2026/ --from /mnt/usb/atoll --identity backup.key
     """
-    from tools.restoring.browsing import ListCommand
+    from tools.restoring.offline.browsing import ListCommand
 
     named = _split(wanted, recursive) if wanted else None
     with opened(**target, named=named, at=at, files=recursive) as (source, identities):
@@ -67,7 +67,7 @@ def get(
     \b
       atoll backup get photos/2026/ ./2026 --from /mnt/usb/atoll --identity backup.key
     """
-    from tools.restoring.fetching import GetCommand
+    from tools.restoring.offline.fetching import GetCommand
 
     with opened(**target, named=_split(wanted, recursive), at=at) as (source, identities):
         work = GetCommand(source, identities, at)

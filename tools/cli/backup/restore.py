@@ -26,9 +26,9 @@ from tools.clikit.session import connect, note, split_target, store_credentials
 
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
-    from tools.restoring.choice import Verdict
-    from tools.restoring.scanning import Selection
-    from tools.restoring.source import Source
+    from tools.restoring.choosing.choice import Verdict
+    from tools.restoring.choosing.scanning import Selection
+    from tools.restoring.reading.source import Source
 
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -79,10 +79,10 @@ def opened(
 ) -> Iterator[tuple[Source, Cipher | None]]:
     """`named`, `at`, `files` and `undeletes` are those of `Selection`; they decide among a kit's backups. `compares`: if
     --identity is a kit, say what its backups have that `place` lacks."""
-    from tools.restoring.choice import Verdict
-    from tools.restoring.comparing import compare
+    from tools.restoring.choosing.choice import Verdict
+    from tools.restoring.choosing.comparing import compare
+    from tools.restoring.choosing.scanning import Selection
     from tools.restoring.formatting import datetime_to_us
-    from tools.restoring.scanning import Selection
 
     bucket, key = named or (None, "")
     wanted, verdict = (
@@ -164,8 +164,8 @@ def opened_target(
 
 def choose_target(kit: Kit, target_at: datetime | None, wanted: Selection) -> tuple[str, Verdict]:
     """The name of the kit's backup to read, and what that leaves out."""
-    from tools.restoring.choice import Verdict, choose_backup
-    from tools.restoring.comparing import BackupComparer
+    from tools.restoring.choosing.choice import Verdict, choose_backup
+    from tools.restoring.choosing.comparing import BackupComparer
 
     if not kit.backups:
         raise Invalid(
@@ -310,7 +310,7 @@ def utf8_name(name: str) -> str:
 def open_source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
     from peer.backup.target.store import Address, Credentials
     from tools.restoring.formatting import datetime_to_us
-    from tools.restoring.source import Source
+    from tools.restoring.reading.source import Source
 
     has_drive = bool(os.path.splitdrive(place)[0])  # only on Windows
     if not has_drive and not os.path.isdir(place):

@@ -8,7 +8,7 @@ as "the backup at /mnt/usb has newer files". Their texts are saved, so that late
 from __future__ import annotations
 
 from tools.restoring.caveats import Caveat, CaveatKind
-from tools.restoring.choice import Verdict
+from tools.restoring.choosing.choice import Verdict
 from tools.restoring.wording import caveat_text
 
 _FOUND_ONLY_AT_RESTORE = (CaveatKind.OTHER_IN_FUTURE, CaveatKind.OTHER_WRITER, CaveatKind.OTHERS_UNNAMED)

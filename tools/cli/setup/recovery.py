@@ -37,11 +37,11 @@ from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import note
 from tools.restoring.caveats import CaveatKind
-from tools.restoring.choice import Verdict
+from tools.restoring.choosing.choice import Verdict
+from tools.restoring.choosing.comparing import compare, coverage_caveats
+from tools.restoring.choosing.scanning import Selection
 from tools.restoring.command import RestoreCommand
-from tools.restoring.comparing import compare, coverage_caveats
 from tools.restoring.formatting import datetime_to_us
-from tools.restoring.scanning import Selection
 from tools.restoring.takeover import check_takeover, later_files_warning
 from tools.restoring.wording import caveat_text, target_at_text
 

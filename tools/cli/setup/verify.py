@@ -26,7 +26,7 @@ from tools.cli.setup.steps import retry_if_unavailable, wait_while
 from tools.clikit.exits import DEGRADED, DONE, PARTLY, UnsafeRefusal
 from tools.clikit.output import note, size_text
 from tools.clikit.session import confirm
-from tools.restoring.verifying import CheckCommand
+from tools.restoring.offline.verifying import CheckCommand
 
 BACKUP_WARNING_CODES = {"backup_failing", "backup_late", "backup_damaged", "backup_held"}
 TEST_OBJECT_BYTES = 1 << 20

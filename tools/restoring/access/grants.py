@@ -1,0 +1,248 @@
+"""Compares access rights at two times of a backup, so that a restore does not expose files unnoticed.
+
+`LateGrants` handles this case: somebody deletes a secret, and then shares its folder. The backup copies both changes in
+parallel, so if the cluster is lost just then, it may have only the share. A full restore therefore applies all revocations,
+but restores no share, link, bucket policy or ACL from after the **covered time**, up to which the backup has all deletions.
+
+`revived_access` handles the opposite case: a restore to an earlier time brings back access that was revoked since.
+
+The backup stores each user, access key, group, policy, provider, link and share as a key under ACCOUNTS, and each bucket's
+settings as a key under BUCKETS. A `History` gives the **state** of such a key at any time, as a dict. An account's state
+holds its rows from the cluster's database, by id, under "rows". A bucket's state holds its "tenant" and its "rights":
+policy, ACL, public access block and ownership. The plan has a `Part` for each bucket, with the `settings` to restore, or
+the error from reading them.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
+from peer.backup.target.records import VersionDescription
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
+from tools.restoring.reading.bucket_states import BucketState
+from tools.restoring.reading.history import History
+from tools.restoring.reading.key_versions import last_change_us
+from tools.restoring.reading.source import Damaged, Source
+
+Fields = dict[str, Any]
+LINK_PREFIX = b"4/"
+"""The keys of links and shares under ACCOUNTS begin with this."""
+_ACCOUNT_KINDS = {
+    b"1/user": "user",
+    b"3/key": "access key",
+    b"3/group": "group",
+    b"3/policy": "policy",
+    b"3/provider": "provider",
+}
+_HARMLESS_FIELDS = ("used", "seen", "generation", "moving", "email", "phone", "limits", "receive")
+"""The fields of accounts and links whose changes let nobody read more."""
+_RESTRICTING_FIELDS = ("revoked", "factors")
+"""The fields of a row that only restrict access: the mark of a revoked access key, and a user's second factors."""
+
+
+class LateGrants:
+    """The access that was granted after the covered time. `withhold` fills the attributes."""
+
+    def __init__(self, plan: RestorePlan) -> None:
+        self.withheld: list[str] = []
+        """Descriptions of the grants that were removed from the plan."""
+        self.kept: list[str] = []
+        """Descriptions of the late changes that stay in the plan, because they may revoke access as well as grant it."""
+        self.shared_buckets: set[str] = set()
+        """The buckets that are restored with a share, a link, a policy or an ACL, so that others may read them."""
+        self._plan, self._source = plan, plan.source
+
+    def withhold(self) -> None:
+        """Remove the late grants from the plan.
+
+        The plan's `recovered_buckets` had been deleted, and come back as a precaution against losing moved files. Nobody
+        expects them to be readable, so all access to them counts as late."""
+        for part in self._plan.parts:
+            self._narrow_bucket(part)
+        for history in self._source.histories(prefix_of(ACCOUNTS)):
+            if _is_link(history):
+                self._withhold_link_if_late(history)
+            elif kind := _account_kind(history):
+                self.kept += [
+                    f"{kind} {row.get('name') or row.get('label') or 'without a label'}"
+                    for row in self._late_rows(history)
+                ]
+
+    def _withhold_link_if_late(self, history: History) -> None:
+        for link in _rows_at(self._source, history, None).values():
+            if self._late_rows(history) or link["bucket"] in self._plan.recovered_buckets:
+                is_share = "to" in _granting_fields(link)  # a share names its recipient, and a link has none
+                self.withheld.append(f"a {'share of' if is_share else 'link to'} {_link_path(link)}")
+                self._plan.withheld_links.add(history.name)
+            else:
+                self.shared_buckets.add(link["bucket"])
+
+    def _late_rows(self, history: History) -> list[Fields]:
+        """Return the rows of an account or link whose change after the covered time may grant access."""
+        if last_change_us(history) <= self._plan.covered_us:
+            return []
+        before = _rows_at(self._source, history, self._plan.covered_us)
+        now = _rows_at(self._source, history, None)
+        if not now and "/group-" in history.name:  # a deleted group may have denied something to its members
+            return list(before.values())
+        return [
+            row for id, row in now.items() if _granting_fields(row) != _granting_fields(before.get(id, {}))
+        ]
+
+    def _narrow_bucket(self, part: Part) -> None:
+        """Limit the bucket's rights to what they also allowed at the covered time."""
+        gets_other_name = bool(part.scope.into)  # such a bucket is created without any rights
+        if gets_other_name or not isinstance(part.settings, VersionDescription):
+            return
+        name, state = part.scope.bucket, part.settings.state
+        before = _state_at(self._source, self._source.history_of(BUCKETS, name), self._plan.covered_us)
+        was_created_later = before.get("created_us") != state["created_us"]
+        if was_created_later or name in self._plan.recovered_buckets:
+            before = state | {"rights": {}}  # it counts as having been private
+        rights = narrow_rights(before["rights"], state["rights"])
+        if rights != state["rights"]:
+            self.withheld.append(f"what the policy, ACL or public access of the bucket {name} allows")
+            part.settings = part.settings._replace(state=state | {"rights": rights})
+        if before["tenant"] != state["tenant"] or _lifts_denials(before["rights"], rights):
+            self.kept.append(f"bucket {name}")
+        if "policy" in rights or rights.get("acl", "private") != "private":
+            self.shared_buckets.add(name)
+
+
+def _is_link(history: History) -> bool:
+    _, key, _ = key_of(history.name)
+    return key.startswith(LINK_PREFIX)
+
+
+def _account_kind(history: History) -> str | None:
+    _, key, _ = key_of(history.name)
+    prefix, _, _ = key.partition(b"-")
+    return _ACCOUNT_KINDS.get(prefix)
+
+
+def _state_at(source: Source, history: History, at_us: int | None) -> Fields:
+    """Read the state of an account or bucket at a time (None: the newest). It is empty if it is absent or damaged."""
+    for description in source.read_records(list(history.records_at(at_us))):
+        if isinstance(description, VersionDescription):
+            return description.state
+        if not isinstance(description, Damaged):
+            raise description
+    return {}
+
+
+def _rows_at(source: Source, history: History, at_us: int | None) -> dict[str, Fields]:
+    return dict(_state_at(source, history, at_us).get("rows", {}))
+
+
+def revived_access(plan: RestorePlan) -> Iterator[str]:
+    """Name the buckets, accounts and links whose revoked access a full restore to an earlier time brings back."""
+    if not plan.is_full_restore or plan.at_us is None:
+        return
+    for part in plan.parts:
+        restored = part.settings
+        if not isinstance(restored, VersionDescription):
+            continue
+        if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
+            last_state = last.description.state
+            if (
+                allows_more(restored.state, than=last_state)
+                or restored.state["tenant"] != last_state["tenant"]
+            ):
+                yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
+    for history in plan.source.histories(prefix_of(ACCOUNTS)):
+        kind = "a link or share to" if _is_link(history) else _account_kind(history)
+        if kind and last_change_us(history) > plan.at_us:
+            then, now = _rows_at(plan.source, history, plan.at_us), _rows_at(plan.source, history, None)
+            for id, row in then.items():
+                if _access_fields(row) != _access_fields(now.get(id, {})):
+                    yield f"{kind} {_row_name(row)}"
+
+
+def last_settings_if_changed(
+    states: Sequence[BucketState], restored: VersionDescription
+) -> BucketState | None:
+    """Return a bucket's last settings if their rights or tenant differ from those in its `restored` settings.
+
+    `states` are the settings, oldest first, of all buckets that have had its name. Creation times tell those apart."""
+    own_states = [state for state in states if state.bucket_id == restored.state["created_us"]]
+    if not own_states:
+        return None
+    last = own_states[-1]
+    has_changed = any(last.description.state[name] != restored.state[name] for name in ("rights", "tenant"))
+    return last if has_changed else None
+
+
+def allows_more(state: Fields, than: Fields) -> bool:
+    """Return whether a bucket's `state` allows outsiders something that the state `than` does not."""
+    return bool(narrow_rights(than["rights"], state["rights"]) != state["rights"])
+
+
+def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:
+    """Return the bucket rights `now`, without anything that they allow outsiders beyond the rights `before`."""
+    rights = dict(now)
+    # If a Deny was lifted, even an unchanged Allow may allow more than before.
+    safe_statements = [] if _lifts_denials(before, now) else _statements(before)
+    statements = [rule for rule in _statements(now) if rule["Effect"] == "Deny" or rule in safe_statements]
+    if statements != _statements(now):
+        policy = json.loads(rights.pop("policy"))  # if no statement is left, there is no policy
+        if statements:
+            rights["policy"] = json.dumps(
+                policy | {"Statement": statements}, ensure_ascii=False, separators=(",", ":")
+            )
+    if now.get("acl", "private") not in ("private", before.get("acl")):
+        del rights["acl"]
+    blocks = now.get("block", "").split()
+    if lifted := [block for block in before.get("block", "").split() if block not in blocks]:
+        rights["block"] = " ".join(blocks + lifted)
+    if before.get("ownership") == "BucketOwnerEnforced":  # this setting disables ACLs
+        rights["ownership"] = before["ownership"]
+    return rights
+
+
+def _lifts_denials(before: dict[str, str], now: dict[str, str]) -> bool:
+    statements = _statements(now)
+    return any(rule["Effect"] == "Deny" and rule not in statements for rule in _statements(before))
+
+
+def _statements(rights: dict[str, str]) -> list[Fields]:
+    statements = json.loads(rights.get("policy", "{}")).get("Statement", [])
+    return statements if isinstance(statements, list) else [statements]
+
+
+def _row_name(row: Fields) -> str:
+    """Name a link by its path, an access key by the id that `atoll key revoke` accepts, and anything else by its name."""
+    if "bucket" in row:
+        return f"{_link_path(row)} (see `atoll share list`)"
+    if "number" not in row:
+        return str(row.get("name"))
+    # An access key's id is usually derived from its user and its number. If the key's creator chose the id, the field
+    # "number" holds a fixed prefix and then that id.
+    user, number = (bytes.fromhex(row[field]["$hex"]) for field in ("user", "number"))
+    _, is_given, given_id = number.partition(b"given\0")
+    id = (
+        given_id.decode(errors="replace")
+        if is_given
+        else base64.b32encode(user + number).decode().rstrip("=")
+    )
+    return f"{id} ({row['label']})" if row.get("label") else id
+
+
+def _link_path(link: Fields) -> str:
+    key = bytes.fromhex(link["key"]["$hex"])  # rows store bytes as {"$hex": ...}
+    return f"{link['bucket']}/{key.decode(errors='replace')}"
+
+
+def _access_fields(row: Fields) -> tuple[Fields, object, object]:
+    """Return the granting fields, plus the restricting ones, because going back in time can undo a restriction."""
+    return _granting_fields(row), row.get("factors"), (row.get("more") or {}).get("revoked")
+
+
+def _granting_fields(row: Fields) -> Fields:
+    fields = row | (row.get("more") or {})  # "more" holds the optional fields of a row
+    ignored = ("more", *_HARMLESS_FIELDS, *_RESTRICTING_FIELDS)
+    return {name: value for name, value in fields.items() if name not in ignored}

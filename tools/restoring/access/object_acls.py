@@ -1,0 +1,101 @@
+"""Finds the objects that a restore would make public again through their own ACLs.
+
+A file was public on Monday. On Tuesday, its owner made it private, or replaced it with a private file. A restore of Monday's
+state brings the public ACL back, so the user must be warned first.
+
+The backup has a **record**, a file of metadata, for each version of an object, and adds another when the ACL changes. A
+`History` lists the records of one key. The plan has a `Part` for each bucket, whose `scope` says where its files go.
+"""
+
+from __future__ import annotations
+
+from peer.backup.target.names import Record
+from peer.backup.target.records import VersionDescription
+from tools.restoring.formatting import key_label
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
+from tools.restoring.reading.history import History
+from tools.restoring.reading.key_versions import later_records
+from tools.restoring.sending.entries import MAX_BATCH_RECORDS, Version
+
+MAX_NAMED_FILES = 10
+MOST_OPEN_ACL = "public-read-write"
+
+
+class FirstNames:
+    """Keeps the first few distinct names that are added, for a message."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, None] = {}  # an ordered set
+        self.has_more = False
+
+    def add(self, name: str) -> None:
+        self.has_more |= len(self._names) == MAX_NAMED_FILES and name not in self._names
+        if not self.has_more:
+            self._names[name] = None
+
+    def __bool__(self) -> bool:
+        return bool(self._names)
+
+    def __str__(self) -> str:
+        return ", ".join(self._names) + (" and more" if self.has_more else "")
+
+
+class RevokedAcls:
+    """The plan calls `check_key` for each key that it includes. Afterwards, `all_names` gives the result."""
+
+    def __init__(self, plan: RestorePlan) -> None:
+        self._plan, self._names = plan, FirstNames()
+        self._pending: list[tuple[Record, Record]] = []
+        """Pairs (record to restore, later record) whose ACLs are still to be read. They are read in batches."""
+
+    def check_key(self, part: Part, history: History) -> None:
+        # `--undelete` restores each deleted file as it was when it last existed. All others are restored as of `--at`.
+        deletion = self._plan.undone_deletion(history, part)
+        restored_us = deletion.existed_us if deletion else self._plan.at_us
+        if restored_us is None:
+            return  # the newest state is restored, so the backup has no later record
+        gets_other_bucket = bool(part.scope.into)
+        gets_other_key = part.scope.new_name not in ("", part.scope.name)
+        if gets_other_bucket or gets_other_key:
+            return  # such an object is restored without its ACL
+        for pair in later_records(history, restored_us):
+            self._pending.append(pair)
+            if len(self._pending) == MAX_BATCH_RECORDS:
+                self._compare_pending()
+
+    def add_name(self, name: str) -> None:
+        """Add an object whose ACL the caller suspects of having been revoked, although the backup does not show it."""
+        self._names.add(name)
+
+    def all_names(self) -> FirstNames:
+        self._compare_pending()
+        return self._names
+
+    def _compare_pending(self) -> None:
+        pairs, self._pending = self._pending, []
+        if self._names.has_more:  # further names would not be shown
+            pairs = []
+        restored_acls = self._read_public_acls([restored for restored, _ in pairs])
+        # A later record needs to be read only if the restored one is public.
+        public = [(later, acl) for (_, later), acl in zip(pairs, restored_acls, strict=True) if acl]
+        later_acls = self._read_public_acls([later for later, _ in public])
+        for (later, restored_acl), later_acl in zip(public, later_acls, strict=True):
+            stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
+            if not stayed_as_open:
+                self._names.add(key_label(later.folder))  # the backup has a folder for each key
+
+    def _read_public_acls(self, records: list[Record]) -> list[str]:
+        return [_public_acl(description) for description in self._plan.source.read_records(records)]
+
+
+def version_is_public(version: Version) -> bool:
+    """Return whether the version's own ACL will let others read it, once it is restored."""
+    loses_acl = version.entry["elsewhere"]  # for example, because it gets another bucket or key
+    return bool(_public_acl(version.description)) and not loses_acl
+
+
+def _public_acl(description: object) -> str:
+    """Return the ACL from a record if it gives others access. Otherwise, or for an unreadable record, return ""."""
+    acl = description.state.get("acl", "") if isinstance(description, VersionDescription) else ""
+    return str(acl) if acl.startswith(("public-", "authenticated-")) else ""

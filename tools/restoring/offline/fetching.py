@@ -1,0 +1,185 @@
+"""`atoll backup get`: writes objects from a backup to a local disk or a stream. It needs no cluster.
+
+A `Record` names the backup's metadata file for one version, and reading that file gives a `VersionDescription`. The objects
+of a folder are fetched in parallel, and each is verified before it replaces a local file. Messages call the place where the
+backup is stored its "target".
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import BinaryIO
+
+from peer.backup.target.names import Record
+from peer.backup.target.records import VersionDescription
+from peer.base.filetimes import modified_ns
+from peer.client.content.files import write_all
+from peer.errors import Invalid, NotFound
+from tools.clikit.exits import PARTLY
+from tools.clikit.localtree import LocalTree, Unmappable, parts_of
+from tools.clikit.output import Records
+from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.progress import Item, Transfers
+from tools.restoring.formatting import key_label
+from tools.restoring.lagging_backup import missing_rename_notes
+from tools.restoring.offline.offline_command import JOBS, OfflineCommand
+from tools.restoring.parts import Scope, belongs_to, stored_size
+from tools.restoring.reading.history import History
+from tools.restoring.reading.source import Damaged
+
+NEEDS_KEY = (
+    "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
+)
+
+
+class GetCommand(OfflineCommand):
+    """Call `resolve`, and then `get_file` or `get_folder`, which return the exit code."""
+
+    _version: str | None = None
+
+    def resolve(self, bucket: str, name: str, version: str | None) -> Scope:
+        """Find out whether the name means a file or a folder, and print its size. Raise NotFound if it is neither."""
+        self._version = version
+        if version is not None:
+            return Scope(bucket, name, folder=False)
+        self.prepare((bucket, name), into=None)  # this looks the name up, and prints or raises
+        if not self._plan.parts:  # it found nothing, but did not raise, because files of the backup are lost
+            self._finish(is_damaged=True)  # prints which ones
+            raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
+        part = self._plan.parts[0]
+        if not isinstance(part.settings, VersionDescription):
+            error = part.settings
+            self._faults.append(f"{error}, so files of an earlier bucket of this name may be among these")
+        self._faults += missing_rename_notes(self._plan)
+        return part.scope
+
+    def get_file(self, scope: Scope, destination: Path | BinaryIO) -> int:
+        history = self._source.history_of(scope.bucket, scope.name)
+        record = (
+            history.copy_of(self._version)
+            if self._version is not None
+            else next(self._current_records([history]), None)
+        )
+        if record is None or record.is_marker or not (description := self._read_record(scope, record)):
+            raise NotFound(f"the backup has no such file; `atoll backup ls` lists the versions of {scope}")
+        with Transfers("fetched", counted=True) as progress:
+            progress.expect(1, description.size or 0)
+            if isinstance(destination, Path):
+                self._refuse_path_in_backup(destination)
+                with LocalTree(destination.parent, exact=False) as tree, Records(progress.write) as output:
+                    self._save(record, description, tree, [destination.name], progress)
+                    _report_written(output, scope.bucket, scope.name, destination)
+            else:
+                with progress.begin(scope.name, description.size) as item:
+                    self._copy_content(record, description, destination, item)
+                    destination.flush()
+        progress.summary(
+            more=f" to the local file {destination.absolute()}" if isinstance(destination, Path) else ""
+        )
+        return self._finish()
+
+    def get_folder(self, scope: Scope, root: Path) -> int:
+        self._refuse_path_in_backup(root)
+        amount, is_damaged = self._plan.parts[0].amount, False
+        with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
+            tree.make()
+            progress.expect(amount.objects, amount.current_size)
+            tally = Tally(JOBS, progress.say)
+            records = self._current_records(self._plan.histories(scope))
+            outcomes = run_parallel(
+                records,
+                lambda record: self._fetch(record, scope, root, tree, progress),
+                workers=JOBS,
+                stop=self._source.stop,
+            )
+            with closing(outcomes), Records(progress.write) as output:
+                for outcome in outcomes:
+                    record = outcome.job
+                    if key := outcome.result:
+                        _report_written(output, scope.bucket, key, root / key.removeprefix(scope.name))
+                    else:
+                        progress.expect(-1, -stored_size(record))  # take it out of the totals
+                    is_damaged |= isinstance(outcome.error, Damaged)
+                    name = key_label(record.folder)  # BUCKET/KEY, from the path of the record
+                    if not tally.count(f"{name}: not written", outcome.error):
+                        break
+        progress.summary(tally.failed, f" to the local folder {root.absolute()}")
+        if tally.gave_up:
+            return tally.exit_code()
+        code = self._finish(is_damaged=is_damaged)
+        return PARTLY if tally.failed else code
+
+    def _fetch(self, record: Record, scope: Scope, root: Path, tree: LocalTree, progress: Transfers) -> str:
+        """Write one object of a folder and return its key, or "" if there is nothing to write."""
+        if (description := self._read_record(scope, record)) is None:
+            return ""
+        key = description.key.decode()
+        # S3 tools mark a folder with an empty object. The mark of the requested folder itself is `root`.
+        if key == scope.name and not description.size:
+            return ""
+        is_folder = not description.size and key.endswith("/")
+        relative = key.removeprefix(scope.name)
+        parts = parts_of(relative.removesuffix("/") if is_folder else relative)
+        self._refuse_path_in_backup(root.joinpath(*parts))
+        if is_folder:
+            tree.make_folder(parts)
+            progress.end(None, worked=True)
+        else:
+            self._save(record, description, tree, parts, progress)
+        # `expect` adds to the totals, which so far counted this file with its size in the backup.
+        progress.expect(0, (description.size or 0) - stored_size(record))
+        return key
+
+    def _current_records(self, histories: Iterable[History]) -> Iterator[Record]:
+        for history in histories:
+            self._check_unrecorded(history)
+            if current := history.current(self._plan.at_us):
+                yield current
+
+    def _read_record(self, scope: Scope, record: Record) -> VersionDescription | None:
+        """Return None if the key turns out to be outside the scope, or to belong to an earlier bucket of the same name."""
+        description = self._source.read_record(record)
+        if not description.key.startswith(scope.name.encode()):
+            return None
+        if self._version is None and not belongs_to(description, self._plan.parts[0].settings):
+            return None
+        if description.state.get("envelope"):  # only objects under SSE-C have one
+            raise Invalid(NEEDS_KEY)
+        return description
+
+    def _refuse_path_in_backup(self, path: Path) -> None:
+        folder = self._source.address.folder
+        if folder and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
+            raise Unmappable(f"{path} lies in the backup itself; write to another folder")
+
+    def _save(
+        self,
+        record: Record,
+        description: VersionDescription,
+        tree: LocalTree,
+        parts: list[str],
+        progress: Transfers,
+    ) -> None:
+        temporary = tree.create(parts)
+        try:
+            with progress.begin(description.key.decode(), description.size) as item:
+                self._copy_content(record, description, temporary.file, item)
+                stored_s = description.state.get("modified_us", record.time_us) // 10**6
+                temporary.commit(modified_ns(description.state.get("metadata", {}), stored_s * 10**9))
+        finally:
+            temporary.discard()
+
+    def _copy_content(
+        self, record: Record, description: VersionDescription, file: BinaryIO, item: Item
+    ) -> None:
+        with closing(self._source.content(record, description)) as blocks:
+            for block in blocks:
+                write_all(file, memoryview(block))
+                item.moved(len(block))
+
+
+def _report_written(output: Records, bucket: str, key: str, path: Path) -> None:
+    output.add({"bucket": bucket, "key": key, "path": str(path.absolute())}, str(path))

@@ -1,0 +1,12 @@
+"""Reads the target of a backup. Start at `source`.
+
+source            blocking, read-only access to the target
+history           the files of one key, in bounded memory
+key_versions      the versions that a key had at a time
+recovering        the versions that a full restore recovers, because their deletion may be half of a rename
+deletions         when a key was deleted, and which object it had before
+gaps              the period in which a key or bucket did not exist, and the error that says so
+settings_history  when the buckets of one name existed
+bucket_states     all settings that a bucket has had, and those that `--undelete` uses
+lost_files        finds the files that the target has lost
+"""

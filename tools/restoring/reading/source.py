@@ -1,0 +1,355 @@
+"""Gives blocking code read-only access to a backup at its target, the folder or S3 bucket where it is stored.
+
+The code that reads targets is asynchronous. `Source` runs it on an event loop in a background thread, and turns its errors
+into those that determine the CLI's exit codes.
+
+A target has an **area** (a top-level directory) for each bucket, one for the accounts, and one for the buckets' settings.
+Each key has a folder there, with a **record** (the metadata) and a content file for each version. The target also holds
+**marks**, small files about the backup itself. Among them are the **claims** that it is complete up to a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import threading
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TypeVar
+
+from peer.backup.target import marks, records
+from peer.backup.target.ciphers import PLAIN, Cipher
+from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.interruptions import Interruption, interruption_at
+from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
+from peer.backup.target.listings import Lister
+from peer.backup.target.names import Record, folder_of, is_area
+from peer.backup.target.opening import open_to_read
+from peer.backup.target.records import VersionDescription
+from peer.backup.target.snapshots import read_serial
+from peer.backup.target.store import Address, Credentials, Store, TargetError
+from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
+from tools.restoring.caveats import Caveat
+from tools.restoring.reading.history import History
+
+T = TypeVar("T")
+MAX_PARALLEL_RECORDS = 16
+DAY_US = 86_400_000_000
+MAX_CLOCK_SKEW_US = 300_000_000
+"""A date counts as in the future only if it is more than this ahead of this machine's clock."""
+FOLDERS_PER_PAGE, FILES_PER_PAGE = 100, 1000
+TARGET_AT_ADVICE = (
+    "the store keeps versions of its files, so give --target-at with a time before they were deleted"
+    " or changed"
+)
+_ERROR_BY_CAUSE: dict[str, type[AtollError]] = {
+    **dict.fromkeys(("keys", "forbidden"), Denied),
+    **dict.fromkeys(("no-bucket", "missing"), NotFound),
+    **dict.fromkeys(("unreachable", "unavailable", "slow", "throttled"), Unavailable),
+}
+
+
+class Damaged(Corrupt):
+    """A file of the backup is lost or corrupt. Trying again does not help."""
+
+    code = "BackupDamaged"
+
+
+class Source:
+    """One backup, which several threads may read at once.
+
+    Call `open` before reading records or contents, and `close` at the end."""
+
+    def __init__(
+        self, address: Address, credentials: Credentials | None, target_at_us: int | None = None
+    ) -> None:
+        """With `target_at_us` (--target-at), a versioned S3 bucket is read as it was at that time."""
+        self.address, self.target_at_us = address, target_at_us
+        self._credentials = credentials
+        self._store = open_to_read(address, credentials, target_at_us)
+        self._lister = Lister(self._store, spool_folder())
+        self._cipher = PLAIN
+        self.caveats: Sequence[Caveat] = ()
+        """Warnings from choosing this backup among several. The code that chose it sets them."""
+        self.stopped = threading.Event()
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, name="target", daemon=True)
+        self._thread.start()
+
+    def open(self, identities: Cipher | None) -> marks.Marks:
+        """Read the backup's marks. Raise if there is no backup, or if `identities` cannot decrypt it.
+
+        `identities` is a cipher with the private keys that the user gave as --identity."""
+        with self._advising_on_damage():
+            backup = self._wait(marks.Marks.find(self._store))
+        if backup is None and self._has_versions():
+            if self.target_at_us is None:
+                reason = f"was deleted; {TARGET_AT_ADVICE}"
+            else:
+                reason = "was not there at that time; give a later --target-at, or one before it was deleted"
+            raise NotFound(f"the backup at {self.address} {reason}", code="NoBackupThere")
+        if backup is None:
+            subfolders = [name for name in self.subfolders("") if not name.startswith(".")][:5]
+            raise NotFound(
+                f"there is no backup at {self.address}: it lacks {marks.MARKER}"
+                + (f", and has {', '.join(subfolders)}" if subfolders else "")
+                + "; give the address that `atoll backup add` got"
+                + (", and see that the disk is mounted" if self.address.folder else ""),
+                code="NoBackupThere",
+            )
+        if backup.marker.fingerprint != PLAIN.fingerprint:
+            if identities is None:
+                raise Invalid(
+                    "the backup is encrypted; give the file with its private key as --identity FILE"
+                )
+            if backup.marker.fingerprint not in identities.openable_keys:
+                raise Denied(
+                    "the backup is encrypted to another key than the one of --identity; give the private key whose "
+                    "public key was --encrypt-to"
+                )
+            self._cipher = identities
+        elif identities is not None:
+            # Anyone who can write to the target could have replaced the encrypted backup with an unencrypted one.
+            raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
+        return backup
+
+    def read(self, reader: Callable[[Store], Awaitable[T]]) -> T:
+        return self._wait(reader(self._store))
+
+    def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
+        """Return the times of the first and the last claim, or None if the backup was never complete.
+
+        The result's `selected` is the last claim up to `at_us` (None: of all). If all are later, it is the first."""
+        with self._advising_on_damage():
+            return self._wait(marks.read_claims(self._store, at_us))
+
+    def latest_claim(self) -> tuple[marks.BackupClaim | None, int]:
+        """Return the claim to rely on, even if a wrong clock has dated some claims in the future.
+
+        The second result is for a warning. If the most recently written claim is in the future, it is its date; else 0."""
+        if (claims := self.claims(None)) is None:
+            return None, 0
+        future_begins_us = time.time_ns() // 1000 + MAX_CLOCK_SKEW_US
+        written_last_us = self._date_of_claim_written_last(claims.last_us, future_begins_us)
+        future_us = written_last_us if written_last_us > future_begins_us else 0
+        trusted_until_us = min(written_last_us, future_begins_us)
+        if claims.last_us > trusted_until_us:
+            claims = self.claims(trusted_until_us)
+        if claims is None or claims.selected.time_us > trusted_until_us:
+            return None, future_us
+        return claims.selected, future_us
+
+    def _date_of_claim_written_last(self, highest_date_us: int, future_begins_us: int) -> int:
+        """Usually the claim with the highest date was written last, but a clock that was ahead may have dated it.
+
+        For each claim, the cluster also writes a **serial**: a mark with a rising number and the claim's date. The date in
+        the last serial is used instead if the highest date is implausible: in the future, or over a day later."""
+        _name, serial_us = self.read(read_serial)  # the last serial
+        if serial_us and highest_date_us > min(future_begins_us, serial_us + DAY_US):
+            return serial_us
+        return highest_date_us
+
+    def cover(self) -> marks.Cover:
+        """Return the last time of which the backup is a consistent snapshot, and up to when its deletions can be trusted.
+
+        A later deletion may be half of a rename whose new name is not copied yet."""
+        return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
+
+    def interruption_at(self, at_us: int) -> Interruption | None:
+        """Return the period around `at_us` in which the backup was interrupted or behind, if there is one."""
+        return self._wait(interruption_at(self._store, at_us))
+
+    def damage_advice(self) -> str:
+        """Suggest --target-at against lost or changed files. Return "" if the target keeps no earlier versions."""
+        if not self._has_versions():
+            return ""
+        return (
+            TARGET_AT_ADVICE
+            if self.target_at_us is None
+            else "if the damage was done by then, give an earlier --target-at"
+        )
+
+    def _has_versions(self) -> bool:
+        with suppress(AtollError):  # a folder has no versions, and the credentials may not allow listing them
+            any_time_us = 0  # a store can list versions only if it is opened with a --target-at
+            versioned = open_to_read(self.address, self._credentials, any_time_us)
+            try:
+                return self._wait(versioned.has_versions(marks.MARKER))
+            finally:
+                self._wait(versioned.close())
+        return False
+
+    @contextmanager
+    def _advising_on_damage(self) -> Iterator[None]:
+        try:
+            yield
+        except AtollError as error:
+            cause = error.__cause__
+            if (
+                isinstance(cause, TargetError)
+                and cause.cause == "damaged"
+                and (advice := self.damage_advice())
+            ):
+                raise AtollError(f"{error}; {advice}", code=error.code, status=error.status) from cause
+            raise
+
+    def pruned_us(self) -> int:
+        """Read the time before which old states may have been pruned. It can advance while a command runs."""
+        return self._wait(marks.read_pruned_us(self._store))
+
+    def salt(self, backup: marks.Marks) -> bytes:
+        """Return the salt for the hashes in the backup's file names, or nothing if the target has lost it."""
+        return self._wait(backup.read_salt(self._store, self._cipher)) or b""
+
+    def areas(self) -> list[str]:
+        return [name.removesuffix("/") for name in self.subfolders("")]
+
+    def buckets(self) -> list[str]:
+        """Return the buckets that have files in the backup."""
+        return [name for name in self.areas() if is_area(name) and not name.startswith(".")]
+
+    def subfolders(self, prefix: str) -> list[str]:
+        return self._wait(self._store.folders(prefix))
+
+    def folder(self, name: str) -> Folder:
+        """List a key's folder into memory. This is for accounts and bucket settings, which are stored like keys."""
+        return self._wait(read_folder(self._store, name))
+
+    def folders(self, prefix: str) -> Iterator[Folder]:
+        for page in self._iterate(
+            _pages(folders_in(self._store, prefix), lambda folder: len(folder.entries))
+        ):
+            yield from page
+
+    def history(self, name: str) -> History:
+        """List a key's folder in bounded memory, as an object can have very many versions."""
+        return History(self._wait(self._lister.read(name)), self._iterate)
+
+    def history_of(self, area: str, key: str) -> History:
+        return self.history(folder_of(area, key.encode()))
+
+    def histories(self, prefix: str) -> Iterator[History]:
+        listings = self._lister.listings_in(self._store.list(prefix))
+        for page in self._iterate(_pages(listings, lambda listing: listing.files)):
+            yield from (History(listing, self._iterate) for listing in page)
+
+    def check_inventory(
+        self, prefixes: Sequence[str]
+    ) -> tuple[InventoryCheck, Iterator[ListedFolder | Loss]]:
+        """Start comparing the target with its inventory, the list of files that it should have. Iterating runs the check."""
+        self._wait((check := InventoryCheck(self._store, prefixes, lister=self._lister)).open())
+        pages = _pages(
+            check.run(), lambda result: len(result.folder.entries) if isinstance(result, ListedFolder) else 1
+        )
+        return check, (result for page in self._iterate(pages) for result in page)
+
+    def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
+        """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
+        semaphore = asyncio.Semaphore(MAX_PARALLEL_RECORDS)
+
+        async def read_one(record: Record) -> VersionDescription | AtollError:
+            try:
+                async with semaphore:
+                    return await records.read_record(self._store, self._cipher, record)
+            except TargetError as error:
+                return _file_error(error)
+
+        async def read_all() -> list[VersionDescription | AtollError]:
+            return await asyncio.gather(*map(read_one, wanted))
+
+        return self._wait(read_all())
+
+    def read_record(self, record: Record) -> VersionDescription:
+        (result,) = self.read_records([record])
+        if not isinstance(result, VersionDescription):
+            raise result
+        return result
+
+    def content(self, record: Record, description: VersionDescription) -> Generator[bytes, None, None]:
+        """Yield the decrypted bytes of a version. If they are corrupt, this raises before the last block."""
+        try:
+            yield from self._iterate(records.read_content(self._store, self._cipher, record, description))
+        except AtollError as error:
+            if isinstance(error.__cause__, TargetError):
+                raise _file_error(error.__cause__) from None
+            raise
+
+    def stop(self) -> None:
+        """Make all calls raise Unavailable, including those that are in progress."""
+        self.stopped.set()
+        # The nested generators of an unfinished listing are closed all at once, which asyncio would log with tracebacks.
+        self._loop.set_exception_handler(lambda loop, context: None)
+        asyncio.run_coroutine_threadsafe(_cancel_other_tasks(), self._loop).result()
+
+    def close(self) -> None:
+        self.stop()
+        for cleanup in (self._loop.shutdown_asyncgens(), self._store.close()):
+            asyncio.run_coroutine_threadsafe(cleanup, self._loop).result()
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+    def _iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
+        try:
+            while (item := self._wait(anext(items, None))) is not None:
+                yield item
+        finally:
+            # After an interruption the generator is still running and cannot be closed here. `close` ends it.
+            with suppress(AtollError, RuntimeError):
+                self._wait(records.close_stream(items))
+
+    def _wait(self, awaitable: Awaitable[T]) -> T:
+        async def run() -> T:
+            return await awaitable
+
+        try:
+            if self.stopped.is_set():
+                getattr(awaitable, "close", lambda: None)()  # avoids the warning "never awaited"
+                raise CancelledError
+            return asyncio.run_coroutine_threadsafe(run(), self._loop).result()
+        except CancelledError:
+            raise Unavailable("interrupted") from None
+        except TargetError as error:
+            raise _cli_error(error) from error
+
+
+def spool_folder() -> Path | None:
+    """Return where listings that are too long for memory can be stored."""
+    try:
+        return Path(tempfile.gettempdir())
+    except FileNotFoundError:  # as in a read-only container
+        return None
+
+
+async def _pages(folders: AsyncIterator[T], count_files: Callable[[T], int]) -> AsyncIterator[list[T]]:
+    """Batch the folders, because each item that leaves the event loop costs two thread switches."""
+    page, files = [], 0
+    async for folder in folders:
+        page.append(folder)
+        files += count_files(folder)
+        if len(page) == FOLDERS_PER_PAGE or files >= FILES_PER_PAGE:
+            yield page
+            page, files = [], 0
+    yield page
+
+
+async def _cancel_other_tasks() -> None:
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    await asyncio.gather(*others, return_exceptions=True)
+
+
+def _cli_error(error: TargetError) -> AtollError:
+    """Convert to the error class that gives the right exit code.
+
+    The error keeps its own HTTP status. With the usual status of `Denied`, the CLI would advise the user to check the
+    cluster's access key, although it was the target that refused."""
+    return _ERROR_BY_CAUSE.get(error.cause, AtollError)(str(error), code=error.code, status=error.status)
+
+
+def _file_error(error: TargetError) -> AtollError:
+    return Damaged(str(error)) if error.cause in ("missing", "damaged") else _cli_error(error)

@@ -1,0 +1,187 @@
+"""Restores the objects of a bucket: finds out which versions the cluster lacks, uploads those, and counts the results.
+
+Versions are first sent in batches, with only their metadata (their `entry`). That is enough for a delete marker, an empty
+object, or a version whose bytes the cluster has. A `dry` request changes nothing. The cluster answers each entry with an
+`EntryResult`, whose `outcome` is one of:
+
+    "restored"   it has just been written
+    "there"      the cluster had it already
+    "missing"    it has yet to be written; if the request was not dry, it must be uploaded with its content
+    "left"       it is rejected, and `why` gives the reason
+
+A "missing" answer also says what writing the version would do. With `replaces`, it would overwrite or hide the key's present
+object, or that object's tags or ACL. With `is_older` as well, the backup's version is older than that object.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from itertools import groupby
+
+from peer.client.methods.restoring import EntryResult
+from peer.errors import AtollError, Conflict
+from tools.clikit.parallel import run_parallel
+from tools.clikit.progress import Transfers
+from tools.restoring.parts import stored_size
+from tools.restoring.plan import RestorePlan
+from tools.restoring.sending.entries import Version, content_of, old_version_suffix
+from tools.restoring.sending.report import MAX_DISTINCT_TEXTS, MAX_NAMED, RestoreReport
+from tools.restoring.sending.step_client import DESTINATION_CHANGED, StepClient
+
+# In three cases, the restore itself decides to keep the cluster's object. It then acts as if it got one of these answers.
+#
+# The cluster's own backup is "held" (paused), so the backup has no copy of the newer object. Replacing it would lose it.
+NEWER_WHILE_HELD = EntryResult(
+    "left",
+    "the object here is newer, and stays while the backup is held; use --into for the backup's, or --at to replace it",
+)
+# The restore of the entire backup is being repeated, and somebody has stored the object since the earlier run.
+WRITTEN_SINCE_EARLIER_RUN = EntryResult(
+    "left", "it was written here since, and stays; to replace it, restore it by its name"
+)
+# The preview found nothing to replace, so the user was not asked. Then somebody stored the object.
+WRITTEN_DURING_RUN = EntryResult(
+    "left", "it was written here during the restore, and stays; run this again to replace it"
+)
+
+
+def send_metadata(
+    plan: RestorePlan, steps: StepClient, versions: Sequence[Version], *, dry: bool
+) -> list[tuple[Version, EntryResult]]:
+    """Send a batch without contents, and return each version with its answer."""
+    answers = steps.send_batch("version", [version.entry for version in versions], dry=dry)
+    if plan.keeps_newer_objects:  # this is set in the first two of the cases above
+        keep = WRITTEN_SINCE_EARLIER_RUN if plan.is_full_restore else NEWER_WHILE_HELD
+        answers = [keep if answer.is_older else answer for answer in answers]
+    return list(zip(versions, answers, strict=True))
+
+
+@dataclass
+class Uploader:
+    """Serves all buckets of one run."""
+
+    plan: RestorePlan
+    steps: StepClient
+    report: RestoreReport
+    progress: Transfers
+    may_replace: bool
+    """Whether the user has agreed that objects are replaced, by answering the question after the preview or with --yes."""
+    has_warned_unversioned: bool
+    """Whether the user already knows that the bucket accepts neither old versions nor delete markers."""
+    on_counted: Callable[[Version], None]
+    """Called once for each version, whatever its result."""
+    on_restored: Callable[[Version], None]
+    _unrestored_by_reason: Counter[str] = field(default_factory=Counter)
+
+    def restore(self, batches: Iterable[list[Version]], jobs: int, stop: Callable[[], None]) -> None:
+        """Upload `jobs` keys in parallel, but the versions of one key in their order. `stop` aborts running uploads."""
+
+        def upload_key(versions: list[Version]) -> list[EntryResult | AtollError]:
+            return [self._upload(version) for version in versions]
+
+        keys = self._keys_to_upload(batches)
+        with closing(run_parallel(keys, upload_key, workers=jobs, stop=stop)) as uploads:
+            for upload in uploads:
+                if upload.error is not None:
+                    raise upload.error
+                versions, answers = upload.job, upload.result or ()
+                for version, answer in zip(versions, answers, strict=True):
+                    self._count(version, answer, was_uploaded=True)
+
+    def _keys_to_upload(self, batches: Iterable[list[Version]]) -> Iterator[list[Version]]:
+        """Restore the versions that need no content, and yield for each key those whose content must be uploaded."""
+        for batch in batches:
+            to_send, to_upload = batch, list[Version]()
+            must_protect_objects = not self.may_replace or self.plan.keeps_newer_objects
+            if must_protect_objects:
+                to_send, to_upload = self._select_by_dry_run(batch)
+            for version, answer in send_metadata(self.plan, self.steps, to_send, dry=False):
+                if answer.outcome == "missing":
+                    to_upload.append(version)
+                else:
+                    self._count(version, answer, was_uploaded=False)
+            for _, versions in groupby(to_upload, lambda version: version.description.key):
+                yield list(versions)
+
+    def _select_by_dry_run(self, batch: list[Version]) -> tuple[list[Version], list[Version]]:
+        """Return the missing versions that may be written: those that need only their metadata, and those to upload.
+
+        The request must be dry, because even metadata alone can replace an object."""
+        to_send, to_upload = list[Version](), list[Version]()
+        for version, answer in send_metadata(self.plan, self.steps, batch, dry=True):
+            if answer.outcome != "missing":
+                self._count(version, answer, was_uploaded=False)
+            elif answer.replaces and not self.may_replace:
+                self._count(version, WRITTEN_DURING_RUN, was_uploaded=False)
+            elif answer.wants_content:
+                to_upload.append(version)
+            else:
+                to_send.append(version)
+        return to_send, to_upload
+
+    def _upload(self, version: Version) -> EntryResult | AtollError:
+        try:
+            with (
+                self.progress.begin(version.name, version.size) as item,
+                content_of(self.plan.source, version.listed.record, version.description, item) as content,
+            ):
+                answer = self.steps.send("version", [version.entry], content=content)[0]
+                item.worked = answer.outcome == "restored"
+                return answer
+        except AtollError as error:
+            if error.code == DESTINATION_CHANGED:
+                # The bucket was recreated or has another owner, so all must stop.
+                raise
+            return error
+
+    def _count(self, version: Version, answer: EntryResult | AtollError, *, was_uploaded: bool) -> None:
+        """Add the final result of a version to the report and the progress bar."""
+        is_restored = isinstance(answer, EntryResult) and answer.outcome == "restored"
+        self.on_counted(version)
+        # The bar's totals assumed that every version is uploaded, with its size in the backup. Correct them.
+        uploaded_bytes = version.size if is_restored and was_uploaded else 0
+        change_of_count = 0 if is_restored else -1
+        self.progress.expect(change_of_count, uploaded_bytes - stored_size(version.listed.record))
+        if isinstance(answer, AtollError):
+            self.report.fail(version.name + old_version_suffix(version.listed), answer)
+        elif answer is WRITTEN_SINCE_EARLIER_RUN:  # this is no failure, so the restore can still be finished
+            if self._count_reason(answer.why) <= MAX_NAMED:
+                self.report.warn(f"{version.name}: {answer.why}")
+        elif answer.outcome not in ("restored", "there"):
+            self._count_failure(version, answer)
+        else:
+            self.report.tally.count(version.name, error=None)
+            self.report.remark(answer.why)
+            if is_restored:
+                self.on_restored(version)
+                if not was_uploaded:  # an upload advances the bar itself
+                    self.progress.end(None, worked=True)
+            else:
+                self.progress.unchanged()
+
+    def _count_failure(self, version: Version, answer: EntryResult) -> None:
+        # A rejection would recur in another run. WRITTEN_DURING_RUN would not, as the next preview shows that object.
+        is_rejected = answer.outcome == "left" and answer is not WRITTEN_DURING_RUN
+        if is_rejected:
+            self.report.rejected += 1
+        needs_versioning = not version.listed.current or version.listed.record.is_marker
+        was_announced = is_rejected and needs_versioning and self.has_warned_unversioned
+        if was_announced or self._count_reason(answer.why) > MAX_NAMED:
+            self.report.tally.failed += 1  # without a message
+        else:
+            error = Conflict(answer.why or "it is still missing")
+            self.report.fail(version.name + old_version_suffix(version.listed), error)
+
+    def _count_reason(self, reason: str) -> int:
+        """Count one more version that is not restored for this reason, and return how many there are.
+
+        Only the first MAX_NAMED get a message of their own. For the next, this prints a line that stands for the rest."""
+        counts = self._unrestored_by_reason
+        if reason in counts or len(counts) < MAX_DISTINCT_TEXTS:
+            counts[reason] += 1
+        if counts[reason] == MAX_NAMED + 1:
+            self.report.print_line(f"atoll: more versions, which --dry-run lists: {reason}")
+        return counts[reason]
