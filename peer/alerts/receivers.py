@@ -44,9 +44,8 @@ def addresses_in(option: str, *, mails: bool) -> list[str]:
         raise StartupError(f"--alert: its file cannot be read: {error.strerror}") from None
     except Invalid as error:
         raise StartupError(f"--alert: {error}") from None
-    text = re.sub(
-        r"(?<![^\s,])#.*", "", text
-    )  # strips comments; within a word, # may be part of a mail address
+    # Strip comments. Within a word, # may be part of a mail address.
+    text = re.sub(r"(?<![^\s,])#.*", "", text)
     text = _QUOTED.sub(r"\2", text)
     addresses = [] if option in ("", "off") else list(dict.fromkeys(text.replace(",", " ").split()))
     if option not in ("", "off") and not 1 <= len(addresses) <= MAX_RECEIVERS:
@@ -103,9 +102,8 @@ class Receiver:
             return str(error)
 
 
-def body_of(
-    url: str, title: str, text: str, message: Message
-) -> bytes:  # kept because earlier releases had this name
+def body_of(url: str, title: str, text: str, message: Message) -> bytes:
+    """Kept for programs that import it."""
     return json.dumps(request_for(url, title, text, message)[1]).encode()
 
 

@@ -134,9 +134,8 @@ def make_plan(
     triage.decide(failed)
     options = PeerOptions(machine, identity, check, triage.served, triage.replaces)
     peers = {path: options.for_peer(path) for path in triage.served}
-    for path in (
-        peers.keys() & check.present.keys()
-    ):  # the new roster must have the ports that were just chosen
+    # The new roster must have the ports that were just chosen.
+    for path in peers.keys() & check.present.keys():
         check.present[path] = msgspec.structs.replace(check.present[path], peer_port=peers[path].peer_port)
     new_roster = check.updated_roster(options.zone, options.ports, machine.rows)
     disks = tuple(

@@ -84,6 +84,7 @@ class Location(NamedTuple):
 
 
 def location_of(path: Path) -> Location:
+    """Raises OSError, for example on a failed disk."""
     real = Path(os.path.realpath(path))
     nearest_existing = next(folder for folder in (real, *real.parents) if exists(folder))
     space = os.statvfs(nearest_existing)  # before mountinfo is read, because it triggers an automount

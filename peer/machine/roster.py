@@ -80,7 +80,7 @@ def merge(copies: Iterable[Roster]) -> Roster:
 
 
 def read_record(file: Path) -> DiskRecord | None:
-    """Return None if the file is missing or damaged. The next start rewrites it."""
+    """Return None if the file is missing or damaged. The next start rewrites it. Other faults raise OSError."""
     try:
         return msgspec.json.decode(file.read_bytes(), type=DiskRecord)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):

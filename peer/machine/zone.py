@@ -26,9 +26,8 @@ def default_machine_name(machine: MachineConfig, identity: NetworkIdentity) -> s
 def choose_zone(machine: MachineConfig, identity: NetworkIdentity, check: RosterCheck) -> str:
     """`check` compares the disks that are here now (`present`) with the stored roster (`previous`)."""
     default = default_machine_name(machine, identity)
-    if (
-        machine.forces_zone
-    ):  # `atoll setup` has chosen the zone, and has checked that no backup stops because of it
+    # `atoll setup` has chosen the zone, and has checked that no backup stops because of it.
+    if machine.forces_zone:
         return default
     # A retired disk was replaced or removed, so its zone does not matter.
     members = [check.scans[path] for path, entry in check.present.items() if not entry.retired]
@@ -39,7 +38,7 @@ def choose_zone(machine: MachineConfig, identity: NetworkIdentity, check: Roster
         return default
     if len(member_zones) == 1 and _is_zone_of_this_machine(members, check):
         return member_zones[0]
-    # The members disagree or may be foreign, or there are none.
+    # The members disagree or may be foreign, or there are none. Their zone counts only if the roster has none.
     return check.previous.zone or next(iter(member_zones), default)
 
 
@@ -48,9 +47,8 @@ def _is_zone_of_this_machine(members: Sequence[DiskScan], check: RosterCheck) ->
 
     It should if only its host name has changed. But suppose that machine A's own disks are unplugged, and a disk from
     machine B is plugged in. Then all members are in zone B, and yet the machine must stay A."""
-    has_all_its_disks = not check.absent and len(members) == len(
-        check.present
-    )  # none is away, and none is retired
+    none_is_retired = len(members) == len(check.present)
+    has_all_its_disks = not check.absent and none_is_retired
     return has_all_its_disks or any(_was_given_another_zone(scan, check) for scan in members)
 
 

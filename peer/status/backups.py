@@ -30,13 +30,14 @@ from peer.status.health_texts import remedy as standard_remedy
 from peer.status.node_status import CAUTION, FINE, URGENT
 
 FAILURE_GRACE_S: Final = 60
-"""A failing backup causes a warning only after this long, because its target may just be restarting."""
+"""A failing backup causes a warning only after this long, as its target may just be restarting; at once if it is late, too,
+or its machine has left the cluster."""
 LATE_S: Final = 15 * 60
 """A backup is late if its claim is older than this."""
 FIRST_LATE_S: Final = 86_400
 """Likewise while it has no claim, as during the first copy."""
 AWAY_DAYS: Final = 14
-"""How long a backup disk may be unplugged without a warning, while another one takes its place."""
+"""For how long after its last claim a backup's disk may be unplugged without a warning, while another takes its place."""
 
 # In these texts, {name} is filled in later with the backup's name, and {machine} with the machine that has its folder.
 _ADD_COMMAND: Final = "atoll backup add {name}"

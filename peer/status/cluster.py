@@ -147,7 +147,7 @@ class ClusterView:
         return all_answer(self.snapshot())
 
     def used_bytes(self, member: str) -> int | None:
-        """The bytes that a member stores; None unless it has just reported them, because an old figure may be far off."""
+        """The bytes that a member last reported; None if it is dead or silent, because an old figure may be far off."""
         if not self.is_living(member) or member in self.polls.silent:
             return None
         return self.polls.last_report(member).get("used_bytes")

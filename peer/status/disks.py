@@ -66,17 +66,18 @@ class Disks:
         steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
         # A member that answers although this path is not in use must be running from another path.
         runs_elsewhere = member_id in self._answering and disk["state"] != "member"
-        # If a member reports its machine, status has corrected its zone. Otherwise the zone may be out of date.
-        names_its_machine = "machine" in own_report
-        if member and member.zone != machine and (runs_elsewhere or names_its_machine):
+        # The zones given to this class are corrected from the members' reports. Older peers do not report their machine, so
+        # their zone may be out of date, and a different zone alone does not prove that their disk has moved.
+        zone_is_reliable = "machine" in own_report
+        if member and member.zone != machine and (runs_elsewhere or zone_is_reliable):
             # The disk was moved to another machine, and this supervisor still lists its old path.
             if disk["state"] in DISK_CODES:
                 disk = disk | {"problem": f"its disk is now in {member.zone}"}
                 steps = [step("drop", machine=machine, path=disk["path"])]
-        elif member and not runs_elsewhere:
+        elif member and not runs_elsewhere:  # the usual case
             self._add_member(disk, steps, is_current)
             return
-        # No member of the ring is at this path: it has none, or its member is now somewhere else.
+        # No member of the ring is at this path: it has none, or its member is now on another machine or path.
         if is_current:
             if steps:
                 disk = disk | {"remedy": advice(*steps)["remedy"]}
@@ -145,7 +146,7 @@ def problem_text(disk: Disk | DiskReport) -> str:
 
 
 def _fault_of(disk: DiskReport) -> DiskFault:
-    """The details of a disk's problem. Supervisors up to 0.28.0 send only texts, which the `uncoded` patterns parse."""
+    """The details of a disk's problem. Supervisors up to 0.28.0 send only texts, in which patterns find them."""
     if "fault" in disk:
         return disk["fault"]
     unmounted, approval = (
@@ -167,8 +168,8 @@ def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -
     A disk that is fine gets no steps. Nor does one with a rare problem, so that the supervisor's own remedy is shown.
     """
     fault, state = _fault_of(disk), disk["state"]
-    empty_mount_point = fault.get("mount_point")
-    path = empty_mount_point or disk["path"]
+    bare_mount_point = fault.get("mount_point")  # set only if no disk is mounted there
+    path = bare_mount_point or disk["path"]
     approve_command = fault.get("approval")  # with it, the operator lets Atoll use the directory as it is
 
     bring_back = step("remount" if state == "failed" else "mount", machine=machine, path=path)
@@ -180,14 +181,15 @@ def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -
             f"if `dmesg` shows that the disk was not at fault, `{approve_command}` is enough"
         )
 
-    # The member's disk is gone, and the operator may approve whatever directory is now at its path as the replacement.
+    # The operator can approve what is at a member's path now as its replacement. A "waiting" path has such a directory.
+    # If only a mount is missing, the data may still exist, so this is offered only after the disk was declared lost.
     has_substitute = disk["member"] and (state == "waiting" or (is_lost and state == "not_mounted"))
-    is_given_up = is_lost and state in ("failed", "not_mounted")
+    is_lost_and_unusable = is_lost and state in ("failed", "not_mounted")
     if approve_command and has_substitute:
         bring_back["purpose"] = FORMER_DISK_REMARK
         purpose = f"run this on {machine} to use what is at {path} now"
         replace = step("run", machine=machine, purpose=purpose, command=approve_command)
-    elif empty_mount_point or fault.get("broken") or is_given_up:
+    elif bare_mount_point or fault.get("broken") or is_lost_and_unusable:
         replace = _replace_step(machine, path, size, disk.get("hardware", ""))
     else:
         return []

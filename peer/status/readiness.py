@@ -44,9 +44,8 @@ def inactive_reasons(replica: Replica) -> list[str]:
         return ["not in the ring any more"]
     if not replica.identity.confirmed:
         return ["waiting for the other peers to confirm this peer's identity"]
-    if (
-        replica.epochs.fenced
-    ):  # the ring is about to change, and this peer refuses requests under the old epoch
+    # The ring is about to change, and this peer refuses requests under the old epoch.
+    if replica.epochs.fenced:
         return ["waiting for the next epoch"]
     return []
 

@@ -228,7 +228,7 @@ def suggest_five_replicas(ring: Epoch) -> str:
 
 
 def describe_replica_costs(ring: Epoch, replicas: int) -> str:
-    """Describe what it costs to raise a ring with a code to this many `replicas`."""
+    """Describe what it costs to raise a ring with a code to this many `replicas` (FRAG-2, EVICT-2)."""
     assert ring.seats is not None
     code = ring.seats.code
     # Fragments must survive as many losses as copies do. So a put needs k fragments, plus one for each loss (FRAG-2).

@@ -71,9 +71,8 @@ def about(sources: Sources) -> Report:
             for member, view in suspected_or_dead.items()
             if view is not None
         },
-        "called_at": {
-            member: sources.address_of(member) for member in suspected_or_dead
-        },  # where it dials them
+        # The addresses at which this peer tries to reach them.
+        "called_at": {member: sources.address_of(member) for member in suspected_or_dead},
         "unreached": running.membership.links.unreached() if running.membership is not None else {},
         "lossy": running.membership.links.lossy() if running.membership is not None else {},
         "round_trips_s": distances.to_report(

@@ -1,6 +1,7 @@
 """Remembers when this peer found damaged data on its disk, so that status can warn of an unreliable disk.
 
-Repair fixes each case within seconds, so without this log nobody would notice that damage keeps recurring.
+Repair fixes each case within seconds, so without this log nobody would notice that damage keeps recurring. The
+peer's journal (`timeline.reporter`) watches the counters of damage, and calls `note` when one has grown.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class DamageLog:
         self.found_s: list[int] = list(notes.load(KEY, ()))
 
     def note(self) -> None:
-        """Record a finding now. The disk has just been read, so writing to it does not wake it from standby."""
+        """Record a finding now. That follows a read within seconds, so the write wakes no disk from standby."""
         before, self.found_s = self.found_s, with_finding(self.found_s, self._env.wall_us() // 1_000_000)
         if self.found_s != before:
             self._env.spawn(self._store(), "record of damage")

@@ -184,8 +184,8 @@ class RingAdmin:
     ) -> RingChange:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and describe it.
 
-        `applied` in the answer is true even if nothing had to change. `title` names the change. `make`, if given, is
-        called instead of `Replica.change_ring`. `leaving` has the ids of the members that hand over their data.
+        Unless `plan`, `applied` in the answer is true even if nothing had to change. `title` names the change. `make`, if
+        given, is called instead of `Replica.change_ring`. `leaving` has the ids of the members that hand over their data.
         `about_code` is true if the command sets the erasure code.
         """
         base = self._replica.epoch

@@ -95,9 +95,8 @@ def down_for_s(cluster: ClusterFacts) -> dict[str, float | None]:
         if is_down(node) or (is_unavailable and node["state"] == "suspect" and not node.get("whole")):
             name = node["zone"] if node.get("zone") in machines else disk_name(node)
             known_s = [seconds for seconds in (durations.get(name), node.get("last_heard_s")) if seconds]
-            durations[name] = min(
-                known_s, default=None
-            )  # for a machine, the latest contact with any of its peers
+            # For a machine, the latest contact with any of its peers counts.
+            durations[name] = min(known_s, default=None)
     return durations
 
 

@@ -6,7 +6,7 @@ There are two kinds of events, which together keep a client up to date without p
   the last 200 entries of the log.
 - A *state* (`cluster`, `repair`, `ring`, `views`, `history`, `requests`) is sent in full at first, and again when it
   has changed, about once a second. `history` has only the newest sample. `requests` is the last state sent after
-  every poll, so its arrival shows that the client has got all that this poll sends.
+  every poll, so its arrival shows that all states are current.
 
 The first event is `hello`, which names the peer whose view the events show. The peer sends something at least once a
 second, if only a comment, so silence means that it is dead or blocked.
@@ -258,9 +258,8 @@ class Events:
         """
         now = asyncio.get_running_loop().time()
         sent_s, last_summary, last_event = self._last_sent.get(kind, (0.0, None, b""))
-        min_gap_s = (
-            len(last_event) / BYTES_S - EVERY_S
-        )  # less one poll, so that a small state is never delayed
+        # One poll is subtracted, so that a small state is never delayed.
+        min_gap_s = len(last_event) / BYTES_S - EVERY_S
         has_news = summary != last_summary and now - sent_s >= min_gap_s
         if has_news or now - sent_s >= AGAIN_S.get(kind, math.inf):
             event = encoded(kind, state)

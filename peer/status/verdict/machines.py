@@ -32,7 +32,8 @@ def machine_states(
 
     `spread` says which machines have the copies of each partition. `coded` knows the same of erasure-coded fragments.
     """
-    # Members that are down, behind, still fetching chunks or full count as failed already, and so do cut links.
+    # Members that are down, behind or still fetching chunks count as failed already, and so do cut links. Full members
+    # count too, because writes could not go on with them.
     unreliable_members = snapshot.lacking_or_spreading | snapshot.full
     tolerance = snapshot.reach.margin(spread, unreliable_members)
     if coded:

@@ -62,9 +62,7 @@ class _PoolMonitor:
         self._waiting_since_s: float | None = None
 
     def is_stuck(self, now_s: float, stats: BufferStats) -> bool:
-        served = (
-            stats.waits - stats.waiting - stats.timeouts
-        )  # all waits so far that have ended with a buffer
+        served = stats.waits - stats.waiting - stats.timeouts  # the waits that ended with a buffer
         has_free_buffer = stats.lent < stats.bound
         if has_free_buffer or served != self._served:
             self._waiting_since_s = None
