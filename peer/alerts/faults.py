@@ -14,7 +14,7 @@ from peer.alerts.early_warnings import SLACK, early_faults
 from peer.reports.records import Cluster
 from peer.status.members import Snapshot
 from peer.status.node_status import FILLING, NEARLY_FULL, used_part
-from peer.status.verdict.answers import OF_DISKS
+from peer.status.summary.facts import UNUSABLE_DISK_CODES
 
 ALERTING_REASONS: Final = frozenset(
     {
@@ -75,7 +75,7 @@ def _verdict_faults(cluster: Cluster, reported: Collection[str], advances: bool)
 def _disk_faults(cluster: Cluster, snapshot: Snapshot, reported: Collection[str]) -> set[str]:
     """Return "disk MACHINE" for each machine with a disk that has failed, is not mounted, or waits for a command."""
     conditions = (*cluster["reasons"], *cluster["warnings"])
-    faults = {f"disk {reason['machine']}" for reason in conditions if reason["code"] in OF_DISKS}
+    faults = {f"disk {reason['machine']}" for reason in conditions if reason["code"] in UNUSABLE_DISK_CODES}
     silent_machines = snapshot.machines.keys() - {member.zone for member in snapshot.answering}
     return faults | {f"disk {machine}" for machine in silent_machines}.intersection(reported)
 

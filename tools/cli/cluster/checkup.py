@@ -16,8 +16,8 @@ from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from peer.status.health_texts import remedy as remedy_of
 from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
+from peer.status.summary.todo import BY_ITSELF
 from peer.status.verdict import opinions
-from peer.status.verdict.answers import BY_ITSELF
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
 from tools.clikit.output import count_text, size_text
