@@ -351,10 +351,9 @@ class BackupConfigurator:
         warning = ""
         if is_takeover:
             warning = await self._require_takeover_allowed(store, id_at_target, draft.address, confirm)
-        elif writer is None and not is_other_backup:
-            pass  # this cluster's own target has lost its writer mark, which `_become_writer` will write again
-        else:
+        elif writer is not None or is_other_backup:
             # This raises if the target holds another backup, or if its writer is a later generation of this cluster.
+            # It is skipped if this backup's own target has lost its writer mark, which `_become_writer` writes again.
             marks.require_writer(draft.id or id_at_target, epoch.cluster_id, epoch.generation)
         marks.require_cipher(cipher_of(draft))
         if confirm or not draft.id:

@@ -133,7 +133,8 @@ def change_between(old: Snapshot, new: Snapshot) -> TargetChange:
     # after the first snapshot, and every trace of that deletion pruned before the second.
     may_have_pruned_evidence = new.pruned_us > old.since_us and new.pruned_us > old.pruned_us
     # A writer with a wrong clock, say, has dated its changes before `since_us`. The first two digests miss such changes.
-    was_past_rewritten = _has_past_changed(old, new) and not is_damage_or_repair(old, new)
+    has_past_changed = new.base != old.base  # the digest of the state at `since_us`
+    was_past_rewritten = has_past_changed and not is_damage_or_repair(old, new)
 
     if has_access_changed:
         return TargetChange.ACCESS
@@ -147,15 +148,11 @@ def change_between(old: Snapshot, new: Snapshot) -> TargetChange:
     return TargetChange.ADDED if has_newest_state_changed else TargetChange.NONE
 
 
-def _has_past_changed(old: Snapshot, new: Snapshot) -> bool:
-    return new.base != old.base  # the digest of the state at `since_us`
-
-
 def is_damage_or_repair(old: Snapshot, new: Snapshot) -> bool:
     """Whether the target has lost files or got them back, while its serial shows that no cluster wrote to it.
 
     Then no user has deleted or revoked anything."""
-    return _has_past_changed(old, new) and new.serial == old.serial
+    return new.base != old.base and new.serial == old.serial  # `base` is the digest of the past state
 
 
 def invalidates_progress(state: RestoreState, renewed: Snapshot) -> bool:
