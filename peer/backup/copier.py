@@ -127,7 +127,8 @@ class Copier:
     def summand(self, area: str, key: bytes, item: Item) -> int:
         """Return a version's share of a checksum over many keys.
 
-        A caller adds these up for the cluster, and `Folder.summand` for the target. Equal sums mean that nothing differs."""
+        A caller adds these up for the cluster, and `Folder.summand` for the target. Equal sums mean that nothing differs,
+        except that a content without a record may still have to be marked as abandoned (COPIER-5)."""
         return summand_of(folder_of(area, key), self._writer.digest(area, key, item))
 
     async def sync(

@@ -160,7 +160,7 @@ class FileWriter:
         Return None if the content must be uploaded."""
         was_copied_before = last is not None and last.version == item.version
         if job.may_be_lost or was_copied_before:
-            # This write repairs a lost or damaged content. The file under the former name may have the same damage.
+            # This write repairs a lost or damaged content. The former name's file may have the same damage (RENAMED-2).
             return None
         if (source := await self._renamed.find_source(item)) is None:
             return None

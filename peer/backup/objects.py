@@ -33,7 +33,8 @@ from peer.replication.replica import Replica
 PAGE: Final = 1000
 """The rows that one scan request returns."""
 MAX_VERSIONS: Final = 5000
-"""A `Page` has about this many versions at most. A key with more is read in several pages."""
+"""A `Page` has about this many versions at most. A full page must put its key into the last lane (size class for copying),
+so this number times the worker's `VERSION_BYTES` must exceed the second lane's size in `Options.lanes`."""
 MAX_READ_ATTEMPTS: Final = 3
 """How often a key's history is read if its head keeps changing."""
 BLOCK_BYTES: Final = 1024 * 1024

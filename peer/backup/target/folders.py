@@ -2,7 +2,7 @@
 
 Each key has its own folder at the target (where the backup is stored). Files there are added, never modified:
 
-content  the bytes of a version. Its name has the version's modification time, but does not say which version it is.
+content  the bytes of a version. Its name has a time at or after the version's modification, but no version id.
 record   the metadata of a version. It is written after the content, and names it. New tags or a new lock add a record.
 removal  an empty file, which says that a version was deleted.
 

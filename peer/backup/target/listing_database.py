@@ -5,8 +5,9 @@ written after the content, and names it. A **removal** says that a version was d
 **changes** here. The name of a change has a time and a **slot**: the version id, or "null" for the versions that were
 written without versioning, each of which replaces the one before.
 
-A content's name has the modification time of its version, but no version id. So if no record names a content, nobody knows
-which version it is. `unrecorded`, `has_unused` and `orphans` deal with such contents.
+A content's name has a time, too, but no version id. That time is at or after the version's modification, and normally
+equal to it. If no record names a content, because a copy was interrupted or the record was lost, only that time hints at
+its version. The times in names come from the clocks of the **cluster**, the object store that is being backed up.
 
 All answers must agree with those of the class `Listing`, which holds short listings in memory (WINDOW-1).
 """
@@ -32,7 +33,8 @@ DEADLINE_S: Final = 600.0
 """For one query, which may read the whole database."""
 DATABASE_NAME: Final = "backup-listing-{}.tmp"
 UNLISTED_SIZE: Final = -1
-"""The size of a change that was not listed, but that the caller expects to arrive."""
+"""The size with which a caller adds an **expected** change: one whose write failed, but which may still arrive. Queries
+treat it like a listed change, except those that need a file that certainly exists, which test `_IS_LISTED`."""
 _SCHEMA: Final = """
     pragma journal_mode = off; pragma synchronous = off;
     create table contents (
@@ -89,7 +91,7 @@ class ListingDatabase:
             self._discard()
 
     async def add(self, entries: Iterable[Entry]) -> int:
-        """Store the entries of a listing, except those with foreign names. Return how many were stored."""
+        """Store listed files or expected changes, skipping names of none of the three kinds. Return how many were stored."""
         contents, changes = [], []
         for entry in entries:
             file_name = self._file_name(entry.name)
@@ -124,12 +126,12 @@ class ListingDatabase:
         return (await self._query_entries(query, [()]))[0]
 
     async def slots_of_changes(self, after: str) -> list[str]:
-        """Return the slot of each change, so that a slot with several changes is repeated."""
+        """Return the slot of each change, so that `page_size` limits files, not slots. The caller ignores the repeats."""
         query = "select slot from changes where slot > ? order by slot limit ?"
         return await self._query_strings(query, (after, self._page_size))
 
     async def entries_in_slots(self, slots: Sequence[str], *, latest: bool) -> list[Entry]:
-        """Return the changes of these slots, with their contents. With `latest`, each slot begins at its last listed one."""
+        """Return these slots' changes and their contents. `latest` omits all that precede a slot's last listed change."""
         where = "changes.slot = :slot"
         if latest:
             last_time_us = f"select ifnull(max(time_us), 0) from changes where slot = :slot and {_IS_LISTED}"
@@ -156,26 +158,26 @@ class ListingDatabase:
         return await self._query_strings(query, (after, self._page_size))
 
     async def unrecorded(self, after: str, until_us: int) -> list[Content]:
-        """Return the contents whose record may have been lost. Only removals and overwrites up to `until_us` count.
+        """Return the contents whose record may be lost, so that a restore to the time `until_us` may miss a version.
 
-        A content without a record is not returned if one of the four conditions below explains it."""
-        # 1. The cluster still has its version, so the record will be written.
+        A content is left out in each of the four cases below, in which the restore misses nothing, or is assumed not to."""
+        # 1. The cluster still has its version, so the running backup sees to it that the version has a record.
         is_seen = "contents.seen"
-        # 2. Its upload was repeated, and the second copy has a record.
+        # 2. It has a record, or a repeated upload of its version has one.
         has_record = f"exists ({_RECORDS_OF_ANY_COPY})"
         # 3. Its version was deleted between the upload and the record. The backup then marks the content as abandoned,
         #    with a removal in a made-up slot that is derived from the content's name: its `abandon_slot`.
         is_abandoned = """exists (select 1 from changes
             where changes.slot = contents.abandon_slot and changes.time_us <= :until_us)"""
-        # 4. Some version was deleted or overwritten after the content's time. That may have been its version, and then
-        #    nobody needs the record. Each change in the null slot counts as an overwrite.
+        # 4. Some version ended (was deleted or overwritten) between the content's time and `until_us`. We assume that it
+        #    was this content's version, which the restore then does not need. Each change in the null slot is such an end.
         is_abandon_mark = "exists (select 1 from contents marked where marked.abandon_slot = changes.slot)"
         ends_a_version = f"changes.slot = '{NULL}' or ({_IS_REMOVAL} and not {is_abandon_mark})"
         last_end_us = f"""select ifnull(max(changes.time_us), 0) from changes
             where changes.time_us <= :until_us and ({ends_a_version})"""
-        is_after_last_end = f"contents.time_us > ({last_end_us})"
+        has_no_later_end = f"contents.time_us > ({last_end_us})"  # case 4 does not apply
 
-        where = f"not {is_seen} and not {has_record} and {is_after_last_end} and not {is_abandoned}"
+        where = f"not {is_seen} and not {has_record} and {has_no_later_end} and not {is_abandoned}"
         return await self._query_contents(after, where, until_us=until_us)
 
     async def has_unused(self) -> bool:
@@ -185,27 +187,31 @@ class ListingDatabase:
     async def orphans(self, horizon: Horizon, after: str) -> list[Content]:
         """Return the contents that no record names, and that may be deleted.
 
-        If the record was lost, a person can still recover the content by hand. So it is kept for the retention period
-        after its version was deleted or replaced. `horizon` is the start of that period, by each of two clocks."""
-        # Any removal may be that of the content's version. An old removal gets deleted itself, so wait until none is left.
+        If the record was lost, a person can still recover the content by hand. So like any content, it is kept for the
+        retention period after its version was deleted or replaced. `horizon` is the start of that period: `named_us` by
+        the cluster's clocks, and `listed_us` by the storage's clock."""
+        # Any removal may be that of the content's version. The backup deletes a removal once it is older than the horizon,
+        # so wait until none is left. From then on, all changes are records.
         has_removal = f"exists (select 1 from changes where {_IS_REMOVAL})"
         # The first record after the content may be that of the version that replaced it. So wait until that record is old.
         next_record_us = "select min(later.time_us) from changes later where later.time_us > contents.time_us"
         is_recent = "changes.time_us > :cluster_horizon_us or changes.stored_us > :storage_horizon_us"
         is_next_record_recent = f"""exists (select 1 from changes
             where changes.time_us = ({next_record_us}) and ({is_recent}))"""
+        # S3 dates a multipart upload by its start, so it may have ended long after `stored_us`. Hence MIN_ORPHAN_AGE_US.
         is_old = "contents.stored_us <= :stored_by_us"
         return await self._query_contents(
             after,
             f"not {has_removal} and {is_old} and not exists ({_OWN_RECORDS}) and not {is_next_record_recent}",
             cluster_horizon_us=horizon.named_us,
             storage_horizon_us=horizon.listed_us,
-            stored_by_us=horizon.listed_us
-            - MIN_ORPHAN_AGE_US,  # a long upload is younger than its `stored_us`
+            stored_by_us=horizon.listed_us - MIN_ORPHAN_AGE_US,
         )
 
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        """Return the latest time among the contents of all versions but the given one, or -1 if there are none."""
+        """Return the highest `time_us` among the contents that do not belong to `version`, or -1 if there are none.
+
+        `version` is the key's newest, modified at `modified_us`. To sort last, its content needs a higher time."""
         has_record_of_version = f"exists ({_OWN_RECORDS} and changes.version = :version)"
         # Without a record, only its time shows that a content is from an interrupted copy of the given version.
         is_interrupted_copy = f"(contents.time_us = :modified_us and not exists ({_OWN_RECORDS}))"

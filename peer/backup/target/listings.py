@@ -5,15 +5,15 @@ written after the content, and names it. A **removal** says that a version was d
 
 The name of a record or removal has a time and a **slot**. The slot is the version id, except that all versions written
 without versioning share the slot NULL, as they replace one another. The files of a slot form its history: each is in force
-until the next. A content's name has a time, too, but no version id.
+until the next. A content's name has no version id, only a time (`Content.modified_us`), which is at or after the version's
+modification, and normally equal to it. The **cluster** is the object store that is being backed up.
 
 `Folder` holds such files in memory, and `Listing` wraps a `Folder`. A listing of over MAX_FILES files is **spilled** to a
 temporary database instead. Callers read either kind in **windows**: a window is a `Folder` with some of the slots, and the
 contents that their records name.
 
-WINDOW-1  A listing gives the same answers in memory and on disk. Only records of the same slot share a content, so
-    everything that `Folder` says about a slot is also true in a window. Only the full listing knows of contents without
-    a record.
+WINDOW-1  A listing gives the same answers in memory and on disk. A slot can be judged without the other slots, because
+    slots never share a content. A content without a record is in no slot, so a window may lack it.
 """
 
 from __future__ import annotations
@@ -109,13 +109,13 @@ class Listing:
         return self._folder
 
     async def add_expected(self, file: Record | Removal) -> None:
-        """Append to its slot a file whose write failed but may still arrive. It is not added to `Folder.entries`."""
+        """Append to its slot a file whose write failed but may still arrive, so that the next file gets a later time."""
         self._folder.slots.setdefault(file.slot, []).append(file)
 
     async def mark_seen(self, slots: Collection[str], times_us: Collection[int]) -> None:
-        """Note which versions the cluster still has, by their slots and their modification times.
+        """Note the slots and modification times of versions that a running backup has seen in the cluster, and handled.
 
-        `unseen_slots` then omits these slots, and `unrecorded` omits the contents that have these times."""
+        `unseen_slots` and `unrecorded` then return only the rest, which that backup marks as deleted."""
         self._seen_slots.update(self._folder.slots.keys() & slots)
         self._seen_content_times_us.update(
             content.modified_us for content in self._folder.contents if content.modified_us in times_us
@@ -124,42 +124,42 @@ class Listing:
     async def unseen_slots(self, after: str = "") -> list[str]:
         return sorted(slot for slot in self._folder.slots if slot > after and slot not in self._seen_slots)
 
-    # The next three methods are about contents that no record names. Such a content is left when a copy is interrupted,
-    # or when the storage loses a record. `has_unused` looks at all of them; the other two pick some.
+    # A content is **unreferenced** if no record names it, because a copy was interrupted or the record was lost.
+    # `unrecorded` picks those to warn of, and `orphans` those to delete.
 
     async def unrecorded(self, after: Content | None = None, time_us: int | None = None) -> list[Content]:
-        """Return a page of the contents that suggest a lost record. A restore warns of them, as it may miss a version.
+        """Return a page of the unreferenced contents whose version a restore to `time_us` (None: to the latest) may miss.
 
-        A content is left out if its version was copied again, or may have been deleted or replaced by `time_us`, the time
-        that is being restored. None stands for the latest state."""
+        A content is left out if another with the same time has a record: that is a second upload of the same version. It
+        is also left out if some version, possibly its own, was deleted or overwritten between its time and `time_us`."""
         if after is not None:
             return []  # in memory, the first page has everything
         contents = self._folder.unrecorded(time_us)
         return [content for content in contents if content.modified_us not in self._seen_content_times_us]
 
     async def has_unused(self) -> bool:
-        """Whether there is any content that no record names."""
+        """Whether any content is unreferenced."""
         return bool(self._folder.unreferenced())
 
     async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
-        """Return a sorted page of the contents that no record names, and that may be deleted.
+        """Return a sorted page of the names of the unreferenced contents that are old enough to be deleted.
 
-        Such a content is kept until its version must have ended before `horizon`, the start of the retention period."""
+        `horizon` is now minus the retention period. A content stays if its version may have been deleted or overwritten
+        since then, because a person may want to recover it by hand."""
         return sorted(name for name in self._folder.orphans(horizon) if name > after)
 
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        """Return the latest time in the names of the contents of all versions but the given one; -1 if there are none.
+        """Return the highest time in a content's name, ignoring the contents of `version`; -1 if no content remains.
 
-        The given version is the key's newest, and was modified at `modified_us`. Its content is normally named after that
-        time. If a clock was wrong, the caller picks a later time, so that people find the newest content last in the folder.
-        """
+        `version` is the key's newest, and was modified at `modified_us`. The caller gives its content a time above the
+        result, so that people find the newest content last in the folder, even if a clock was wrong."""
         versions = {file.content: file.version for file in self._folder.entries if isinstance(file, Record)}
 
         def is_of_this_version(content: Content) -> bool:
             if content in versions:
                 return versions[content] == version
             if not version:
-                return True  # a key without version ids has only one version; no caller asks about such a key
+                return True  # a key without version ids has only one version
             # Without a record, only its time shows that the content is from an interrupted copy of this version.
             return content.modified_us == modified_us
 
@@ -189,7 +189,7 @@ class _SpilledListing(Listing):
 
     async def windows(self) -> AsyncIterator[Folder]:
         after = ""
-        while slots := await self._database.slots_of_changes(after):
+        while slots := await self._database.slots_of_changes(after):  # changes are records and removals
             yield await self.window(slots)
             after = slots[-1]
 

@@ -64,7 +64,7 @@ class Content(NamedTuple):
 
     folder: str
     modified_us: int
-    """When the version was modified in the cluster."""
+    """A time at or after the version's modification. It is later if the name had to sort last in the folder (COPIER-6)."""
     nonce: str
     """Random, so that two copies never get the same name."""
     suffix: str
