@@ -392,8 +392,7 @@ class Backlog:
                 self._enqueue(self._jobs[key])
 
         options = self._options
-        files_per_second_of_cooldown, max_cooldown_s = options.rest_files, options.max_rest_s
-        cooldown_s = min(max_cooldown_s, file_count / files_per_second_of_cooldown)
+        cooldown_s = min(options.max_rest_s, file_count / options.rest_files)  # 1 s per `rest_files` files
         if cooldown_s > options.round_s and len(self._cooling_down) < options.backlog:
             self._cooling_down.add(key)
             self._env.call_later(cooldown_s, end_cooldown)

@@ -55,20 +55,14 @@ class ListingCheck:
     async def _is_unchanged(self, order: Order) -> bool:
         """Whether the key exists in the cluster, and all its versions are older than the comparison."""
         with suppress(BucketNotCovered):
-            exists, has_changed = False, False
-            async for version in items_of(self._backup.area(order.area), order.key):
-                exists = True
-                if max(version.modified_us, version.restored_us) >= self._began_us:
-                    has_changed = True
-            return exists and not has_changed
+            versions = items_of(self._backup.area(order.area), order.key)
+            is_older = {max(item.modified_us, item.restored_us) < self._began_us async for item in versions}
+            return is_older == {True}
         return False
 
 
 async def _is_fully_listed(listing: Listing) -> bool:
     """Whether the listing shows at least one version, and all files of each version that it shows."""
-    has_version, all_intact = False, True
-    async for window in listing.windows():  # a large folder is read in parts
-        for latest_record in window.at(time_us=None):
-            has_version = True
-            all_intact = all_intact and window.is_intact(latest_record)
-    return has_version and all_intact
+    windows = listing.windows()  # a large folder is read in parts
+    is_intact = {window.is_intact(record) async for window in windows for record in window.at(time_us=None)}
+    return is_intact == {True}
