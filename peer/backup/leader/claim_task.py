@@ -3,15 +3,14 @@
 The leader works in rounds. Each queues the keys that have changed up to the round's time. A round is **finished** when its
 keys and those of all earlier rounds are copied to the **target**, where the backup is kept. Its time can then be claimed.
 
-`step` reports the finished rounds to the state machine `ClaimTracker`. The leader then calls back what that decides on:
+`step` reports the finished rounds to the state machine `ClaimTracker`. Its decisions are carried out by three methods:
 
 write_claim       puts the claim into a file at the target, for restores
 store_claim       puts it into the cluster's `Progress` record, for the next leader
 store_withdrawal  erases it from that record, because the target has disappeared or lost files
 
-A claim's file also has a **cover**, whose main field is the covered time. Restores ignore deletions after that time, which
-can be earlier than the claim. Say that `a` is renamed to `b` before a round, and `b` to `c` just after it. The round's
-copies find `a` and `b` deleted, and `c` is not queued yet. The claim is true, but a restore must keep `a` to have the file.
+A claim's file also has a **cover**, whose main field is the covered time. Restores ignore deletions after that time, since
+each may be half of a rename whose new name is not copied yet. The covered time can be earlier than the claim.
 """
 
 from __future__ import annotations
@@ -48,7 +47,6 @@ class ClaimTask:
     dispatch: Callable[[events.Event], Awaitable[None]]
     """Passes an event to `claims`, and performs the resulting actions."""
     register: ProgressRegister
-    """Holds the `Progress` record."""
     backlog: Backlog
     """The queue of keys to copy. Its `first_open_round()` is the first unfinished round, or None."""
     changes: ChangeResolver
@@ -110,7 +108,7 @@ class ClaimTask:
             and is_user_waiting
             and coverage.should_wait_for_later_round(finished[-1], self._env.now())
         ):
-            return  # this round's covered time would lag; wait some seconds to give the user a better claim
+            return  # the covered time would lag behind this round; wait some seconds for a better one
         coverage.advance(finished, self._env.wall_us())
         # The schedule decides which claims are worth writing, and an advance of the covered time can be a reason.
         claims.schedule.covered_us = coverage.cover.covered_us
@@ -167,7 +165,7 @@ class ClaimTask:
             await self._store_withdrawal_or_failure()
 
     async def _store_withdrawal_or_failure(self) -> None:
-        """Store that the claim is withdrawn, or that a persistent failure has begun or ended, unless that is stored."""
+        """Store a withdrawal, or the start or end of a persistent failure, if the record does not show it yet."""
         register, claims = self.register, self.claims
         async with register.lock:
             more = self._optional_fields(claims.was_complete_us, claims.is_repairing)

@@ -9,8 +9,9 @@ keys copied. It lists EVERYTHING, or some **areas**: a bucket, the bucket settin
 "daily"  a routine comparison, which finds the files that the target has lost
 "check"  the same, but it also reads files back
 
-A **claim** is the statement that the backup is complete up to a time. A comparison that fills a gap, or has found a loss,
-blocks new claims until it is closed.
+A **claim** is the statement that the backup is complete up to the time of some round. A comparison that fills a gap, or has
+found a loss, blocks new claims until it is closed. If the target disappears, the claim is withdrawn, and its time is kept
+as `was_complete_us`. That field is 0 in normal operation.
 """
 
 from __future__ import annotations
@@ -54,6 +55,8 @@ class ComparisonTasks:
     dispatch: Callable[[events.Event], Awaitable[None]]
     """Passes an event to `claims`, and performs the resulting actions."""
     claim_task: ClaimTask
+    """Saves the claims. Its `monitor` keeps the **witnesses**: the names of some files that were recently written to the
+    target. If one is missing, the target has been rolled back to an earlier state."""
     register: ProgressRegister
     """Holds the leader's `progress`, a record that is stored in the cluster."""
     backlog: Backlog
@@ -111,7 +114,8 @@ class ComparisonTasks:
         while True:
             try:
                 await self.target.require_writable(max_age_s=0)
-                # The target answers, so an outage is over. Other failures stay in the status until this run succeeds.
+                # The target answers, so the status drops an outage, or any error from before this comparison. An error
+                # about particular keys stays until the comparison succeeds.
                 is_first_attempt = backoff_s == 0
                 if is_first_attempt or self.failures.by_activity[activity].cause in _OUTAGE_CAUSES:
                     self.failures.clear(activity)
@@ -137,17 +141,17 @@ class ComparisonTasks:
     async def _attempt(self, comparison: Comparison, first_round: int) -> None:
         has_target_been_away = bool(self.claims.was_complete_us)
         if has_target_been_away:
-            # What came back may be an older disk. The monitor reports that if recently written files are missing.
+            # It may have come back as an older copy. If a witness is missing, this reports the rollback to `claims`.
             await self.claim_task.monitor.check_witnesses()
         await comparison.run()
         if comparison.plan.fills_gap:
             concerns_buckets = comparison.plan.areas != {ACCOUNTS}
             if concerns_buckets:
-                # Restores need to know at which rounds the backup was a true snapshot of the buckets. It was none during
-                # this comparison, as the missed changes were still being copied (COVER-1).
+                # Until now, the missed changes were still being copied. So no round since `first_round` has left a true
+                # snapshot of the buckets. Tell `coverage`, which computes the result of `cover` from such snapshots.
                 self.claim_task.coverage.record_missed_changes(first_round, self._env.wall_us())
-            # If the cluster no longer knew when a key was deleted, the backup has dated the deletion with the time of the
-            # copy. The next claim must be later than that. So keep blocking claims until there is a newer round.
+            # A deletion whose real time is unknown gets the time of its copy. A restore to the next claim's time must
+            # include such deletions. So wait for a round that is later than the copies, before claims are unblocked.
             await self.wait_for_journals()
         # Clean up the unfinished multipart uploads that killed peers have left at the target.
         await comparison.abort_uploads(is_only_comparison=lambda: len(self.running) == 1)
@@ -165,11 +169,13 @@ class ComparisonTasks:
         return self.claims.is_repairing
 
     async def cover(self) -> Cover:
-        """Return the record that says which deletions pruning must ignore, as each may be half of a rename."""
+        """Return the time (`covered_us`) up to which the deletions in the backup are known to be real.
+
+        A later one may be half of a rename whose new name is not copied yet, so pruning must keep the deleted file."""
         return await self.claim_task.load_cover()
 
     def witnesses(self) -> list[str]:
-        """Return the files that pruning must keep, because the leader would take their absence for a rollback."""
+        """Return the witnesses, which pruning must keep."""
         return self.claim_task.witnesses()
 
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
@@ -180,10 +186,13 @@ class ComparisonTasks:
         """Store results in `progress`: `fields` as regular fields, and `entries` in `more`, its dictionary of extras."""
         async with self.register.lock:
             stored = self.register.progress
+            # `was_complete_us` is an entry of `more` too. `more_with` requires it, so pass it on unchanged.
             await self.register.store(more=stored.more_with(stored.was_complete_us, **entries), **fields)
 
     async def wait_for_journals(self) -> None:
-        """Wait until a later round has read all changes so far, or the journals are known to have a gap in all areas."""
+        """Wait until a later round has read all changes so far from the journals.
+
+        A gap in all areas ends the wait too: the journals have lost changes, and only another comparison can find them."""
         current_round = self.round_number
         while self.claims.gaps.gap != EVERYTHING and self._caught_up_round <= current_round:
             self._wake_journal_waiters.clear()

@@ -1,23 +1,19 @@
 """Creates a bucket for a restore, and gives it its saved settings once its objects are there.
 
-The restore command has the cluster run `prepare`, then sends the objects, and then has it run `finish`. Between the two, the
-bucket is *unfinished*. It may also be *closed*: it then answers 503, so that clients do not take missing files for deleted.
-A closed bucket that is backed up is *half restored* in that backup, which has only some of its objects.
+The restore command has the cluster run `prepare`, then sends the objects, and then has it run `finish`. Between the two,
+the bucket is *unfinished*, and has the key RESTORING in `Bucket.more`, a dictionary in its record. The command can also have
+it *closed* (CLOSED_FOR_RESTORE): it then answers 503, so that clients do not take missing files for deleted.
 
 CATALOG-2  An unfinished bucket has only its compression and the settings that protect objects from clients. It gets the
     other settings from `finish`, because they might grant access, delete or reject restored objects, or call a webhook.
     A bucket that was not created by a restore keeps its own settings.
 
-A *full restore* restores the whole backup, and may be interrupted and run again. It *reserves* the buckets that it creates.
-Otherwise someone could restore one of them from another backup or time, and finish it with the wrong files or policy.
+A *full restore* restores everything in the backup. If it is interrupted, it is run again. It tracks each bucket with one
+more key in `Bucket.more`, FULL_RESTORE_MARK, whose value is one of:
 
-These states are stored in `Bucket.more`, a dictionary in the bucket's record:
-
-    RESTORING           present while the bucket is unfinished; names the bucket in the backup
-    CLOSED_FOR_RESTORE  present while it is closed
-    FULL_RESTORE_MARK   reserves an unfinished bucket, by being present. Its value is then 0. If all objects are restored,
-                        `finish` stores in it the time up to which the backup is complete, so that the next run of an
-                        interrupted full restore can skip the bucket.
+    0       The bucket is *reserved*: it waits for the full restore to send its objects. A restore from another backup or
+            time must not finish it, because that would leave it with the wrong files or policy (BACKUP-7).
+    a time  The bucket has all its objects, from a backup that was complete up to this time. The next run can skip it.
 """
 
 from __future__ import annotations
@@ -50,17 +46,21 @@ from peer.replication.replica import Replica
 from ring.levels import CLOSED_LEVEL, RESTORE_LEVEL
 
 LEVEL: Final = RESTORE_LEVEL  # unused here; an earlier release exported this name, so it stays importable
-FULL_RESTORE_MARK: Final = RESTORED  # the key under which it is stored
+FULL_RESTORE_MARK: Final = RESTORED
 EXPIRY_WARNING: Final = (
     "restored versions keep their age, so a lifecycle rule that covers them may delete them again soon"
 )
 
 
 class BucketsRestore:
-    """`name` and `state` are a bucket's name and configuration in the backup. `desired` is that configuration, decoded.
+    """Runs the cluster's side of restoring a bucket. Its methods share these parameters:
 
-    `into` and `tenant` are "" unless the user has chosen another name or tenant for the bucket. `prefix` is "" unless only
-    the keys under it are restored. With `dry`, nothing is changed. A bucket's `rights` are its policy, ACL and the like."""
+    `name` and `state` are the bucket's name and configuration in the backup; `desired` is that configuration, decoded. Its
+    `rights` are the policy, ACL and the like. `into` and `tenant` are "" unless the user has chosen another name or tenant.
+    `prefix` is "" unless only one folder or key is restored. With `dry`, nothing is changed.
+
+    An `Outcome` says what became of a method's own work: "restored" (done now), "there" (not needed),
+    "missing" (needed, but this is a dry run) or "left" (refused)."""
 
     def __init__(
         self,
@@ -91,8 +91,8 @@ class BucketsRestore:
     ) -> Outcome:
         """Create the bucket, closed if `close` is set. If it exists, check that it may receive these objects.
 
-        The outcome is "restored" if it was created, "missing" if a dry run would create it, and "there" if it existed. It
-        has a token of the bucket's id and tenant (`destination`), by which `finish` notices if either has changed."""
+        If the bucket's FULL_RESTORE_MARK equals `skip_if_complete_until_us`, the outcome tells the command to skip it.
+        Otherwise it has a token of the bucket's id and tenant, by which `finish` notices if either has changed."""
         desired = await desired_bucket(self._replica, self._tenants, name, state, into=into, tenant=tenant)
         await check_can_encrypt([name] if desired.encrypted else [], self._require_master_keys)
         bucket = await find_bucket(self._objects, desired.record.name)
@@ -101,11 +101,11 @@ class BucketsRestore:
             self._require_format_level(desired, close)
             if dry:
                 return Outcome("missing", desired.warning)
-            # A full restore ignores the cluster's policy of encrypting new buckets.
+            # A full restore recreates the old cluster as it was, so a plain bucket stays plain, whatever the default.
             encrypted = desired.encrypted or (not is_full_restore and await self._encrypts_new_buckets())
-            # If it can close them, a full restore creates all buckets at the start, and they wait long for their objects.
-            # It does not reserve a half restored one, because only a restore from an earlier time can finish that.
-            reserve = close and is_full_restore and not _is_half_restored(state)
+            # With `close`, a full restore creates all buckets at its start, and reserves them for the long wait.
+            # But a bucket that this state of the backup has only in part must stay free for a restore of an earlier state.
+            reserve = close and is_full_restore and not _is_partial_in_backup(state)
             bucket = await self._create(desired, encrypted=encrypted, close=close, reserve=reserve)
         complete_until_us = (bucket.more or {}).get(FULL_RESTORE_MARK)
         if skip_if_complete_until_us and complete_until_us == skip_if_complete_until_us:
@@ -135,8 +135,8 @@ class BucketsRestore:
     ) -> Outcome:
         """Give an unfinished bucket its remaining settings, and open it.
 
-        `complete_until_us` is the new value of FULL_RESTORE_MARK. The outcome is "restored" if the bucket was finished now,
-        "missing" if a dry run finds it absent or unfinished, "there" if nothing was to do, and "left" for a refusal."""
+        `complete_until_us` is the time for FULL_RESTORE_MARK, or 0 if some objects could not be restored.
+        `may_finish_reserved` is true for the full restore itself, and for a restore from the same backup and time."""
         desired = await desired_bucket(self._replica, self._tenants, name, state, into=into, tenant=tenant)
         if dry:
             bucket = await find_bucket(self._objects, desired.record.name)
@@ -147,18 +147,15 @@ class BucketsRestore:
         is_closed = bucket.is_closed or UNSET
         if not desired.is_being_restored_in(bucket):  # finished already, or not created by a restore
             return Outcome("there", is_closed=is_closed)
-        is_reserved_for_other = (
-            FULL_RESTORE_MARK in (bucket.more or ()) and not may_finish_reserved
-        )  # BACKUP-7
-        # A closed or reserved bucket was created by a restore of all its keys.
-        awaits_all_objects = bucket.is_closed or is_reserved_for_other
+        is_blocked_by_reservation = FULL_RESTORE_MARK in (bucket.more or ()) and not may_finish_reserved
+        awaits_all_objects = bucket.is_closed or is_blocked_by_reservation
         if prefix and awaits_all_objects:
-            # This restore has only fetched an urgent folder ahead of that one. The bucket goes on waiting for the rest.
+            # Another restore has begun on the whole bucket, and must finish it. This one has only fetched a folder early.
             return Outcome("there", is_closed=is_closed)
-        if is_reserved_for_other:
+        if is_blocked_by_reservation:
             reason = "the unfinished restore of everything may bring other files or rights; repeat it to finish this bucket"
             return Outcome("left", reason, is_closed=is_closed)
-        if bucket.is_closed and _is_half_restored(state):
+        if bucket.is_closed and _is_partial_in_backup(state):
             # If it were opened, clients would take the objects that the backup lacks for deleted.
             reason = "this state of the backup is itself half restored; give an earlier --at"
             return Outcome("left", reason, is_closed=True)
@@ -169,10 +166,10 @@ class BucketsRestore:
         """Let clients into a closed bucket. It stays unfinished, so a restore can still complete it."""
         bucket = await self._buckets.find(name, fresh=True)
         if not bucket.is_closed:
-            return Outcome("there")  # nothing to do
+            return Outcome("there")
         if dry:
-            return Outcome("missing")  # still to do
-        # None removes the field. With `obeyed`, no peer goes on using the old record from its cache.
+            return Outcome("missing")
+        # None removes the field. `obeyed` makes all peers apply the change at once, despite their caches.
         await self._buckets.set_more(bucket, CLOSED_FOR_RESTORE, None, obeyed=True)
         return Outcome("restored")
 
@@ -224,11 +221,11 @@ class BucketsRestore:
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
 
     def _require_format_level(self, desired: DesiredBucket, close: bool) -> None:
-        """Raise unless the cluster's storage format is new enough for the bucket, and for its policy."""
+        """Raise unless the cluster's storage format, given in `epoch`, is new enough for the bucket and its policy."""
         need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
         if policy := policy_in(desired.rights, desired.record.name):
             need(self._replica.epoch, policy.level)  # the level at which all peers can parse the policy
-            # Older peers can parse some statements, but interpret them differently (NAMES-2).
+            # Some statements need a higher level still, because older peers would misinterpret them (NAMES-2).
             need_level_for_policy_text(self._replica.epoch, desired.rights[POLICY])
 
     async def _warnings(self, bucket: Bucket, desired: DesiredBucket) -> str:
@@ -259,8 +256,11 @@ class BucketsRestore:
         await self._objects.rights.change(bucket.name, await self._principals.translate(rights))
 
 
-def _is_half_restored(state: CatalogState) -> bool:
-    """The backup keeps RESTORING only if the bucket was closed when it was saved."""
+def _is_partial_in_backup(state: CatalogState) -> bool:
+    """Whether the backup has only some of the bucket's objects.
+
+    That happens if the cluster that made the backup was itself restoring the bucket at the time, and still had it closed.
+    Only then does the saved state have RESTORING."""
     return RESTORING in state["more"]
 
 

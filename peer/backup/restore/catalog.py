@@ -113,7 +113,7 @@ class CatalogRestore:
         return outcomes
 
     async def _time_for_skipping(self, note: Note) -> int | None:
-        """Return the time by which this run recognizes the buckets that it can skip, or None if it must skip none.
+        """Return the time that is stored in the buckets that this run can skip, or None if it must skip none.
 
         Suppose that a full restore was interrupted, and is run again. `note.claimed_us` is the time up to which the backup
         is complete. The first run has stored that time in each bucket that it completed. If this run sends the same time,
