@@ -66,7 +66,7 @@ def choose_takeover_check(
     if state.work.task is Task.RESTORE:  # the check needs the restored data, which is not there yet
         return TakeoverCheck.NONE
     if cluster_backups is None:
-        # The interrupted run made this check before it changed anything, so it can be finished without the cluster.
+        # An interrupted run is not checked again: it made the check, or was a restore with --no-drill, which has none.
         return TakeoverCheck.NONE if was_ending else Refusal.DRILL_NOT_ANSWERING
     if backup_to_take_over in cluster_backups:  # it has been taken over already
         return TakeoverCheck.NONE

@@ -35,7 +35,7 @@ CLUSTER, MASTER, ROOT = "cluster-key", "master-key", "root-key"
 KEYS = CLUSTER, MASTER, ROOT
 """The names of a cluster's keys: for traffic between its machines, for encrypting data, and for administration."""
 CERTIFICATE: Final = "tls-cert", "tls-key"
-"""The names of two secrets that are never written to a kit: the user's TLS certificate and its key."""
+"""The names of two secrets that are never written to a recovery kit: the user's TLS certificate and its key."""
 RENEW_ADVICE: Final = "if you keep a recovery kit, renew it now on a server: sudo atoll setup --from OLD-KIT"
 _INSTRUCTIONS: Final = {
     KIT: """\

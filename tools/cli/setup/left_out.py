@@ -1,7 +1,7 @@
 """Keeps the warnings about data that a restored cluster lacks up to date (CHOICE-1).
 
 A cluster may have had several backups, and `atoll setup` restores only one. Setup compares that backup with the others
-twice: at the restore, and again before the restored cluster begins to write to it. Each difference is a *caveat*, such
+at the restore, and again if a later run makes the restored cluster write to it. Each difference is a *caveat*, such
 as "the backup at /mnt/usb has newer files". Their texts are saved, so that later runs of setup can repeat them.
 """
 

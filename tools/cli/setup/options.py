@@ -34,7 +34,7 @@ SECRET_FILES = {
 }
 """For each secret: the option that names its file, and the default name of that file in /etc/atoll."""
 PER_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
-"""Options that the recovery kit, a file from which setup can reinstall this machine, holds for no other machine."""
+"""Options that can differ between machines. Setup reads them from a recovery kit only after a system reinstallation."""
 PATH_OPTIONS = ("apply", "rows")
 """Options whose path must exist: a file of buckets and users to create, and a directory for metadata."""
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")

@@ -5,11 +5,11 @@ RESTORE a backup into a new cluster, or UPDATE a machine that already has the se
 
 A *kit* is a text file with a cluster's keys, options and backups: a recovery kit, or an invitation for a further machine.
 A backup's *place* is its folder or S3 URL. A *zone* is a group of disks that can fail together, by default one machine.
-A restored cluster starts as a *drill*, which only reads the old cluster's backup. When the user ends the drill, the
-cluster *takes over* writing that backup.
+A restored cluster starts as a *drill*, which only reads the old cluster's backup. --no-drill, in the same run or a later
+one, ends the drill. The cluster then *takes over* writing that backup. Until then, `state.inherits` has the backup's name.
 
-The plan does no I/O. It updates `state`, which the caller saves between runs. `state.work` describes the run in progress,
-so that the next run can finish it after an interruption.
+The plan does no I/O. It reads `facts`, which were collected before the run, and updates `state`, which the caller saves
+between runs. `state.work` describes the run in progress, so that the next run can finish it after an interruption.
 """
 
 from __future__ import annotations
@@ -65,23 +65,24 @@ class SetupPlan:
     def __init__(self, facts: Facts, state: SetupState) -> None:
         host = facts.host
         given_kit = facts.given_kit  # from --from
-        unfinished_kit = facts.unfinished_kit  # written by an interrupted run, at the path `state.work.kit`
-        if not rules.state_applies(facts, state):
+        unfinished_kit = facts.unfinished_kit  # the kit that an unfinished run wrote to `state.work.kit`
+        if not rules.state_applies(facts, state):  # no keys are installed, and there is no run to continue
             # Start afresh, but keep `state.kits`, the paths of all kits that setup has read or written.
             unfinished_kit, state = None, SetupState(kits=state.kits)
         if unfinished_kit and state.work.kit not in state.kits:  # that run was killed just after writing it
             state.kits.append(state.work.kit)
+        # `plan_answers` applies --zone to `self.host`, while `facts.host` remains the machine as it was found.
         self.facts, self.host, self.state = facts, host, state
         self.answers = Answers(secrets={})
         self.warnings: list[str] = []
 
         self.input_kit = unfinished_kit or given_kit or Kit(atoll=KIT)
-        """The kit that the plan starts from. It is empty if there is none."""
+        """The kit that the plan starts from, or an empty one. The field `atoll` is a kit's type; KIT is "recovery kit"."""
         is_given_kit_own = given_kit is not None and (
             given_kit.is_invitation or rules.belongs_to(host, given_kit)
         )
         self.has_own_kit = unfinished_kit is not None or is_given_kit_own
-        """Whether `input_kit` has this cluster's keys. In a restore it has the old cluster's instead."""
+        """Whether `input_kit` has this cluster's keys. False if it is empty, or is the old cluster's kit."""
         self.continues_interrupted_run = self.work != PendingWork()  # a run that completes resets `work`
         self.was_drill_ending = state.drill_phase is DrillPhase.ENDING
         """Whether the interrupted run had begun to end a drill."""
@@ -91,18 +92,14 @@ class SetupPlan:
         if not self.continues_interrupted_run:
             self._record_drill()
 
-        self.kit = deepcopy(self.input_kit)
-        """The kit that describes the machine after this run."""
-        self.kit.atoll = KIT  # the kit's type: a recovery kit, even if the input is an invitation
+        self.kit = deepcopy(self.input_kit)  # will describe the machine after this run
+        self.kit.atoll = KIT  # a recovery kit, even if the input is an invitation
         self.kit.written, self.kit.cluster = facts.today, host.cluster
         self.writes_kit = False
-        """Whether `kit` is written to a file."""
-        self.options: Options = dict(host.options)
-        """The options with which the service will run."""
+        self.options: Options = dict(host.options)  # those with which the service will run
         self.explicit_options = Options()
         """The options for --zone and --advertise, which always go into the configuration file."""
-        self.secret_files: dict[str, str] = {}
-        """The secrets to write to /etc/atoll, by name."""
+        self.secret_files: dict[str, str] = {}  # the secrets to write to /etc/atoll, by name
         self.cluster: ClusterFacts | None = None
         """What the cluster reports about itself. None until it has answered."""
         self.backup_choice: BackupChoice | None = None
@@ -123,34 +120,34 @@ class SetupPlan:
         return decision
 
     def _refuse_if_unfinished_kit_is_gone(self) -> None:
-        """A run wrote its kit and was interrupted. The user has moved the kit away, and does not give it with --from.
-        Only that kit has the private key of a backup that the run added."""
-        was_kit_written = self.work.kit in self.state.kits
+        """Refuse if an interrupted run wrote a kit, but the file is gone and --from gives no kit of this cluster. If that
+        run added a backup, only its kit has the private key."""
+        was_kit_written = self.work.kit in self.state.kits  # a new kit's path is listed once it is written
         if was_kit_written and not self.has_own_kit:
             self.raise_if_refused(Refusal.UNFINISHED_KIT_MISSING)
 
     def _record_drill(self) -> None:
-        """Mark the cluster as a drill if it is one. Every restore starts as one, even with --no-drill."""
+        """Set `state.drill` if this run restores a backup, or reinstalls a machine of a drill."""
         state, kit = self.state, self.input_kit
         if self.task is Task.RESTORE:
             state.start_drill(kit)
             state.former = list(kit.machines.values())  # the addresses of the old cluster's machines
         elif self.task is Task.REINSTALL and drill_rules.is_reinstalled_drill(self.host, kit):
             state.start_drill(kit)
-            # The name of the backup that is still to be taken over.
+            # The reinstallation has erased `inherits`. A drill's kit normally lists the restored backup first.
             state.inherits = next(iter(kit.backups), "")
 
     # --- the zone
 
     @property
     def changes_zone(self) -> bool:
-        """Whether --zone moves a machine that is in a cluster. `facts.host` keeps the zone from before this run."""
+        """Whether --zone moves a machine that is in a cluster."""
         is_in_cluster = bool(self.host.member_dir)  # one of its disks belongs to a cluster
         return is_in_cluster and self.host.zone != self.facts.host.zone
 
     @property
     def has_chosen_zone(self) -> bool:
-        """Whether the zone was chosen with --zone, now or earlier. Other machines may then be in the same zone."""
+        """Whether the machine's zone is the last value of --zone, `state.zone`. Other machines may then share the zone."""
         return self.host.zone == self.state.zone
 
     def check_zone(self) -> None:
@@ -181,7 +178,7 @@ class SetupPlan:
             # But the cluster already writes the backup, so that drill has ended.
             state.drill, state.inherits = False, ""
         self.kit.backups = self._merged_backups(cluster)
-        # A backup to a folder has the zone that writes it as its `machine`.
+        # A backup folder is addressed as ZONE:/FOLDER. `target.machine` is the ZONE part, and is empty for S3.
         own_folders = (
             target.place for target in cluster.backups.values() if target.machine == self.host.zone
         )
@@ -194,8 +191,8 @@ class SetupPlan:
         merged = {
             name: target for name, target in in_kit.items() if name in (backup_to_add, backup_to_take_over)
         }
-        # A run found a backup's place empty. It saved the settings, removed the backup in order to add it again, and may
-        # have been interrupted in between.
+        # If a backup's disk was replaced by an empty one, setup restarts the backup by removing it and adding it again.
+        # After an interruption between these two steps, the cluster lacks the backup, and `work.emptied` has its settings.
         saved_settings = self.work.emptied
         starting_over = {backup_to_add: saved_settings} if saved_settings else {}
         in_kit_by_place = {target.place: target for target in in_kit.values()}
@@ -209,7 +206,7 @@ class SetupPlan:
     def apply_host(self, host: Host) -> None:
         """Update the plan with a new snapshot of the machine, taken after its service has started."""
         self.host = host
-        self.options = host.options | {"data": self.options["data"]}
+        self.options = host.options | {"data": self.options["data"]}  # the file may list disks by pattern
         self.kit.secrets |= {name: host.secrets[name] for name in KEYS if name in host.secrets}
         self.kit.cluster = host.cluster
 
@@ -221,19 +218,19 @@ class SetupPlan:
 
         The disks remember most options, so an option can be in effect (`host.options`) without being configured in a
         file (`host.configured`). Such an option is normally left out of atoll.toml as long as its value stays the same.
+        Raises `Invalid` if an environment variable would override an edit.
         """
         host = self.host
         in_effect = host.options | {"data": list(map(str, host.configured_dirs))}  # `data` lists the disks
         missing_from_file = self._options_required_in_file() - host.configured.keys()
         changes: Options = {}
         for name, value in self.options.items():
-            # A single value may have been read as a list.
+            # An option that can be repeated is read from atoll.toml as a list, even if it has only one value.
             is_unchanged = in_effect.get(name) in (value, [value])
             if name in missing_from_file or not is_unchanged:
                 changes[name] = value
         removed = host.configured.keys() - self.options.keys()
         changes |= dict.fromkeys(removed)
-        # An environment variable overrides atoll.toml, so editing the file would have no effect.
         if set_by_environment := sorted(changes.keys() & host.variables.keys()):
             raise Invalid(
                 f"{system.ETC}/environment sets --{set_by_environment[0]}; remove that line, and run this again"

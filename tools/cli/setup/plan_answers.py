@@ -1,11 +1,17 @@
-"""Applies the user's answers to the plan of `atoll setup`, which gives the machine's options and secrets. Does no I/O.
+"""Derives a machine's options and secrets from the user's answers, and puts them in the plan of `atoll setup`. No I/O.
 
-`plan.input_kit` is the *kit* that the run starts from, if any: a text file with a cluster's keys and options. It is a
-recovery kit, or an invitation for a further machine. `plan.kit` is the new recovery kit. While the answers are applied,
-`plan.kit.secrets` collects all secrets that the machine should have. `plan.state` is saved between runs.
+A run's task is to CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system), RESTORE a
+backup into a new cluster, or UPDATE a machine that is in service. A restored cluster starts as a *drill*, which sends no
+alerts until the user ends it. A *kit* is a text file with a cluster's keys and options: a recovery kit, or an invitation.
 
-A cluster that was restored from a backup starts as a *drill*, which sends no alerts until the user ends it.
+    plan.host              the machine's disks, options and secrets. `plan.facts` has all that was observed before the run
+    plan.input_kit         the kit that the run starts from, if any. `has_own_kit` is true if it is this cluster's
+    plan.kit               the new recovery kit. Its `secrets` collect all secrets that the machine should have
+    plan.options           the options that the service will run with. The option "host" is its listening address
+    plan.explicit_options  those from --zone and --advertise, which are always written to the configuration file
+    plan.state             saved between runs. Its part `plan.work` has what this run must do, and how far it has come
 
+`plan.raise_if_refused(x, subject)` returns `x`. If `x` is a `Refusal`, it raises an error that may name `subject`.
 `options.overlay(a, b)` is like `a | b`, but also drops the options of `a` that conflict with those of `b`.
 """
 
@@ -41,12 +47,12 @@ def apply_answers(plan: SetupPlan, answers: Answers) -> None:
 
     _apply_zone(plan)
     plan.options["data"] = list(map(str, plan.host.disks))
-    plan_from_kit.adopt_settings(plan)
+    plan_from_kit.adopt_settings(plan)  # the input kit's options and secrets; the flags below override them
     _apply_address(plan)
     _apply_flags(plan)
     _check_unreadable_secrets(plan)
     _plan_secret_files(plan)
-    plan.kit.drop_certificate()  # a kit holds none, because a certificate soon expires
+    plan.kit.drop_certificate()  # a recovery kit holds none, because a certificate soon expires
 
     # The kit gets the options before a drill drops those for alerts, so that ending the drill can bring them back.
     plan.kit.options = {name: plan.options[name] for name in sorted(plan.options.keys() & IN_A_KIT)}
@@ -61,8 +67,8 @@ def apply_answers(plan: SetupPlan, answers: Answers) -> None:
 
 
 def _apply_restore_times(plan: SetupPlan) -> None:
-    """Record --at and --target-at, which select an earlier state of a backup. Both are fixed once the restored cluster
-    exists."""
+    """Record --at, the time whose data is restored, and --target-at, the time as of which the backup's own files are
+    read. Neither can be changed once the restored cluster exists."""
     state, answers = plan.state, plan.answers
     has_restore_flag = answers.at or answers.target_at or answers.drill is not None
     if has_restore_flag and not state.is_restored_cluster:
@@ -83,8 +89,8 @@ def _apply_zone(plan: SetupPlan) -> None:
     zone = plan.answers.zone
     plan.explicit_options = plan.raise_if_refused(rules.choose_zone(plan.facts, plan.task, zone))
     if zone:
-        plan.state.zone = zone
-        plan.host = replace(plan.host, zone=zone)
+        plan.state.zone = zone  # for later runs
+        plan.host = replace(plan.host, zone=zone)  # for the rest of this run
 
 
 def _apply_address(plan: SetupPlan) -> None:
@@ -92,10 +98,11 @@ def _apply_address(plan: SetupPlan) -> None:
     requested = plan.answers.advertise
     if requested:
         _listen_on_all_addresses(plan)
+    # "host" can be unset here only on a joining machine. That listens on all addresses by default, not on loopback.
     choice = rules.choose_address(plan.facts, plan.task, requested, plan.options.get("host", "0.0.0.0"))
     address = requested or plan.options.get("advertise", "")
     plan.explicit_options |= plan.raise_if_refused(choice, address)
-    plan.options |= plan.explicit_options
+    plan.options |= plan.explicit_options  # including those for --zone
     if requested and plan.input_kit.is_invitation:  # the other machines may have new addresses too
         plan.options |= plan_from_kit.join_option(plan)
 
@@ -158,7 +165,7 @@ def _plan_secret_files(plan: SetupPlan) -> None:
     for name, text in secrets.items():
         if name in SECRET_FILES and _needs_file(plan, name, text):
             plan.secret_files[name] = text
-    if MASTER in plan.secret_files and KEY_COMMAND in plan.options:
+    if MASTER in plan.secret_files and KEY_COMMAND in plan.options:  # the command should have printed the key
         plan.warnings.append(f"--{KEY_COMMAND} does not give the master key here, so that goes into a file")
     if plan.secret_files.keys() & CERTIFICATE:  # a certificate and its key are written together
         plan.secret_files |= {name: secrets[name] for name in CERTIFICATE}
@@ -166,18 +173,20 @@ def _plan_secret_files(plan: SetupPlan) -> None:
     for name in plan.secret_files:
         option, file_name = SECRET_FILES[name]
         file_options[option] = str(system.ETC / file_name)
-    if plan.secret_files.get("alert") == "off":  # `--alert off` has no addresses to keep secret
+    # The value of --alert is a secret, so the option normally names a file. But "off" goes into the option itself.
+    if plan.secret_files.get("alert") == "off":
         file_options["alert"] = plan.secret_files.pop("alert")
         del secrets["alert"]
     plan.options = options.overlay(plan.options, file_options)
 
 
 def _needs_file(plan: SetupPlan, name: str, text: str) -> bool:
+    """Whether setup must write the secret to /etc/atoll. A machine that is being set up gets all its secrets there,
+    except for a master key that a command prints."""
     is_new = name in plan.answers.secrets or text != plan.host.secrets.get(name)
     if is_new:
         return True
-    # A machine that is in service goes on reading the secret where it does now.
-    if plan.task is Task.UPDATE:
+    if plan.task is Task.UPDATE:  # the service goes on reading the secret where it does now
         return False
     is_printed_by_command = name == MASTER and KEY_COMMAND in plan.options
     return not is_printed_by_command

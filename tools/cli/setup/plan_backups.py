@@ -3,8 +3,10 @@
 A backup has a name, and a *place*, which is a folder or an S3 URL. A `KitTarget` holds its settings. Its field `to` is the
 URL, or ZONE:/FOLDER, where the zone names the machine that writes to the folder.
 
-`plan.kit` is the new *recovery kit*, a text file with the cluster's keys and backups. `plan.work` describes the run in
-progress, and is saved so that the next run can finish it. `work.backup` names the backup that the run adds or restores.
+`plan.kit` is the new *recovery kit*, a text file with the cluster's keys and backups. `plan.existing_backups` names those
+that the cluster already writes. `plan.state` is saved between runs, and its part `plan.work` describes the run in progress.
+`work.backup` names the backup that the run adds or restores. If the run removes that backup and adds it again,
+`work.emptied` holds its settings meanwhile, and `work.keep_s` its retention period.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from tools.restoring.command import is_local
 
 
 def requested_backup(plan: SetupPlan) -> KitTarget | None:
-    """Return the place that --backup names, with all credentials that are known for it."""
+    """Return a `KitTarget` for the place that --backup names, with all credentials that are known for it."""
     if not plan.answers.backup:
         return None
     place = str(Address.parse(plan.answers.backup))
@@ -44,8 +46,8 @@ def apply_backup_option(plan: SetupPlan, at_place: PlaceStatus | BackupAtPlace =
         work.backup = ""
     if not (requested or answers.credentials):
         return
-    if not plan.knows_backups:
-        plan.raise_if_refused(Refusal.CLUSTER_NOT_ANSWERING)
+    if not plan.knows_backups:  # the cluster exists, but has not reported its backups
+        plan.raise_if_refused(Refusal.CLUSTER_NOT_ANSWERING)  # raises for any `Refusal`; returns other values
     if requested:
         choice = backup_rules.choose_backup(
             requested, at_place, plan.state, kit.backups, plan.existing_backups
@@ -58,14 +60,14 @@ def apply_backup_option(plan: SetupPlan, at_place: PlaceStatus | BackupAtPlace =
             _move(plan, name, requested)
         elif change is BackupChange.RESTART:
             _start_over(plan, name, requested)
-    else:  # the credentials are for the kit's only backup in S3
+    else:  # credentials without --backup are for the kit's only backup in an S3 store
         _, name = plan.raise_if_refused(backup_rules.choose_store(kit.backups))
     if plan.task is Task.RESTORE:
         work.backup = name
     target = kit.backups[name]
     if answers.credentials:
         target.credentials = (target.credentials or {}) | answers.credentials
-        is_added_again = work.emptied is not None  # see `_start_over`
+        is_added_again = work.emptied is not None  # then the cluster gets the new credentials too
         if name in plan.existing_backups and not is_added_again:
             plan.warnings.append(
                 f"only the kit gets these credentials; for the cluster, see `atoll backup add {name}`"
@@ -73,13 +75,13 @@ def apply_backup_option(plan: SetupPlan, at_place: PlaceStatus | BackupAtPlace =
 
 
 def _start_over(plan: SetupPlan, name: str, requested: KitTarget) -> None:
-    """The place of one of the cluster's backups is empty, as after the replacement of its disk. The run will remove the
-    backup from the cluster and add it again, so its settings are saved first."""
-    if plan.cluster:
+    """Plan to remove a backup from the cluster and add it again, because its place is empty, as after the replacement of
+    its disk. The backup keeps its key, so the kit can still decrypt the old disk."""
+    if plan.cluster:  # always true here, as the cluster has reported this backup
         work = plan.work
         work.backup = name
-        work.emptied = plan.cluster.backups[name]  # the saved settings
-        work.keep_s = plan.cluster.keep_s[name]  # the saved retention period
+        work.emptied = plan.cluster.backups[name]
+        work.keep_s = plan.cluster.keep_s[name]
         plan.warnings.append(
             f"{requested.place} is empty, so the backup {name} begins anew there, without its earlier states. If its"
             " old disk still exists, the kit reads it, but it gets no more changes"
@@ -99,15 +101,13 @@ def _move(plan: SetupPlan, name: str, requested: KitTarget) -> None:
     """Point a backup of the kit to another place. It keeps its key."""
     target = plan.kit.backups[name]
     target.to, target.local, target.credentials = requested.to, requested.local, None
-    if name == plan.work.backup:  # any saved settings name the old place
+    if name == plan.work.backup:  # the saved settings name the old place; `keep_s` still applies
         plan.work.emptied = None
 
 
 def assign_folders(plan: SetupPlan) -> list[Path]:
-    """Make this machine the writer of the backup folders that the run starts to use, and return them.
-
-    The service gets write access to all of `state.folders`.
-    """
+    """Make this machine the writer of the backup folders that the run starts to use, and return them. They are added to
+    `state.folders`, the backup folders to which systemd lets the Atoll service write."""
     state, names = plan.state, _backups_to_start_writing(plan)
     targets = [target for name, target in plan.kit.backups.items() if name in names and target.is_folder]
     for target in targets:
@@ -117,9 +117,13 @@ def assign_folders(plan: SetupPlan) -> list[Path]:
 
 
 def _backups_to_start_writing(plan: SetupPlan) -> set[str]:
-    """A restored cluster starts as a *drill*, which must not write the backup that it was restored from."""
+    """Return the names of the backups that the cluster begins to write in this run. An empty name stands for none.
+
+    A restored cluster is a *drill* until a run with --no-drill clears `state.drill`. The old cluster may still be running
+    meanwhile, so a drill must not write the backup that it was restored from.
+    """
     added_or_restored = plan.work.backup
-    restored_by_earlier_run = plan.state.inherits
+    restored_by_earlier_run = plan.state.inherits  # empty once the cluster writes that backup
     if not plan.state.drill:
         return {added_or_restored, restored_by_earlier_run}
     if plan.task is Task.RESTORE:

@@ -1,8 +1,8 @@
 """Completes the recovery kit in the plan of `atoll setup`, and decides whether it is written. Does no I/O.
 
 A recovery kit is a text file with a cluster's keys and backups. `plan.kit` is the new one. `plan.input_kit` is the one
-that the run started from, which may also be an *invitation*, a kit with which a further machine joins. A *drill* is a
-cluster that was restored from a backup as a test; its kit is marked as such.
+that the run started from: the kit that an interrupted run wrote, or else `given_kit`, which --from names. An *invitation*
+is a kit with which a further machine joins. A *drill* is a cluster that was restored from a backup as a test.
 
 `plan.state` is saved between runs. `state.kits` has the paths of all kits that setup has read or written, and
 `state.work.kit` is the path to which this run writes.
@@ -30,11 +30,11 @@ def missing_secret(plan: SetupPlan) -> MissingSecret | None:
 def decide_kit(plan: SetupPlan) -> None:
     """Decide whether the new kit is written, and where."""
     kit, state, missing = plan.kit, plan.state, missing_secret(plan)
-    kit.earlier_keys = kit_rules.earlier_keys(kit, plan.input_kit)  # keys that have been replaced
+    kit.earlier_keys = kit_rules.earlier_keys(kit, plan.input_kit)  # keeps the replaced keys
     kit.drill = state.drill
     if missing == MissingSecret(SecretKind.MASTER_KEY) and plan.task is not Task.UPDATE:
-        # The machine is being set up from a kit that is older than the cluster's master key.
-        plan.raise_if_refused(Refusal.MASTER_KEY_OUTDATED)
+        # The input kit is older than the cluster's master key. Only a machine that is already in service may go on.
+        plan.raise_if_refused(Refusal.MASTER_KEY_OUTDATED)  # always raises
     own_kit = plan.input_kit if plan.has_own_kit else None  # in a restore, the input is another cluster's kit
     if own_kit:
         _warn_of_flaws(plan, own_kit)
@@ -46,12 +46,14 @@ def decide_kit(plan: SetupPlan) -> None:
         adds_private_key=bool(plan.answers.identity),
         continues_run=plan.continues_interrupted_run,
     )
-    # An edition is a hash of a kit's keys and backups. The state saves that of the user's kit, so that later runs can see
-    # when that kit is outdated.
+    # An edition is a hash of a kit's keys and backups. Later runs use `state.edition` to see whether the user's kit is
+    # outdated. For WRITE, `steps.write_kit` sets it. The two `if missing` are always true, and serve the type checker.
     match kit_rules.choose_action(kit, own_kit, state, request, missing):
         case KitAction.NONE:  # the user's kit is up to date
             state.edition = kit.edition
         case KitAction.POSTPONE:
+            # The system was reinstalled with an outdated kit, and the user may have a newer one. The next run is an
+            # ordinary update, which does renew an outdated kit.
             plan.warnings.append("unless you have a newer kit, run this once more to renew it")
             state.edition = plan.input_kit.edition
         case KitAction.ASK_FOR_OLD_KIT:
@@ -74,6 +76,7 @@ def _warn_of_flaws(plan: SetupPlan, old: Kit) -> None:
         plan.warnings.append(
             f"the kit of {old.written} is outdated: it lacks the present {' and '.join(replaced)}"
         )
+    # `old` has been accepted as this cluster's kit, by its keys or a very similar id. So a difference in the id is a typo.
     has_mistyped_cluster_id = old.cluster and new.cluster and old.cluster != new.cluster
     if has_mistyped_cluster_id:
         kit_type = old.atoll  # "recovery kit" or "invitation"

@@ -7,11 +7,13 @@ The new cluster starts as a *drill*, which only reads the backup. A drill gets a
 old cluster's other backups. --no-drill, in the same run or a later one, ends the drill. The cluster then *takes over* the
 backup, and writes it from then on.
 
-`plan.input_kit` is the kit that this run started from, and `plan.kit` is the new one. `plan.state` is saved between runs:
+`plan.kit` is the kit for the new cluster. `plan.input_kit` is the kit that this run started from. That is `given_kit`, from
+--from, unless an interrupted run has already written a newer kit. `plan.state` is saved between runs:
 
-    work.backup    the name of the backup that this run restores, or adds if it is not a restore
+    work.backup    the name of the backup that this run restores, or else adds. `state.work` is also `plan.work`
+    drill          true until --no-drill is given. `is_drill_ending` is then true until a run completes
     inherits       the name of the restored backup, from the end of the restore until the takeover
-    unread         the places of the old cluster's other backups
+    unread         the places of the old cluster's backups that were not restored, only compared
     left_out       the warnings about data that only those backups have
     is_incomplete  whether the restore or the takeover has partly failed
     at             --at: the data is restored as it was at this time
@@ -57,7 +59,6 @@ _ADD_BACKUP_ADVICE = "add one at a new place: sudo atoll setup --from KIT --back
 
 def _old_backups(plan: SetupPlan) -> list[KitTarget]:
     """Return all known backups of the old cluster, from the kits and from the saved state."""
-    # The kit given with --from is not the input kit if an interrupted run has written one.
     kits = filter(None, (plan.facts.given_kit, plan.input_kit))
     by_place = {target.place: target for kit in kits for target in kit.backups.values()}
     only_in_state = [KitTarget(place) for place in plan.state.unread if place not in by_place]
@@ -65,14 +66,16 @@ def _old_backups(plan: SetupPlan) -> list[KitTarget]:
 
 
 def _may_have_unknown_backups(plan: SetupPlan) -> bool:
-    """Whether `_old_backups` may be incomplete. The old cluster's own kit names them all, but a drill's kit does not."""
+    """Whether the old cluster may have backups that `_old_backups` misses.
+
+    A drill's kit omits the other backups. They are still known from `state.unread`, except in two cases: the restore
+    itself was started from the kit of an earlier drill, or a reinstallation of the system has erased the state.
+    """
     is_kit_of_drill = plan.input_kit.drill
     if not is_kit_of_drill:
         return False
-    # Normally the restore has seen the old cluster's kit, and has saved the other places in `state.unread`. But the user
-    # may have started the restore with the kit of an earlier drill. Or a reinstallation may have erased the state.
-    was_restored_from_drills_kit = plan.state.was_restored_from(plan.input_kit)
-    old_machine_addresses = plan.state.former  # the restore saves these too
+    was_restored_from_drills_kit = plan.state.was_restored_from(plan.input_kit)  # so it is an earlier drill's
+    old_machine_addresses = plan.state.former  # a restore saves these, so they show that its state is intact
     was_state_erased = not old_machine_addresses
     return was_restored_from_drills_kit or was_state_erased
 
@@ -110,9 +113,9 @@ def prepare_restore(plan: SetupPlan, planned_ring: Epoch | None, resources: Exit
             source,
             private_keys,
             state.at,
-            to_options=[],
-            from_options=["--from", "KIT"],  # for the commands that its messages suggest
-            suggests_backup=False,
+            to_options=[],  # these two lists go into the commands that its messages suggest
+            from_options=["--from", "KIT"],
+            suggests_backup=False,  # no advice on resuming backups, because setup does the takeover
         )
     except AtollError:
         note(
@@ -147,8 +150,8 @@ def _set_other_backups_aside(plan: SetupPlan, name: str) -> None:
         plan.warnings.append(
             f"the backup at {', '.join(sorted(other_places))} is neither restored nor continued; --backup chooses it"
         )
-    # The user's kit has the backup at /mnt/a, and `--backup /mnt/b` has changed that in the new kit. But /mnt/b may be
-    # a stale copy, so /mnt/a must be compared, too.
+    # If --backup has given the chosen backup another place, `other_places` lacks the place that the user's kit names.
+    # That original place must be compared too, because the new one may hold a stale copy.
     original_places = {target.place for target in _old_backups(plan)} - {chosen.place}
     state.unread = sorted(other_places | original_places)
     state.work.backup, kit.backups = name, {name: chosen}
@@ -170,7 +173,7 @@ def run_restore(plan: SetupPlan, restore: RestoreCommand, host: Host) -> int:
         raise messages.restore_refused_error("this restore cannot be repeated, for the reason above")
     if not restore.is_finished:
         raise Unavailable("the restore is not finished")
-    # The restore is done, so a later run is a mere update. Only the takeover may still be pending.
+    # From here on, `plan.task` is UPDATE, so that no later run repeats the restore. The takeover may still be pending.
     state, work = plan.state, plan.work
     state.inherits = "" if state.target_at else work.backup
     work.task, work.backup = Task.UPDATE, ""
@@ -190,10 +193,11 @@ def takes_over(plan: SetupPlan) -> bool:
 
 
 def prepare_takeover(plan: SetupPlan) -> None:
-    """If this run ends the drill of an earlier run, check that the cluster may take over the backup."""
+    """If this run ends the drill of an earlier run, check that the cluster may take over the backup. A failed check stops
+    the run, unless the run also adds a new backup (`TakeoverCheck.OPTIONAL`) and so can do without the old one."""
     state = plan.state
     cluster_backups = plan.existing_backups if plan.cluster else None
-    check = plan.raise_if_refused(
+    check = plan.raise_if_refused(  # `was_drill_ending`: an interrupted run had begun to end the drill
         drill_rules.choose_takeover_check(state, plan.kit, cluster_backups, plan.was_drill_ending)
     )
     if check is TakeoverCheck.NONE:
@@ -204,13 +208,12 @@ def prepare_takeover(plan: SetupPlan) -> None:
     except AtollError as error:
         if check is TakeoverCheck.REQUIRED:
             raise messages.takeover_error(error, target.place, state) from None
-        # The run also adds a new backup, so it can do without the old one.
         plan.warnings.append(f"the backup at {target.place} is not taken over, and stays as it is: {error}")
         del plan.kit.backups[state.inherits]
         state.inherits, state.is_incomplete = "", True
         return
-    # The restore may have partly failed. The check has just listed what the cluster lacks now, which replaces that older
-    # warning. But if the last run was interrupted, the user has not seen its warning yet, so it stays.
+    # `is_incomplete` makes `warn_of_gaps` report that the restore partly failed. That is no longer needed, as the check has
+    # just listed what the cluster lacks. But after an interrupted run, the user may not have seen that report yet.
     if not plan.continues_interrupted_run:
         state.is_incomplete = False
 
@@ -271,5 +274,6 @@ def warn_of_gaps(plan: SetupPlan) -> None:
         plan.warnings.append(messages.NOT_COMPARED)
     adds_backup = state.work.backup and not is_restoring
     will_have_backup = plan.existing_backups or adds_backup or takes_over(plan)
+    # `knows_backups` is false if the cluster exists but does not answer.
     if plan.knows_backups and not will_have_backup and not state.drill:
         plan.warnings.append(f"this cluster has no backup; {_ADD_BACKUP_ADVICE}")

@@ -152,7 +152,6 @@ def _has_lost_vpn(facts: Facts) -> bool:
 
 
 def choose_zone(facts: Facts, task: Task, zone: str | None) -> Options | Refusal:
-    """Return the options to set for --zone, whose value is `zone`."""
     if zone is not None and not re.fullmatch(r"\w[\w.-]{0,62}", zone, re.ASCII):
         return Refusal.NOT_A_ZONE
     if zone is None and task is Task.REINSTALL and _has_lost_zone_option(facts):

@@ -44,8 +44,7 @@ class SetupRun(ExitStack):
     def __init__(self, plan: SetupPlan) -> None:
         super().__init__()
         self._plan = plan
-        self._restore: RestoreCommand | None = None
-        """Set if this run restores a backup."""
+        self._restore: RestoreCommand | None = None  # set if this run restores a backup
         self._concerns_restore = False
         """Whether the user's command is one that restores or ends a drill. Only such a command reports missing data."""
 
