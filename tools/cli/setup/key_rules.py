@@ -6,6 +6,7 @@ per line, the current version first.
 
 A key comes from the machine (`host.secrets`), from a *kit*, or is newly generated (`facts.fresh_keys`). A kit is a text
 file with a cluster's keys: a recovery kit, which may be old, or an invitation, which a running machine has just printed.
+`host.unreadable` names the keys that the machine should have, but whose file or command is gone or broken.
 
 The run's task is to CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system), RESTORE
 a backup into a new cluster, or UPDATE a machine that is in service. A `Refusal` names an error message.
@@ -43,7 +44,7 @@ def choose_keys(
     if not keys[MASTER] and _turns_encryption_on(host, task, kit, encrypt):
         keys[MASTER] = facts.fresh_keys[MASTER]
     is_encrypted = bool(keys[MASTER])
-    if _cannot_read_master_key(host) and not is_encrypted:  # the kit did not have it either
+    if MASTER in host.unreadable and not is_encrypted:  # the kit did not have it either
         return Refusal.MASTER_KEY_MISSING
     if encrypt is not None and encrypt != is_encrypted:
         return Refusal.ENCRYPTION_IS_FIXED
@@ -62,18 +63,13 @@ def _turns_encryption_on(host: Host, task: Task, kit: Kit, encrypt: bool | None)
     return MASTER in kit.secrets or not has_kit
 
 
-def _cannot_read_master_key(host: Host) -> bool:
-    """Whether the machine should have a master key, but the file or command that supplies it is gone or broken."""
-    return MASTER in host.unreadable
-
-
 def _must_repair_master_key(facts: Facts, task: Task) -> bool:
     """Whether the master key's file or command is broken, and setup must not work around that with the kit's key.
 
     The broken source may hold a version of the key that no kit has.
     """
     host = facts.host
-    if not _cannot_read_master_key(host):
+    if MASTER not in host.unreadable:
         return False
     file_option, default_file = SECRET_FILES[MASTER]
     if str(system.ETC / default_file) in facts.existing_files:  # the kit's key would overwrite this file
@@ -102,7 +98,7 @@ def _master_keys(host: Host, task: Task, own_kit: Kit) -> list[str]:
         return only_in_kit + on_host
     # A machine in service keeps its current version. It adds those of an invitation, which is up to date. A recovery kit
     # may be outdated, so it is used only if the machine has lost its key.
-    if own_kit.is_invitation or _cannot_read_master_key(host):
+    if own_kit.is_invitation or MASTER in host.unreadable:
         return on_host + only_in_kit
     return on_host
 

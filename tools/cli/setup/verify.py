@@ -119,11 +119,11 @@ def offer_safer_code(host: Host) -> None:
     if current_ring is None:
         return
     ring = balanced_ring(current_ring)  # the placement once all data has moved
-    if _survives_machine_loss(ring):
+    if survives(ring).zones > 0:  # how many zones may fail; a zone is a machine, or a group of machines
         note("Once the data is spread, any one machine may fail.")
         return
     recoded = _with_auto_code(ring)
-    if recoded is None or not _survives_machine_loss(recoded):
+    if recoded is None or survives(recoded).zones <= 0:
         note("No machine may fail yet: that takes three.")  # three machines, so that two are still a majority
         return
     capacity = size_text(usable_capacity(recoded))
@@ -137,10 +137,6 @@ def offer_safer_code(host: Host) -> None:
             note(f"{benefit}, once the data is recoded.")
     except (UnsafeRefusal, Conflict):  # the user has not confirmed, or the cluster cannot switch now
         note(f"No machine may fail yet. {benefit}. When status is healthy, run: atoll ring set-code auto")
-
-
-def _survives_machine_loss(ring: Epoch) -> bool:
-    return survives(ring).zones > 0  # a zone is a machine, or machines that can fail together
 
 
 def _with_auto_code(ring: Epoch) -> Epoch | None:
