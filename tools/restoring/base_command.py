@@ -7,11 +7,11 @@ Either makes the exit code 7 (partial success).
 A backup holds past states of its cluster, until it **prunes** (deletes) the old ones. `--at` (`at_us`) selects one,
 and None means the newest. How good a state is depends on what the cluster has written into the backup about it:
 
-- A **claim** says that the backup is complete up to a time: it has all changes until then, and perhaps some later ones.
-- An **interruption** is a period in which the backup was not running, or had fallen behind. A state from within that period
-  may lack changes.
-- The **exact time** is the last for which the backup is known to have every object just as it was then. That state lacks
-  nothing, even if it is within an interruption. The plan's `cover` has this time for the backup, and for each bucket.
+- A **claim** says that the backup is complete up to a time T: it has each object as it was at T or later. The cluster writes
+  claims regularly. Objects change while they are copied, so the state at T may mix objects of different times.
+- The **exact time** is the last time whose state is a true snapshot, with every object as it was just then.
+- An **interruption** is a period in which the backup was not running, or had fallen behind. A state from that period may
+  lack changes, so it gets a caveat, unless it is the state of the exact time.
 
 `--target-at` (`target_at_us`) is a different thing. It reads the backup's own files as they were at some time, from an S3
 bucket with versioning, in case somebody has damaged them since.
@@ -47,21 +47,19 @@ class BaseCommand:
         """Open the backup, and print its description. An unencrypted backup needs no `private_keys`."""
         self._source = source
         self._marks = source.open(private_keys)
-        """The backup's bookkeeping. `marker` has its id, encryption and creation time. States before `pruned_us` may
-        have been pruned."""
+        """The backup's control data, with the fields `marker` (its identity) and `pruned_us` (older states may be gone)."""
         at_us = None if at is None else datetime_to_us(at)
         stored_claims = source.claims(at_us)
         created_us = datetime_to_us(datetime.fromisoformat(self._marks.marker.created))
         self._plan = RestorePlan(source, at_us, stored_claims, created_us)
 
-        # Suppose that the cluster's clock was a year ahead for a while. The backup then has a claim for next year.
+        # If the cluster's clock was ahead for a while, some claims are dated in the future.
         self._last_claim_us = stored_claims.last_us if stored_claims else 0
-        """The highest date of any claim, even that one. It is compared with the dates of the backup's files, which come
-        from the same clock."""
-        reliable_claim, future_claim_us = source.latest_claim()
-        self._claims = _ending_with(reliable_claim, stored_claims, at_us)
-        """What the user is told about completeness, which must not rest on a claim from the future. It has the times of
-        the first and the last claim, and as `selected` the claim for --at. It is None if the backup was never complete."""
+        """The highest date of any claim, even in the future. It is compared with file dates from the same clock."""
+        last_reliable_claim, future_claim_us = source.latest_claim()  # the second is for a warning, or 0
+        self._claims = _ending_with(last_reliable_claim, stored_claims, at_us)
+        """The claims that messages quote, up to the last reliable one; None if the backup was never complete. `first_us` and
+        `last_us` are the times of the first and the last, and `selected` is the last claim up to --at."""
 
         print_notes(self._header_lines(future_claim_us))
         if at_us is not None and self._claims and at_us < self._claims.first_us:
@@ -71,7 +69,7 @@ class BaseCommand:
                 f"the earliest state is {at_option(self._earliest_us)}"
             )
         self._caveats = [*source.caveats, *time_caveats(at_us, self._claims, self._marks.pruned_us)]
-        if at_us is not None and at_us != self._plan.cover.exact_us:  # no interruption affects the exact time
+        if at_us is not None and at_us != self._plan.cover.exact_us:  # --at is not the exact time
             self._check_interruption(at_us)
         self._faults: list[str] = []
         self._lost_count = 0
@@ -81,12 +79,9 @@ class BaseCommand:
         """The earliest time that messages may suggest for --at."""
         if self._claims is not None:
             return max(self._claims.first_us, self._marks.pruned_us)
-        # The first copy was never finished, so no state is complete. The best to suggest is the time up to which no renamed
-        # file can be missing. Unless the backup has recorded such a time, the plan uses the backup's creation for it.
-        return self._plan.covered_us
+        return self._plan.covered_us  # for a backup without claims, this is its creation time
 
     def _check_interruption(self, at_us: int) -> None:
-        """Add a caveat if that time is within an interruption."""
         if period := self._source.interruption_at(at_us):
             caveat = Caveat(CaveatKind.INTERRUPTED, period)
             if caveat not in self._caveats:
@@ -117,8 +112,7 @@ class BaseCommand:
                     if not self._lost_count:
                         print_notes(self._warnings())
                         raise
-                    # The name may be missing only because the target has lost its files. So this is a fault of the backup,
-                    # which says: judging by the files that are left, there is no such name.
+                    # The name may be missing only because the target has lost files. So report a fault, and go on.
                     self._faults.append(f"by what is left at the target, {error}")
         if self._claims is not None:
             self._caveats += uncopied_bucket_caveats(
@@ -127,8 +121,8 @@ class BaseCommand:
         print_notes(self._amount_lines())
 
     def _drop_interruption_if_exact(self, bucket: str) -> None:
-        """The constructor knew only the exact time of the entire backup. But one busy bucket can hold that back, while the
-        others have a later one. If --at is this bucket's own exact time, an interruption does not affect it."""
+        """Drop the caveat about an interruption if --at is this bucket's own exact time. That can be later than the exact
+        time of the entire backup, which does not advance while any bucket keeps changing during its copy."""
         at_us = self._plan.at_us
         if at_us is not None and at_us == self._plan.cover.exact_for(bucket):
             self._caveats = [caveat for caveat in self._caveats if caveat.kind is not CaveatKind.INTERRUPTED]
@@ -152,7 +146,7 @@ class BaseCommand:
             )
         print_notes(lost.lines())
         self._lost_count = lost.count
-        # The restore must not record these buckets ("areas") and accounts as complete.
+        # A restore tells the cluster what it has restored completely. It must exclude these buckets ("areas") and accounts.
         self._plan.lost_areas, self._plan.lost_accounts = lost.areas, lost.accounts
         self._faults += lost.warnings()
 
@@ -209,11 +203,12 @@ class BaseCommand:
             accounts = count_text(plan.account_count, "record")
             yield f"in all: {count_text(len(plan.parts), 'bucket')}, {amount_text(total)}; {accounts} of accounts"
         if plan.deleted_buckets:
-            # The advice works because restoring such a bucket by its name fails, and the error gives the --at to use.
+            # If the user restores a deleted bucket by its name, the error gives an --at at which the bucket existed.
             yield f"deleted, and so not restored: {join_names(plan.deleted_buckets)}; name one to learn the --at that has it"
 
     def _deletion_lines(self, part: Part) -> Iterator[str]:
-        """Point to the part's deleted files. `part.deleted_us` is when the last burst of deletions began, or 0."""
+        """Tell the user how to get the bucket's deleted files. `part.deleted_us` is when the last run of deletions (such as
+        one `rm -r`) began, or 0 if no --at reaches back to before it."""
         if part.deleted_us and not part.amount.objects:
             yield (
                 "  its objects were deleted; name it with `atoll backup restore --undelete`, or for the state before"

@@ -6,13 +6,17 @@ A plan has a `Part` for each bucket. The part's `scope` is the entire bucket, a 
 The backup has a directory for each key, and a `History` is the listing of that directory. The plan does not keep the keys.
 It lists them once to count them, and the restore lists them again, through `histories` and `versions`, to send them.
 
-Three times matter:
+Four times matter:
 
 - `at_us` is the **restored time**, from --at. None means the newest state.
-- A **claim** is the cluster's statement that the backup is complete up to a time. No --at can be before the first claim.
-- The **covered time** is the time up to which no rename is half copied. It is usually that of the last claim, but earlier if
-  the backup was behind. After it, the backup may have the deletion of a file's old name, and not yet the new name. So a
-  full restore of the newest state **recovers** the files and buckets that were deleted or replaced later (BACKUP-7).
+- The times of the first and the last **claim**. A claim is the cluster's statement that the backup has each key as it was at
+  that time or later. No --at can be before the first claim.
+- The **covered time**. Keys are copied one by one while they change, so even a claim allows a half-copied rename: the backup
+  shows the old name as deleted or overwritten, and lacks the new name. Changes up to the covered time are free of this risk.
+
+A **full restore** brings the entire backup into an empty cluster. If it restores the newest state, it also **recovers** what
+was deleted or overwritten after the covered time, even buckets, as the data may only have been moved (BACKUP-7). A restore
+of one bucket, folder or key only warns of such files.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ from tools.restoring.reading.settings_history import (
 from tools.restoring.reading.source import Source
 from tools.restoring.undelete.deletion_groups import ClassifiedDeletion, KeyStatus, group_deletions
 
-MAX_NAMED = 20
+MAX_NAMED = 20  # the most keys that a message lists by name
 
 
 class RestorePlan:
@@ -54,9 +58,9 @@ class RestorePlan:
         self.last_claim_us = claims.last_us if claims else 0
         """The highest time up to which the backup has claimed to be complete. A wrong clock can put it in the future."""
         self._omissions = claims.selected.left_out if claims else ()
-        """Phrases that name what the backup did not copy at the restored time."""
+        """Phrases that name what the backup does not copy, according to the last claim up to the restored time."""
         self.cover = source.cover()
-        """What the last claim states about the covered time, and about times that are consistent snapshots."""
+        """The covered time as the backup states it (0: unknown), and other times that only the commands use."""
         self.covered_us = self.cover.covered_us or added_us
 
         # Planning fills these.
@@ -74,7 +78,7 @@ class RestorePlan:
         self.tenant = ""
         """The tenant that gets the objects, if the user has named one."""
         self.keeps_newer_objects = False
-        """If True, the restore never replaces an object with an older one, as the backup may lack the newer object."""
+        """If True, an object in the cluster is never replaced with an older one, as the backup may have no copy of it."""
         self.lost_areas: set[str] = set()
         """The top-level directories (a bucket, ACCOUNTS or BUCKETS) in which the backup has lost files."""
         self.lost_accounts: list[str] = []
@@ -82,22 +86,20 @@ class RestorePlan:
         self.withheld_links: set[str] = set()
         """The directories of the public links and shares (grants of access, stored among the accounts) to leave out."""
         self.on_key: Callable[[Part, History], None] = lambda part, history: None
-        """This is called for each key that is counted."""
 
     def add_everything(self, on_progress: Callable[[], None]) -> None:
         self.is_full_restore = True
         account_listings = self.source.folders(prefix_of(ACCOUNTS))  # a directory for each account
         self.account_count = sum(1 for account in account_listings if account.at(self.at_us))
         settings_by_name = dict(read_all_settings_histories(self.source))
-        # A bucket may have files although the backup has lost its settings. So look at the top-level directories, too.
-        # Those that begin with a dot are not buckets.
+        # The backup may have lost a bucket's settings, so also take each top-level directory without a leading dot.
         with_files = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
         for name in sorted({*settings_by_name, *with_files}):
             settings = settings_by_name.get(name) or SettingsHistory(self.source)
             if self.at_us is None:
                 self._add_recovered_buckets(name, settings, on_progress)
             if settings.exists_only_at_other_times(self.at_us):
-                gap = settings.gap(self.at_us)  # the period in which the bucket does not exist
+                gap = settings.gap(self.at_us)  # its `deleted_us` is 0 if the bucket is only created later
                 if gap.deleted_us and name not in self.recovered_buckets:
                     self.deleted_buckets.append(name)
                 continue
@@ -138,7 +140,7 @@ class RestorePlan:
         bucket = part.scope.bucket
         if settings.exists_only_at_other_times(self.at_us):
             gap = settings.gap(self.at_us)
-            # A bucket is emptied before it is deleted. The error suggests an --at from before both.
+            # `emptied_us` is when the deleting began, usually with the files. The error suggests an --at just before then.
             bucket_deleted_us, files_deleted_us = gap.deleted_us, part.deleted_us
             emptied_us = min(bucket_deleted_us, files_deleted_us) if files_deleted_us else bucket_deleted_us
             raise not_found_error(f"the bucket {bucket}", part, gap, emptied_us)
@@ -153,14 +155,15 @@ class RestorePlan:
     def _require_files(self, part: Part, label: str) -> None:
         """Raise NotFound, with advice, if the part's folder or key has nothing to restore.
 
-        The advice comes from a `Gap`: when the files were deleted, and when the next one is stored (0: never)."""
+        A `Gap` says when the files were deleted, and when the next one is stored (0: never). The error suggests an --at just
+        before `emptied_us`, unless that is 0. `part.deleted_us` is 0 if no file was deleted after the first claim."""
         if part.amount.objects:
             return
         if part.deleted_us:  # the files were deleted after the first claim, so an earlier --at has them
             raise not_found_error(
                 label, part, Gap(part.deleted_us, part.next_stored_us), emptied_us=part.deleted_us
             )
-        if part.amount.versions:  # no earlier --at has the files, but their old versions can be restored
+        if part.amount.versions:  # no key is visible, but there are old versions or delete markers to restore
             return
         # If there ever were files, all that is known is that they were gone by the first claim.
         deleted_by_us = self.first_claim_us if part.deleted_count else 0
@@ -176,7 +179,7 @@ class RestorePlan:
         if not name or name.endswith("/"):
             return [Scope(bucket, name)]
         key = Scope(bucket, name, folder=False)
-        is_key = self.source.history_of(bucket, name).files > 0
+        is_key = self.source.history_of(bucket, name).files > 0  # the key's directory is not empty
         return [key] if is_key else [Scope(bucket, f"{name}/"), key]
 
     def histories(self, scope: Scope) -> Iterable[History]:
@@ -188,7 +191,7 @@ class RestorePlan:
     def versions(self, history: History, part: Part | None = None) -> Iterator[ListedVersion]:
         """Return the versions of a key that are restored. Accounts are stored as keys, too; their `part` is None.
 
-        This also sets `backup_has_changed` if the key has a change that the backup did not have when it was counted."""
+        As a side effect, set `backup_has_changed` if the key has a change that the backup lacked when it was counted."""
         if history.name in self.withheld_links:
             return iter(())
         if deletion := self.undone_deletion(history, part):
@@ -197,7 +200,8 @@ class RestorePlan:
         if part and may_recover and (changed_us := last_change_us(history)) > self.covered_us:
             if changed_us > part.changed_us:
                 self.backup_has_changed = True
-            bucket_has_files_to_recover = part.recovered_count > 0  # False after `skip_recovery`
+            # `count` adds a key to `recovered_count` before it asks for the key's versions. `skip_recovery` resets it to 0.
+            bucket_has_files_to_recover = part.recovered_count > 0
             if bucket_has_files_to_recover:
                 return versions_since(history, self.covered_us)  # the newest state, plus recovered versions
         return versions_at(history, self.at_us)
@@ -216,7 +220,7 @@ class RestorePlan:
         return read_bucket_states(self.source, bucket)
 
     def matches_full_restore(self, part: Part) -> bool:
-        """Return whether a full restore would give the same files and rights as this part, which is an entire bucket."""
+        """Return whether this part, an entire bucket, comes out just as in a full restore, which may then skip it."""
         if self.is_full_restore:
             return True
         settings = self.source.history_of(BUCKETS, part.scope.bucket)
@@ -235,10 +239,10 @@ class RestorePlan:
     def count(self, part: Part, on_progress: Callable[[], None]) -> None:
         """List the part's keys, and fill in its amounts and times.
 
-        `deleted_count` is the number of keys that stay deleted. `deleted_us` is when the last burst of them began, or 0."""
+        `deleted_count` is the number of keys that stay deleted. Their deletions form groups, such as one for each `rm -r`,
+        and `deleted_us` is when the latest group began."""
         part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
         deletions = self._count_keys(part, on_progress)
-        # A group is a burst of deletions, such as one `rm -r`. The oldest group comes first.
         groups = group_deletions(
             ClassifiedDeletion(deletion, KeyStatus.STILL_DELETED) for deletion in deletions
         )
@@ -266,7 +270,7 @@ class RestorePlan:
             on_progress()
 
     def _count_recent_changes(self, part: Part, history: History) -> None:
-        """Note when the key last changed, and count it if it has something to recover."""
+        """Note when the key last changed, and count it if a full restore would recover something of it."""
         changed_us = last_change_us(history)
         part.changed_us = max(part.changed_us, changed_us)
         if changed_us <= self.covered_us:

@@ -3,14 +3,15 @@
 A version is either an **object**, which has `content`, or a delete marker. Version ids sort by age. A key can lose its
 object in two ways: a newer marker **hides** it, or it is permanently **removed**, as always happens without versioning.
 
-The backup stores a `Record` for each version, and a `Removal` for each removed one. A `History` lists them:
+The backup stores a `Record` for each version, and a `Removal` for each removed one. Their `time_us` is when the change
+happened in the cluster, or later if the backup noticed it late. So an older version can have a later time.
 
-    history.current(time)      the key's visible object at that time, or None
+Each version has a `slot` of its own, except that the objects written without versioning share one. A record applies until
+the next entry of its slot: a removal, new metadata, or in the shared slot an overwrite. A `History` lists the entries:
+
+    history.current(time)      the key's visible object at that time, or None; a time of None means the newest state
     history.records_at(time)   all versions that existed then, oldest first
-    history.spans()            each record and removal ever stored, as `span.file`; it applied up to `span.until_us`
-
-An `at_us` of None means the newest state. Each version has a `slot` of its own, except that the objects written without
-versioning share one, because they overwrite one another.
+    history.spans()            each entry as `span.file`, by slot and then by time; it applied up to `span.until_us`
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Deletion(NamedTuple):
 def last_deletion(history: History, at_us: int | None) -> Deletion | None:
     """Return the key's last deletion up to `at_us`, even if the key has an object again by then."""
     if (current := history.current(at_us)) is None:
-        return _deletion_of_deleted_key(history, at_us)
+        return _deletion_in_effect(history, at_us)
     # The key has an object. Find out whether it had none just after its last deletion.
     deletion_times = (
         span.file.time_us for span in _spans_until(history, at_us) if _notes_deletion(span.file)
@@ -48,10 +49,11 @@ def last_deletion(history: History, at_us: int | None) -> Deletion | None:
     deleted_us = max(deletion_times, default=0)
     if not deleted_us or history.current(deleted_us):  # it was never deleted, or kept an object throughout
         return None
-    if (deletion := _deletion_of_deleted_key(history, deleted_us)) is None:
+    if (deletion := _deletion_in_effect(history, deleted_us)) is None:
         return None
     # A restore sends a key's versions oldest first, with their original ids. If the key now shows an older version than
-    # the deleted one, such a restore was interrupted, and the key still counts as deleted.
+    # the deleted one, such a restore was interrupted, and the key still counts as deleted. The exception is the shared
+    # slot: it holds only one object, so no newer one was to follow.
     is_half_restored = current.slot != deletion.record.slot and current.version < deletion.record.version
     return deletion if is_half_restored else deletion._replace(successor=current)
 
@@ -61,27 +63,27 @@ def _notes_deletion(file: Record | Removal) -> bool:
     return file.deleted if isinstance(file, Removal) else file.is_marker
 
 
-def _deletion_of_deleted_key(history: History, at_us: int | None) -> Deletion | None:
+def _deletion_in_effect(history: History, at_us: int | None) -> Deletion | None:
     """Return the deletion of a key that has no visible object at `at_us`, or None if it has never had any object."""
     if (newest := newest_content(history, at_us)) is None:
         return None
-    deleted_us = _last_disappearance_us(history, at_us)
+    deleted_us = _last_disappearance_us(history, at_us)  # if this is 0, `has_marker` is False
     # A version that is newer than the newest object can only be a delete marker.
     has_marker = any(record.version > newest.version for record in history.records_at(deleted_us))
     if has_marker and (hidden_by_marker := history.current(deleted_us - 1)):
+        # The marker hid what was visible just before. That is not `newest` if `newest` had been removed earlier.
         return Deletion(deleted_us, hidden_by_marker, existed_us=deleted_us - 1)
     if not deleted_us:
         # The object was never visible in the backup, which got it together with the marker that hides it.
         return Deletion(newest.time_us, newest, existed_us=newest.time_us)
-    # The versions were removed. That happens one by one, in any order, so the one to bring back is the newest rather than
-    # the last to be removed.
+    # The versions were removed, one by one and in any order. So bring back the newest, not the last to be removed.
     return Deletion(deleted_us, newest, existed_us=newest.time_us)
 
 
 def _last_disappearance_us(history: History, at_us: int | None) -> int:
     """For a key that has no visible object at `at_us`, return when it last had one. Return 0 if it never had."""
-    # A file is deleted on Monday, and one of its old versions is removed on Tuesday. The answer is Monday. So step back
-    # through such changes, to the one just before which an object was visible.
+    # A marker hides a file on Monday, and the file's versions and the marker are removed on Tuesday. The answer is Monday.
+    # So step back through the changes, to the one just before which an object was visible.
     change_us = _last_hiding_or_removal_us(history, at_us)
     while change_us and not history.current(change_us - 1):
         change_us = _last_hiding_or_removal_us(history, change_us - 1)
@@ -89,15 +91,15 @@ def _last_disappearance_us(history: History, at_us: int | None) -> int:
 
 
 def _last_hiding_or_removal_us(history: History, at_us: int | None) -> int:
-    """Return the last time up to `at_us` at which the key's objects were hidden, or one of them was removed, or 0.
+    """Return the last time up to `at_us` at which a marker hid the key's objects, or an object's record ended, or 0.
 
-    An object below the hiding marker is invisible anyway, so its removal does not count."""
+    As a shortcut, skip the objects below a marker that still exists: the caller would only step back past their ends."""
     marker = _hiding_marker(history, at_us)
     change_us = marker.time_us if marker else 0
     for span in _spans_until(history, at_us):
         record = span.file
         if isinstance(record, Record) and record.content:
-            has_ended = not span.covers(at_us)  # it was removed, or a later record superseded this one
+            has_ended = not span.covers(at_us)  # the record no longer applies at `at_us`
             is_hidden = marker is not None and record.version <= marker.version
             if has_ended and not is_hidden:
                 change_us = max(change_us, span.until_us)
@@ -105,7 +107,7 @@ def _last_hiding_or_removal_us(history: History, at_us: int | None) -> int:
 
 
 def _hiding_marker(history: History, at_us: int | None) -> Record | None:
-    """Of the delete markers that are newer than all of the key's objects at `at_us`, return the first to be written."""
+    """Of the delete markers that are newer versions than all objects at `at_us`, return the one with the earliest time."""
     marker: Record | None = None
     for record in history.records_at(at_us):  # from the oldest version to the newest
         if not record.is_marker:
@@ -117,13 +119,13 @@ def _hiding_marker(history: History, at_us: int | None) -> Record | None:
 
 def removal_of_newest_version(history: History, at_us: int | None) -> Deletion | None:
     """Return the removal of the key's newest object, if that made an older version current."""
-    file_count = history.files  # an object takes two files in the backup: its record and its bytes
-    has_single_version = file_count <= 2
+    file_count = history.files  # the number of the key's files in the backup
+    has_single_version = file_count <= 2  # an object takes two: its record and its bytes
     if has_single_version or (current := history.current(at_us)) is None:
         return None
     newest = newest_content(history, at_us)
     if newest is None or newest.slot == current.slot or newest.version < current.version:
-        return None
+        return None  # the key still shows its newest object
     removed_us = next(span.until_us for span in history.spans() if span.file == newest)
     return Deletion(removed_us, newest, existed_us=newest.time_us, successor=current)
 
@@ -136,14 +138,13 @@ def versions_before(history: History, deletion: Deletion) -> Iterator[ListedVers
 
 
 def is_stored_again(history: History, time_us: int) -> bool:
-    """Return whether the key got an object both up to a time and after it. A restore to that time would undo a change."""
+    """Return whether the key has an object's record from up to `time_us`, and another from after it."""
     is_later = {record.time_us > time_us for record in _object_records(history, at_us=None)}
-    return is_later == {False, True}
+    return is_later == {False, True}  # both answers occur
 
 
 def newest_content(history: History, at_us: int | None) -> Record | None:
-    """Return the newest object that the key has had up to a time, even if it was removed. Of the objects that share a
-    slot, the one that was stored last counts."""
+    """Return the key's newest object up to a time, even if it was removed. In each slot, only the last stored counts."""
     by_slot = groupby(_object_records(history, at_us), attrgetter("slot"))
     last_of_each_slot = (deque(records, maxlen=1).pop() for _, records in by_slot)
     return max(last_of_each_slot, key=attrgetter("version"), default=None)

@@ -38,7 +38,7 @@ class DeletionScan:
         self._last_bucket_id = bucket_states[-1].bucket_id if bucket_states else NO_BUCKET
         self._name_was_reused = any(state.bucket_id != self._last_bucket_id for state in bucket_states)
         self.replaced: list[Deletion] = []
-        """The latest few deletions whose keys have another content now, newest first."""
+        """The latest few keys that were deleted and got other content, or fell back to an older version; newest first."""
         self.groups = group_deletions(self._classified_deletions())
         """The bursts of deletions, oldest first."""
 
