@@ -85,8 +85,8 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
 
     monkeypatch.setattr(Folder, "__init__", counting)
     for bound in (
-        "restoring.entries.MAX_BATCH_RECORDS",
-        "restoring.source.FILES_PER_PAGE",
+        "restoring.sending.entries.MAX_BATCH_RECORDS",
+        "restoring.reading.source.FILES_PER_PAGE",
         "clikit.parallel.PAGE",
     ):
         monkeypatch.setattr(f"tools.{bound}", 5)
