@@ -46,7 +46,8 @@ class _LastVersions:
 
     def __init__(self) -> None:
         self.heap: list[tuple[str, str]] = []
-        self._omitted_up_to, self._digest = "", 0
+        self._omitted_up_to = ""  # the newest id that did not fit
+        self._digest = 0  # a checksum of all ids, so that a difference shows also among the omitted ones
 
     def add(self, key: str, version: str) -> None:
         heapq.heappush(self.heap, (version, key))
@@ -69,8 +70,10 @@ def scan_backup(source: Source, selection: Selection, began_us: int) -> Candidat
     `began_us` is when the scan of the first backup began. A running cluster keeps writing its backups, so later changes
     are ignored; otherwise the backup that is scanned last would seem the newest."""
     marks = source.read(Marks.read)
-    claim, future_claim_us = source.latest_claim()
-    # A claim in the future suggests that this machine's clock is slow. It cannot then tell what changed during the scan.
+    claim, future_claim_us = (
+        source.latest_claim()
+    )  # skips a claim far in the future, and returns its time apart
+    # A claim that is even a little ahead suggests that this machine's clock is slow. It cannot then tell what changed during the scan.
     is_clock_slow = future_claim_us != 0 or (claim is not None and claim.time_us > now_us())
     read_at_us = 0  # in a Candidate, this means the newest state
     if selection.at_us is not None:
@@ -91,7 +94,7 @@ def _summarize(source: Source, selection: Selection, began_us: int | None) -> di
             key_summary = _summarize_key(history, selection, began_us)
             _, key, _ = key_of(history.name)
             if subject.aspect is Aspect.ACCOUNTS and key.startswith(LINK_PREFIX):
-                # A backup has only the links to its own buckets, so links add nothing to the checksum.
+                # A backup has only the share links to its own buckets, so links add nothing to the checksum.
                 key_summary = key_summary._replace(digest=0)
             summaries[subject] = _merge(summaries.get(subject, Summary()), key_summary)
             tracks_versions = selection.undeletes and subject.aspect is Aspect.FILES
@@ -111,16 +114,19 @@ def now_us() -> int:
 def _claim_at(
     source: Source, at_us: int, latest: BackupClaim | None, pruned_us: int
 ) -> tuple[BackupClaim | None, int]:
-    """Return a claim whose time says how much of the state at `at_us` the backup has, and the --at with which to read it.
+    """For a restore to the time `at_us`, work out up to when this backup is complete, which is `at_us` at best.
 
-    If `at_us` is before the backup's earliest state, return no claim and the time of that earliest state."""
+    Return that as a claim, so that backups can be ranked by it, and the time at which to read the backup. A backup that
+    begins after `at_us` gets no claim, and is read at its earliest time."""
     if (claims := source.claims(at_us)) is None or latest is None:
         return None, at_us
     if at_us < (earliest_us := max(claims.first_us, pruned_us)):
         return None, earliest_us
     claim_before = claims.selected  # the last one up to `at_us`
-    if interruption := source.interruption_at(at_us):  # it is complete only up to the start of that
+    # The cluster records each period in which it did not copy; `after_us` is the start of such a period.
+    if interruption := source.interruption_at(at_us):
         return claim_before._replace(time_us=interruption.after_us), at_us
+    # A working backup makes a claim at least every MAX_CLAIM_GAP_US. A longer gap is a pause that nobody recorded.
     was_running = at_us <= latest.time_us and at_us - claim_before.time_us <= MAX_CLAIM_GAP_US
     return (claim_before._replace(time_us=at_us) if was_running else claim_before), at_us
 

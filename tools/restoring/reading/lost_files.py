@@ -4,8 +4,10 @@ The cluster regularly writes an **inventory** into the backup: a list of all fil
 where it is stored). A file that is in the inventory but no longer at the target is a `Loss`. The inventory cannot reveal
 every loss, for example of a file that was copied after it; `limit_notes` says which.
 
-The backup has a directory for each key; `.folder` is its path or its listing. Each version has a content file and a metadata
-file there. An **area** is a top-level directory: a bucket, the accounts, or the settings of all buckets.
+The backup has a directory for each key. Each change of a version adds a file there, with the time in its name. From that
+time until the next file, it gives the version's **state**: its metadata, or that it is deleted. `line.folder` is the path
+of such a directory, and a `Folder` is its listing. An **area** is a top-level directory: a bucket, the accounts, or the
+settings of all buckets.
 
 As it lists the keys anyway, the check also notices changes that a wrong clock has dated too late for --at to find them.
 """
@@ -59,13 +61,13 @@ def run_inventory_check(
 
 
 def loss_text(loss: Loss) -> str:
-    """Return `KEY: TEXT`. In the text, "it" is the key."""
+    """Describe a loss as "KEY: the target has lost ..."."""
     line = loss.line  # the inventory's line for the lost file
     if line.state == REMOVED:
         text = f"the target has lost its deletion of {human_time(line.time_us)}, so it comes back"
     else:
         text = f"the target has lost its state of {human_time(line.time_us)}"
-        has_older_state = not loss.vacant
+        has_older_state = not loss.vacant  # vacant: without the file, the version does not exist at that time
         text += ", so an older one takes its place" if has_older_state else ""
     period = f"; that concerns only an --at before {human_time(loss.until_us)}" if loss.until_us else ""
     return f"{key_label(line.folder)}: {text}{period}"
@@ -102,12 +104,13 @@ class LostFiles:
     ) -> None:
         """Check the keys in `scopes` and the settings of their buckets, or everything if there are no scopes.
 
-        `at_us` is the restored time, or None for the newest state. `last_claim_us` is the highest time up to which the
-        backup has claimed to be complete. With `needs_earlier_states` (for --undelete), the loss of any state up to
-        the restored time counts."""
+        `at_us` is the restored time, or None for the newest state. The cluster may still be copying what is newer than
+        `last_claim_us`, so missing metadata is normal there. With `needs_earlier_states` (for --undelete), the loss of any
+        state up to the restored time counts."""
         self._needs_earlier_states, self._now_us = needs_earlier_states, time.time_ns() // 1000
         self._at_us, self._last_claim_us, self._on_progress = at_us, last_claim_us, on_progress
-        self._reads_past_of_target = source.target_at_us is not None  # with --target-at
+        # With --target-at, a versioned S3 bucket (the "store") is read as it was at an earlier time.
+        self._reads_past_of_target = source.target_at_us is not None
         self._checks_everything = not scopes
         self._single_directories = {folder_of(BUCKETS, scope.bucket.encode()) for scope in scopes}
         self._single_directories |= {
@@ -144,11 +147,10 @@ class LostFiles:
         elif self._is_in_scope(result.line.folder) and self._is_needed(result):
             area, _, _ = key_of(result.line.folder)
             self._losses_by_area[area] += 1
-            is_nothing_left = result.vacant
-            if area == ACCOUNTS and is_nothing_left and len(self.accounts) < MAX_ACCOUNTS:
+            if area == ACCOUNTS and result.vacant and len(self.accounts) < MAX_ACCOUNTS:
                 self.accounts.append(result.line.folder)
             if len(self._loss_texts) < MAX_NAMED and result.line.folder not in self._unrecorded_keys:
-                # The loss does concern this restore. Without an end time, the text does not say which --at it concerns.
+                # The loss is known to concern this restore, so leave out the remark on which --at it concerns.
                 self._loss_texts.append(loss_text(result._replace(until_us=0)))
 
     def _is_needed(self, loss: Loss) -> bool:
@@ -170,8 +172,7 @@ class LostFiles:
         """Return whether a change of a key may be from before the restored time, although a wrong clock dated it later."""
         if (at_us := self._at_us) is None:
             return False
-        changes = chain.from_iterable(listing.slots.values())
-        for file in changes:
+        for file in chain.from_iterable(listing.slots.values()):  # `slots` has the files of each version
             # `file.time_us` comes from the cluster's clock, and the file's modification time from the target's.
             was_written_by_then = listing.entries[file].modified_us <= at_us
             is_dated_much_later = file.time_us > at_us + CLOCK_TOLERANCE_US
@@ -202,7 +203,7 @@ class LostFiles:
                 for area, count in self._losses_by_area.most_common()
             ]
             advice = "; `atoll backup check --from` names all" if self.count > MAX_NAMED else ""
-            lost = count_text(self.count, "version")  # of keys, which the inventory lists
+            lost = count_text(self.count, "version")
             yield f"the target has lost {lost} of its inventory: {join_names(areas, MAX_NAMED)}{advice}"
         if self._check.inventory is None and self._check.unreadable:
             yield "no inventory can be read, so the backup may lack anything"
