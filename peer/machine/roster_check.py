@@ -93,7 +93,7 @@ class RosterCheck:
         """Whether a disk that is present counts as retired. `entry` is its entry in the previous roster."""
         was_retired = entry is not None and entry.retired
         is_name_taken = any(other.name == scan.name and not other.retired for other in self.previous.disks)
-        if was_retired and is_name_taken:  # its replacement has its name, so it can never return
+        if was_retired and is_name_taken:  # its replacement has its name, so it cannot return
             return True
         if scan.known.left:  # the disk itself says that it was removed; the operator may approve its return
             return not scan.approved

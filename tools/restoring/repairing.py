@@ -72,9 +72,11 @@ def _conclude(tally: Tally, client: Client, named: tuple[str, str] | None, dry_r
     if tally.failed:
         note(NOT_REPAIRED.format(count=count_text(tally.failed, "object")))
     elif tally.done and not dry_run and next(_list_damaged(client, named), None):
+        # The cluster has found further damage during this run.
         note("more objects were listed as damaged meanwhile; run this command again")
         return PARTLY
     elif not tally.done and _may_have_unlisted_damage(client):
+        # The list was empty from the start, but the cluster cannot tell yet what is lost.
         note("nothing is listed as damaged yet, but some data may be lost; `atoll status` says what to do")
         return PARTLY
     elif not tally.done:

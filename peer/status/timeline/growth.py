@@ -4,8 +4,8 @@ A sample is a pair of a time, in seconds since 1970, and a size in bytes. `Sampl
 `with_forecast` adds the forecast to the cluster's status.
 
 GROW-1  A sample is the size of the data without copies and parity, so another disk, erasure code or number of
-    replicas does not change it. None is taken while data is moved or recoded. The size is estimated from the
-    disks' usage, so it is too high until a member has deleted the data that it handed over.
+    replicas does not change it. None is taken while data is moved, or much of it awaits coding. The size is estimated
+    from the disks' usage, so it is too high until a member has deleted the data that it handed over.
 GROW-2  A peer takes and stores a sample only if its disk has just written something else, so that an idle disk can
     spin down. A day without a sample is a day without change. Answers come from memory.
 GROW-3  Every peer reports its samples, and stores those of the others with its own. The last one of each day (UTC)

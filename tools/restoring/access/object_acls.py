@@ -42,7 +42,7 @@ class FirstNames:
 
 
 class RevokedAcls:
-    """The plan calls `check_key` for each key that it includes. Afterwards, `all_names` gives the result."""
+    """The plan calls `check_key` for each key that it includes. Afterwards, `readers` gets the result from `all_names`."""
 
     def __init__(self, plan: RestorePlan) -> None:
         self._plan, self._names = plan, FirstNames()

@@ -73,7 +73,8 @@ def scan_backup(source: Source, selection: Selection, began_us: int) -> Candidat
     claim, future_claim_us = (
         source.latest_claim()
     )  # skips a claim far in the future, and returns its time apart
-    # A claim that is even a little ahead suggests that this machine's clock is slow. It cannot then tell what changed during the scan.
+    # A claim that is even a little ahead suggests that this machine's clock is slow. It cannot then tell what changed
+    # during the scan.
     is_clock_slow = future_claim_us != 0 or (claim is not None and claim.time_us > now_us())
     read_at_us = 0  # in a Candidate, this means the newest state
     if selection.at_us is not None:
