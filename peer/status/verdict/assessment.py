@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from peer.replication.quorum import Owners
 from peer.reports import records
+from peer.status.health_texts import renew_certificate
 from peer.status.members import Snapshot
 from peer.status.reasons import warnings_of
 from peer.status.tolerance.coding import Coded
@@ -112,7 +113,7 @@ class Assessment:
         self.coded = coded = partitions.coded(snapshot)
         self.keyless = Keyless(snapshot)
         """The peers that lack the master key of the encrypted buckets."""
-        self.peer_warnings = warnings_of(snapshot.reports)
+        self.peer_warnings = _peer_warnings(snapshot)
         self.spread = partitions.spread(snapshot.epoch) if snapshot.by_machine else None
 
         by_copies, spare_owners = partitions.count(snapshot)
@@ -184,3 +185,14 @@ def _count_with_cut_links(
     counts["full"] = min(counts["full"], counts["total"] - counts["unavailable"])
     counts["degraded"] = counts["total"] - counts["full"] - counts["unavailable"]
     return counts, spare_in_worst_view, cut_off
+
+
+def _peer_warnings(snapshot: Snapshot) -> list[records.Reason]:
+    """The warnings from the peers' own reports. Under `atoll serve`, those about a certificate get steps to renew it."""
+    served = {member.name: member.zone for member in snapshot.answering if member.id in snapshot.disks.served}
+    warnings = warnings_of(snapshot.reports)
+    for warning in warnings:
+        if warning["code"] == "tls_certificate" and warning["node"] in served:
+            machine = served[warning["node"]]
+            warning.update(renew_certificate(machine, by_setup=machine in snapshot.setup_machines))
+    return warnings

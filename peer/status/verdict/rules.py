@@ -217,7 +217,7 @@ def _missed_changes(snapshot: Snapshot) -> Iterator[Reason]:
 def _peer_warnings(cluster: Assessment) -> list[Reason]:
     """The warnings from the peers' own reports, except those that another rule reports in their place."""
     refused = _refused_certificates(cluster)
-    warnings = [warning for warning in _with_renewal_steps(cluster) if warning not in refused]
+    warnings = [warning for warning in cluster.peer_warnings if warning not in refused]
     if cluster.keyless.peers:  # `_missing_key` reports the peers without the master key
         return [warning for warning in warnings if warning["code"] != "encryption_key"]
     return warnings
@@ -232,22 +232,11 @@ def _refused_certificates(cluster: Assessment) -> list[Reason]:
     """If clients refuse the certificate of every peer, all certificate warnings of served peers become reasons."""
     of_served_peers = [
         warning
-        for warning in _with_renewal_steps(cluster)
+        for warning in cluster.peer_warnings
         if warning["code"] == "tls_certificate" and "steps" in warning  # only served peers get steps
     ]
     refused_count = sum("refused" in warning for warning in of_served_peers)
     return of_served_peers if refused_count == len(cluster.snapshot.answering) else []
-
-
-def _with_renewal_steps(cluster: Assessment) -> Iterator[Reason]:
-    """The warnings from the peers' own reports. Those about the certificate of a served peer get steps to renew it."""
-    snapshot = cluster.snapshot
-    served = {member.name: member.zone for member in snapshot.answering if member.id in snapshot.disks.served}
-    for warning in cluster.peer_warnings:
-        if warning["code"] == "tls_certificate" and warning["node"] in served:
-            machine = served[warning["node"]]
-            warning.update(texts.renew_certificate(machine, by_setup=machine in snapshot.setup_machines))
-        yield warning
 
 
 # --- what may fail
