@@ -54,7 +54,7 @@ class BackupRelation(NamedTuple):
 def check_takeover(source: Source, client: Client) -> str:
     """Raise Conflict if the cluster must not take over the opened backup. Otherwise return a warning, or "".
 
-    This changes nothing, but lists all files of the backup. `takeover_warnings` is the variant that never refuses."""
+    This changes nothing, but lists all files of the backup."""
     relation = read_relation(source, client)
     if relation.is_writer:
         # The cluster may still lack files, if its disks were rolled back since it took the backup over.
@@ -77,7 +77,7 @@ def _earlier_state_warning(source: Source, restore: RestoreState | None) -> str:
     """Warn if the cluster was restored with --at, and name the revoked access that this brought back."""
     if restore is None or not restore.at_us:
         return ""
-    plan = RestorePlan(source, restore.at_us, claims=None)  # what that restore has brought
+    plan = RestorePlan(source, restore.at_us, claims=None)  # plan that restore again, to see what it brought
     plan.add_everything(on_progress=lambda: None)
     revived = join_names(list(revived_access(plan)), MAX_LISTED)
     detail = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
@@ -92,8 +92,9 @@ def takeover_warnings(
     *,
     has_keys: bool,
 ) -> Iterator[str]:
-    """Say what `atoll backup add --confirm` gives up. Some of the yielded texts may be empty.
+    """Warn of the data that `atoll backup add --confirm` would record as deleted. Nothing is refused here.
 
+    Some of the yielded texts may be empty.
     That command takes over the backup at `new_address`, or resumes an `existing` one that is held (paused until an
     operator confirms). `has_keys` says whether the user gave credentials for an S3 target."""
 
@@ -176,7 +177,8 @@ def _missing_files_text(source: Source, count: int, examples: list[str], newest_
     """Format the warning about `count` missing files, the last of which reached the backup at `newest_us`."""
     if not count:
         return ""
-    # The text suggests an --at that still has those files. It comes from the backup, as this machine's clock may be fast.
+    # The text suggests an --at that still has those files: the time up to which the backup is complete (its last claim), or
+    # that of the newest file. "Now" would not do, as this machine's clock may be fast.
     claim, _ = source.latest_claim()
     at = at_option(max(newest_us, claim.time_us if claim else 0))
     return (
@@ -233,7 +235,7 @@ def snapshot_of(source: Source, earlier: Snapshot | None = None) -> Snapshot:
 
 
 def has_all_buckets(plan: RestorePlan) -> bool:
-    """Return whether the plan of a full restore still has every bucket of the backup, with its present settings.
+    """Whether the plan of a full restore still has every bucket of the backup, with the settings of the restored time.
 
     The buckets are planned before the snapshot is taken, so a change between the two would otherwise go unnoticed."""
     planned = [part.settings for part in plan.parts if isinstance(part.settings, VersionDescription)]
@@ -242,12 +244,13 @@ def has_all_buckets(plan: RestorePlan) -> bool:
         record for folder in plan.source.folders(prefix_of(BUCKETS)) for record in folder.at(plan.at_us)
     ]
     for bucket in plan.source.read_records(records):
-        if isinstance(bucket, VersionDescription):
+        if isinstance(bucket, VersionDescription):  # otherwise an error, which the restore reports itself
             planned_state = states.get((bucket.key, bucket.state["created_us"]))
             if not planned_state:
                 return False
-            # A restore withholds recently granted access, so the planned rights may allow less than the backup's, but not
-            # more. `narrow_rights` drops whatever they allow beyond the backup's, and so must leave them unchanged.
+            # All settings must be equal, except that the plan may allow less access: it leaves out grants that were made
+            # while the backup lagged (`grants`). `narrow_rights` returns the planned rights without what they allow
+            # beyond the backup's, so if they allow nothing more, they come back unchanged.
             rights = narrow_rights(bucket.state["rights"], planned_state["rights"])
             if planned_state != bucket.state | {"rights": rights}:
                 return False

@@ -57,7 +57,7 @@ class ListingCheck:
         with suppress(BucketNotCovered):
             versions = items_of(self._backup.area(order.area), order.key)
             is_older = {max(item.modified_us, item.restored_us) < self._began_us async for item in versions}
-            return is_older == {True}
+            return is_older == {True}  # False also if the key has no version
         return False
 
 

@@ -70,9 +70,8 @@ def scan_backup(source: Source, selection: Selection, began_us: int) -> Candidat
     `began_us` is when the scan of the first backup began. A running cluster keeps writing its backups, so later changes
     are ignored; otherwise the backup that is scanned last would seem the newest."""
     marks = source.read(Marks.read)
-    claim, future_claim_us = (
-        source.latest_claim()
-    )  # skips a claim far in the future, and returns its time apart
+    # This skips a claim that is far in the future, and returns the time of that apart.
+    claim, future_claim_us = source.latest_claim()
     # A claim that is even a little ahead suggests that this machine's clock is slow. It cannot then tell what changed
     # during the scan.
     is_clock_slow = future_claim_us != 0 or (claim is not None and claim.time_us > now_us())
