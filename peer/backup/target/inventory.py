@@ -110,7 +110,7 @@ async def write(
     name = f"{INVENTORIES}{number:08d}_{time_to_name(time_us)}_{nonce:016x}.gz"
     stream = blocks()
     try:
-        await store.put_stream(name, stream, size_hint=0)
+        await store.put_stream(name, stream, 0)  # the size is not known yet
     finally:
         await close_stream(stream)
         await close_stream(lines)
