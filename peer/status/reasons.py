@@ -1,8 +1,8 @@
 """The health rules that need only the peers' reports about themselves. `health_texts` has their wording.
 
-A **reason** makes the cluster degraded, because copies may be missing: a damaged database, a full disk. A **warning** needs
-attention, but costs no copies: a slow disk, a certificate that is about to expire. Both have the type `Reason`. A bug in
-the software is only a warning; if it makes copies go missing or requests fail, other rules report that.
+A **reason** makes the cluster degraded, because copies may be missing or requests fail: a damaged database, a full disk. A
+**warning** only needs attention: a slow disk, a bug, a certificate that is about to expire. Both have the type `Reason`.
+`verdict.rules` calls this module, and turns a warning into a reason if clients suffer, as when they refuse all certificates.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The requests and responses of the restore API, through which `atoll backup restore` sends a backup to the cluster.
 
 The command reads the backup itself, and sends it as a series of `Step` requests. Each has a kind, a list of `Entry` items
-from the backup, and parameters (`Note`). The cluster answers with `Outcomes`.
+from the backup, and parameters (`Note`). The cluster answers with `Outcomes`. Only the cluster uses these
+types; the client builds the same JSON by itself.
 
 A *full restore* brings a whole backup into an empty cluster. If it is interrupted, the operator runs the command again.
 Other restores bring one bucket, folder or key. The *destination* is the place in the cluster that receives the objects. A

@@ -1,8 +1,8 @@
 """Corrects the ring's zones after a disk has moved to another machine, so that copies are on separate machines.
 
 Each member is one disk with its own peer process, and its zone in the ring should be the name of its machine. A member
-for which that is not so is a *stray* (ZONE-1). A stray proposes the ring change itself. Where it cannot, status shows
-the operator what to do.
+for which that is not so is a *stray* (ZONE-1). A stray under `atoll serve` proposes the ring change itself. Where it
+cannot, status shows the operator what to do.
 
 If there are strays, a snapshot's `epoch` (its version of the ring) is a `RealZonesEpoch`. Its `members` have their
 real machines as zones, `ring` is the ring as it is stored, and `rezoned` is the proposal that would correct the ring.
