@@ -85,7 +85,10 @@ class _KeySummary:
 
 
 class SyncPass:
-    """One attempt to bring a key's files up to date. `listing` must have been read before the key (COPIER-1)."""
+    """One attempt to bring a key's files up to date.
+
+    `listing` must have been read before the key. Otherwise it could show a newer version, which would seem deleted
+    (COPIER-1)."""
 
     def __init__(self, env: Env, writer: FileWriter, job: SyncJob, listing: Listing) -> None:
         self._env = env
@@ -99,10 +102,11 @@ class SyncPass:
         self._read_errors: list[AtollError] = []
 
     async def write_missing(self, key: bytes, page: Page, noted: Mapping[bytes, bytes]) -> int:
-        """Write the files that the listing lacks. Return the sum of the digests of all versions that were read.
+        """Write the files that the listing lacks. Return a checksum of the versions, by which the caller notices a change.
 
-        `page` is the key's first page. It was read with the argument `noted`, which the further pages get, too."""
-        area = self._job.area
+        `page` is the key's first page. `noted` names writes to the key that may still be undecided; reading a page forces
+        their decision, so that none takes effect unseen."""
+        area = self._job.area  # the key's bucket, or the accounts, or the buckets' settings
         if self._listing.files + len(page.items) > MAX_BATCHED:
             CURRENT_WRITER.set(None)  # the puts of this task no longer wait for a batch
         summary = await _summarize(area, key, page)

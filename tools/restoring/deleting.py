@@ -4,8 +4,9 @@ It deletes an object only if the backup holds that very version. So nothing is l
 backed up stays.
 
 It also deletes the extra objects that an earlier **full restore**, of the entire backup, has **recovered**. A rename is a
-deletion plus a write, and after its **covered time**, a backup may have only the deletion. So a full restore brings back
-whatever was deleted or replaced since: under its own key if that is free, and otherwise as `NAME (recovered TIME)`.
+deletion plus a write, and a backup that lags may have only the deletion. `plan.covered_us` is the time up to which that is
+ruled out. So a full restore brings back whatever was deleted or replaced after that time: under its own key if that is free,
+and otherwise as `NAME (recovered TIME)`.
 """
 
 from __future__ import annotations
@@ -56,8 +57,8 @@ def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
     since_us = min(plan.at_us, plan.covered_us)  # far enough back for all later and all recovered objects
     for history in plan.histories(scope):  # one for each key
         key_existed = history.current(plan.at_us) is not None
-        # These are the versions that a full restore sends. Several can be `current`, as each with `needs_new_key` becomes
-        # an object of its own. Old versions and delete markers (which have no content) stay.
+        # Each version that was the key's object at some time since then is `current` here. All but one have
+        # `needs_new_key`: a full restore would recover them under another name. Old versions and delete markers stay.
         for version in versions_since(history, since_us):
             content = version.record.content
             if not (version.current and content):
