@@ -1,4 +1,4 @@
-"""Chooses the date of a backup file that records a change: a new version, new metadata or a deletion.
+"""Chooses the date of a record (a version's metadata) or a removal (its deletion) that the backup writes for a change.
 
 Such a file has a time in its name, its **date**. A restore to a point in time ignores the files that are dated later. So a
 file is normally dated when its change happened. Two rules can force a later date.

@@ -47,7 +47,7 @@ class NetworkIdentity(NamedTuple):
     """Whether the list has an entry for this machine."""
 
     def option_overrides(self, stored: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
-        """Return the values of `host` and `advertise` that replace those `stored` on a disk. `given` is the command line."""
+        """Return the `host` and `advertise` that replace the machine's `stored` ones. `given` is the command line."""
         overrides = {"host": self.host, "advertise": self.advertise}
         if not self.listed:
             # The values are only guesses, so they must not replace an earlier choice of the operator.

@@ -57,8 +57,8 @@ def _entries_to_delete(plan: RestorePlan) -> Iterator[dict[str, Any]]:
     since_us = min(plan.at_us, plan.covered_us)  # far enough back for all later and all recovered objects
     for history in plan.histories(scope):  # one for each key
         key_existed = history.current(plan.at_us) is not None
-        # Each version that was the key's object at some time since then is `current` here. All but one have
-        # `needs_new_key`: a full restore would recover them under another name. Old versions and delete markers stay.
+        # These are the versions that a full restore would send. `current` marks each that it would make an object: under
+        # its own key, or with `needs_new_key` under a recovered name. Old versions and delete markers (no content) stay.
         for version in versions_since(history, since_us):
             content = version.record.content
             if not (version.current and content):
