@@ -106,9 +106,9 @@ async def broken_read(*arguments, **options):
 def hoarding(pool, buffer):
     hoard.append(buffer) if pool.name == "client" and mode() == "hoard" else give(pool, buffer)
 
-def look(self, now_s, *counts, look=service.Service.look):
+def look(self, now_s, look=service.Service.look, **counts):
     self.__dict__["ahead_s"] = self.__dict__.get("ahead_s", 0) + (100 if mode() in ("later", "hoard") else 0)
-    return look(self, now_s + self.ahead_s, *counts)
+    return look(self, now_s + self.ahead_s, **counts)
 
 Objects.read, BufferPool._release, service.Service.look = broken_read, hoarding, look
 """
