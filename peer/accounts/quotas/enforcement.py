@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
@@ -234,20 +234,36 @@ class Quotas:
                 return exceeded(one, held, wanted)
         return None
 
-    async def release_blocks(self, written: Iterable[tuple[str, bytes]]) -> set[str]:
+    async def release_blocks(self, written: Mapping[tuple[str, bytes], Amount]) -> set[str]:
         """Have the peers that answer release their blocks for these buckets, their tenants, and users (QUOTA-5). Return
-        the kinds of those accounts that hold more than their limits."""
+        the kinds of those accounts that hold more than their limits. `written` has, by bucket and user, what was just
+        stored without a reservation."""
         over = set()
-        for name, user in sorted(set(written)):
+        for (name, user), unreserved in sorted(written.items()):
             with suppress(NotFound, Unavailable):
                 with as_system():
                     bucket = await self._buckets.find(name)
                 allowance = await self.of(bucket, user)
                 for one in allowance.limited if allowance else ():
                     with suppress(Unavailable):
-                        totals = await self._usage.total(await one.labels(False), one.account, tight=True)
-                        over |= set() if _within(totals.held[0], one.most, one.limits) else {one.what}
+                        held = await self._release_and_count(one, unreserved)
+                        over |= set() if _within(held, one.most, one.limits) else {one.what}
         return over
+
+    async def _release_and_count(self, one: LimitedAccount, unreserved: Amount) -> Amount:
+        """Have the blocks of an account released, and return what it holds. The sums may still lack `unreserved`, so it
+        is reserved like any other write (QUOTA-2). If reservations could exceed the limits, wait for them to settle."""
+        ledger = self.ledger(one.ledger_name)
+        ledger.held = ledger.held.plus(unreserved)
+        ledger.store(unreserved, self.now_s)
+        labels = await one.labels(False)
+        totals = await self._usage.total(labels, one.account, tight=True)
+        is_within = _within(totals.held[0], one.most, one.limits)
+        may_exceed = not _within(totals.held[0].plus(totals.reserved[0]), one.most, one.limits)
+        if unreserved != NOTHING and is_within and may_exceed:
+            await self._env.sleep(SETTLE_S)
+            totals = await self._usage.total(labels, one.account, tight=True)
+        return totals.held[0]
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
         """Read a bucket's present limits, bypassing the cache. Raises NotFound if the bucket is gone; Unavailable."""

@@ -9,6 +9,7 @@ from msgspec import UNSET, Struct, UnsetType, msgpack
 
 from peer.access.actions import Action
 from peer.access.facts import Does
+from peer.accounts.quotas.usage import NOTHING
 from peer.accounts.sealing import url_text
 from peer.api.arguments import time_us
 from peer.api.context import Call
@@ -110,7 +111,9 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     progress = _progress_in(call, body.after, purpose)
     answer = await _advance(call, past, Name(bucket, start), body.key is None, as_of_us, progress)
     if acts:
-        await call.context.accounts.quotas.release_blocks((one.bucket, payer()) for one in answer.changes)
+        await call.context.accounts.quotas.release_blocks(
+            {(one.bucket, payer()): NOTHING for one in answer.changes}
+        )
     if progress.measuring or progress.kinds:
         # After a failure, an earlier peer must find nothing more to do.
         key = _LAST_KEY if acts and progress.failed and not progress.measuring else text_of(progress.start)

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 from peer.access.actions import Action
+from peer.accounts.quotas.usage import NOTHING, Amount
 from peer.accounts.tables import in_batches
 from peer.api.arguments import check_again_if_slow, decode
 from peer.api.context import Call
@@ -52,7 +53,7 @@ async def restore(call: Call) -> Outcomes:
         step = await rest.step()
         await check_again_if_slow(call, began_s)
         _audit(call, step)
-        written: set[tuple[str, bytes]] = set()
+        written: dict[tuple[str, bytes], Amount] = {}
         with call.permit.everywhere():
             if step.step in ("version", "mend"):
                 outcomes = await _versions(call, step, rest, written)
@@ -91,9 +92,11 @@ async def _catalog(call: Call, step: Step) -> list[Outcome]:
     ).run(step)
 
 
-async def _versions(call: Call, step: Step, rest: _Rest, written: set[tuple[str, bytes]]) -> list[Outcome]:
+async def _versions(
+    call: Call, step: Step, rest: _Rest, written: dict[tuple[str, bytes], Amount]
+) -> list[Outcome]:
     """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing.
-    `written` gets their buckets and users."""
+    `written` gets what they add, by bucket and user."""
     keys: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
     read = sum(entry.size or 0 for entry in step.entries) <= READ_BYTES
     for at, entry in enumerate(step.entries):
@@ -121,7 +124,8 @@ async def _versions(call: Call, step: Step, rest: _Rest, written: set[tuple[str,
             for at, entry, saved in versions:
                 outcomes[at] = await _version(call, entry, saved, content, step, read)
                 if outcomes[at].outcome == "restored":
-                    written.add((entry.area, USER.of(saved.head.more) or b""))
+                    account = entry.area, USER.of(saved.head.more) or b""
+                    written[account] = written.get(account, NOTHING).plus(Amount(entry.size or 0, 1))
 
     tasks = [asyncio.ensure_future(work()) for _ in range(min(KEYS_AT_ONCE, len(keys)))]
     try:

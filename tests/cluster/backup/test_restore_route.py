@@ -59,13 +59,11 @@ def test_an_s3_client_finds_all_that_a_version_had(cluster: ClusterWorld, bucket
     marker = one | {"version": NEWER, "size": None, "hash": None, "current": True}
     marker["state"] = {"modified_us": THEN_US + 1, "marker": True, "batch": "label"}
     with cluster.client() as client:
+        restored = EntryResult("restored", OVER_QUOTA.format("bucket"))
         wanted = [EntryResult("missing", wants_content=True), EntryResult("restored")]
         assert client.restore_step("version", [one, marker]) == wanted
-        assert [send(client, one).outcome, send(client, one)] == ["restored", EntryResult("there")]
+        assert [send(client, one), send(client, one)] == [restored, EntryResult("there")]
         wait_until(lambda: [one.bytes for one in client.usage() if one.name == bucket] == [len(CONTENT)])
-        # The owner that counts a row may get it only after the answer, so the warning is certain only from now on.
-        further = send(client, entry(bucket, key="further"))
-        assert further == EntryResult("restored", OVER_QUOTA.format("bucket"))
     listed = s3.list_object_versions(Bucket=bucket)
     assert [(it["VersionId"], it["IsLatest"]) for it in listed["DeleteMarkers"]] == [(NEWER, True)]
     name = {"Bucket": bucket, "Key": key, "VersionId": OLDER}
