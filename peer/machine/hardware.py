@@ -7,6 +7,7 @@ service cannot see. A device is named by its major and minor number, as in "8:16
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -15,6 +16,10 @@ UDEV = Path("/run/udev/data")
 OFFLINE = ("offline", "transport-offline", "dead")
 """States of SCSI and NVMe devices. Other states are temporary, as when a disk is suspended."""
 MAX_LABEL_LENGTH = 200
+_PLACEHOLDER = re.compile(
+    r"(?i)(.)\1{3,}.{0,4}|0*12345678.*|ABCDEF.*|RANDOM_.*|none|unknown|(not|to be|default)[ _].*"
+)
+"""Serial numbers that the maker of a USB bridge has left at their default."""
 
 
 def btrfs_devices(source: str) -> list[str]:
@@ -50,23 +55,45 @@ def ext4_errors(device: str) -> str:
 
 
 def label(disks: Iterable[str]) -> str:
-    """Return model and serial number as printed on these disks, or "" if they report neither."""
+    """Return model and serial number as printed on these disks, or "" if they report neither.
+
+    A serial number that is a placeholder, or that another disk has too, is left out: it would lead to the wrong bay."""
     return " and ".join(filter(None, map(_label, sorted(disks))))[:MAX_LABEL_LENGTH]
 
 
 def _label(disk: str) -> str:
     # Prefer udev: sysfs cuts a model to 16 characters, and may describe a USB enclosure instead of its disk.
-    udev = dict(line.partition("=")[::2] for line in _read(UDEV / f"b{disk}").splitlines())
     block = _sysfs_path(disk)
-    model = udev.get("E:ID_MODEL", "").replace("_", " ") or _read(block / "device/model")
-    serial = (
-        udev.get("E:ID_SERIAL_SHORT")
-        or _read(block / "device/serial")  # NVMe, SD cards
-        or _read(block / "device/vpd_pg80", header_bytes=4)  # SATA, SAS
-        or _read(block / "serial")  # virtio
-    )
+    model = _udev(disk).get("E:ID_MODEL", "").replace("_", " ") or _read(block / "device/model")
+    taken = {serial for other in _other_disks(disk) for serial in _serials(other)}
+    serials = filter(
+        None, _serials(disk) or [_read(block / "serial")]
+    )  # virtio, where reading asks the device
+    serial = next((one for one in serials if one not in taken and not _PLACEHOLDER.fullmatch(one)), "")
     words = ", ".join(filter(None, (model, serial and f"serial {serial}")))
     return "".join(filter(str.isprintable, " ".join(words.split())))
+
+
+def _serials(disk: str) -> list[str]:
+    """The serial numbers that udev and the kernel have cached, the most reliable first."""
+    block = _sysfs_path(disk)
+    serials = (
+        _udev(disk).get("E:ID_SERIAL_SHORT"),
+        _read(block / "device/serial"),  # NVMe, SD cards
+        _read(block / "device/vpd_pg80", header_bytes=4),  # SATA, SAS
+    )
+    return list(filter(None, serials))
+
+
+def _other_disks(disk: str) -> list[str]:
+    """The namespaces of an NVMe disk share their `device`, and count as one disk."""
+    own = os.path.realpath(_sysfs_path(disk) / "device")
+    links = (link for link in SYS.glob("block/*/device") if os.path.realpath(link) != own)
+    return [other for link in links if (other := _read(link.with_name("dev"))) != disk]
+
+
+def _udev(disk: str) -> dict[str, str]:
+    return dict(line.partition("=")[::2] for line in _read(UDEV / f"b{disk}").splitlines())
 
 
 def _sysfs_path(device: str) -> Path:

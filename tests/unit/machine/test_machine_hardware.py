@@ -98,6 +98,45 @@ def test_the_label_of_a_disk(block: Path, files: dict[str, str], label: str) -> 
     assert hardware.label(["8:16"]) == label
 
 
+def plug_in(block: Path, device: str, udev_serial: str, own_serial: str = "") -> None:
+    put(block / DEVICES[device] / "device/vpd_pg80", f"\0\0\0\x20{own_serial}")
+    put(hardware.UDEV / f"b{device}", f"E:ID_MODEL=WD40\nE:ID_SERIAL_SHORT={udev_serial}\n")
+
+
+@pytest.mark.parametrize(
+    "serial",
+    [
+        "0" * 20,
+        "000000000001",
+        "0000000000000033",
+        "FFFFFFFF",
+        "0123456789ABCDEF",
+        "123456789012",
+        "RANDOM__3F49",
+    ],
+)
+def test_a_placeholder_is_not_offered_as_serial_number(block: Path, serial: str) -> None:
+    plug_in(block, "8:16", serial)
+    assert hardware.label(["8:16"]) == "WD40"
+    plug_in(block, "8:16", serial, "00000000092B3C4D")
+    assert hardware.label(["8:16"]) == "WD40, serial 00000000092B3C4D"
+
+
+def test_a_serial_number_that_fits_several_bays_is_not_offered(block: Path) -> None:
+    plug_in(block, "8:0", "ZA1")
+    plug_in(block, "8:16", "152D00539000", "152D00539000")
+    plug_in(block, "8:32", "152D00539000", "ZA3")
+    labels = [hardware.label([disk]) for disk in ("8:0", "8:16", "8:32")]
+    assert labels == ["WD40, serial ZA1", "WD40", "WD40, serial ZA3"]
+
+
+def test_two_namespaces_of_one_disk_keep_its_serial_number(block: Path) -> None:
+    put(block.parent / "nvme0/serial", "S64")
+    for name in ("sdb", "sdc"):
+        link(block / name / "device", block.parent / "nvme0")
+    assert hardware.label(["8:16"]) == "serial S64"
+
+
 @pytest.mark.parametrize("fault", ["unplugged", "offline"])
 @pytest.mark.parametrize("mounted", [mount("8:2"), mount("253:1"), mount("0:50", "btrfs", "/dev/sda2")])
 def test_a_lost_disk_is_noticed_through_all_layers(
