@@ -1,6 +1,6 @@
 # `make run` shows a live three-peer cluster; `make test` runs the quick tests, `make test-rest` the others of CI.
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
-TESTED := 3.14 3.13 3.12 3.11
+TESTED := 3.15 3.14 3.13 3.12 3.11
 USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
 PYTHON ?= $(shell for one in $(TESTED:%=python%); do $$one -c '$(USABLE)' 2>/dev/null && echo $$one && exit; done; echo python3)
 VENV   := .venv
@@ -206,7 +206,7 @@ lock: $(DEV)
 
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-	  echo "Atoll needs Python 3.11 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python3.14 $(MAKECMDGOALS)"; exit 1; }
+	  echo "Atoll needs Python 3.11 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python$(firstword $(TESTED)) $(MAKECMDGOALS)"; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
 # The locked versions, and nothing else: the project itself is added without looking at its dependencies.

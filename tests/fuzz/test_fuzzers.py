@@ -36,7 +36,8 @@ def test_an_input_that_once_failed_passes(path: Path) -> None:
 
 @pytest.mark.soak
 @pytest.mark.skipif(
-    not importlib.util.find_spec("atheris"), reason="`make test-soak` installs atheris, on x86-64"
+    not importlib.util.find_spec("atheris"),
+    reason="`make test-soak` installs atheris, on x86-64 up to Python 3.14",
 )
 @each_target
 def test_fuzzing_finds_nothing(name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

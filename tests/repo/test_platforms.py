@@ -45,6 +45,14 @@ def test_the_manual_names_the_platforms_and_pythons_that_are_tried() -> None:
     assert platforms() and f"Python {PYTHONS[0]} to {PYTHONS[-1]}" in MANUAL
 
 
+def test_contributors_are_told_the_same_pythons() -> None:
+    contributing = (ROOT / "CONTRIBUTING.md").read_text()
+    assert set(re.findall(r"(3\.\d+)`? to `?(?:python)?(3\.\d+)", contributing)) == {
+        (PYTHONS[0], PYTHONS[-1])
+    }
+    assert f"a tour on Python {PYTHONS[-1]}" in (ROOT / "docs/internals/testing.md").read_text()
+
+
 @pytest.mark.parametrize(
     ("system", "machine"),
     [("linux", "x86_64"), ("linux", "aarch64"), ("darwin", "arm64"), ("win32", "AMD64")],

@@ -11,6 +11,7 @@ import gc
 import importlib
 import os
 import socket
+import sys
 import warnings
 import zlib
 from collections.abc import Callable
@@ -25,6 +26,7 @@ from peer.console.previews.kinds import (
     IS_HEIF,
     KINDS,
     MADE,
+    NOT_LOADED,
     REQUEST,
     SIZES,
     STOPPED,
@@ -38,12 +40,16 @@ from peer.console.previews.kinds import (
 )
 
 Make = Callable[[bytes, Size], bytes]
+_EXIT_CODES = (MADE, UNREADABLE, TOO_LARGE, UNSUPPORTED, IS_HEIF, NOT_LOADED)
 
 
 def main(spare_bytes: int = MEMORY_BYTES) -> None:
     """Answer until the input ends, as it does when the peer dies. A worker may grow by `spare_bytes`."""
     os.closerange(3, 1 << 16)
     warnings.simplefilter("ignore")
+    if sys.version_info >= (3, 15):
+        # A worker cannot open files, so decoders must not defer their imports. The standard library may rely on it.
+        sys.set_lazy_imports_filter(lambda module, *_: module.partition(".")[0] in sys.stdlib_module_names)
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")  # if memory runs out, the kernel kills a worker and not the peer
     with contextlib.suppress(EOFError, ConnectionError), socket.socket(fileno=0) as peer:
@@ -60,7 +66,7 @@ def main(spare_bytes: int = MEMORY_BYTES) -> None:
                         partial(_read, peer, length), make, SIZES[size], unpacked, made.fileno(), spare_bytes
                     )
                 code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
-                outcome = code if code in (MADE, UNREADABLE, TOO_LARGE, UNSUPPORTED, IS_HEIF) else STOPPED
+                outcome = code if code in _EXIT_CODES else STOPPED
                 _answer(outcome, made.fileno())
             if outcome == STOPPED:
                 return
@@ -104,6 +110,9 @@ def _work(
             outcome = UNSUPPORTED
         except IsHeif:
             outcome = IS_HEIF
+        except ImportError as error:
+            os.write(made, str(error).encode())
+            outcome = NOT_LOADED
     finally:
         os._exit(outcome)
 
@@ -116,7 +125,7 @@ def _unpacked(data: bytes, most_bytes: int) -> bytes:
 
 
 def _answer(outcome: int, made: int) -> None:
-    length = os.fstat(made).st_size if outcome == MADE else 0
+    length = os.fstat(made).st_size if outcome in (MADE, NOT_LOADED) else 0
     os.write(1, ANSWER.pack(outcome, length))
     sent = 0
     while sent < length:

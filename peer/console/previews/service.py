@@ -30,6 +30,7 @@ from peer.console.previews.kinds import (
     IS_HEIF,
     KINDS,
     MADE,
+    NOT_LOADED,
     PART,
     REQUEST,
     SIZES,
@@ -64,7 +65,15 @@ WHY: Final = {
     TOO_LARGE: "it is too large",
     UNSUPPORTED: "Atoll cannot decode its format",
     STOPPED: "decoding it failed, or took too much time or memory",
+    NOT_LOADED: "its decoder cannot be loaded (the peer's log says why)",
 }
+_NOT_LOADED_WARNING: Final = (
+    "a decoder for previews lacks a module: %r. Install Atoll with its locked versions, or report this"
+)
+_NO_CHILD_WARNING: Final = (
+    "the process that makes previews cannot start, or has ended: %r. Its own error is on the peer's standard error."
+    " If previews keep failing, install Atoll again"
+)
 _START: Final = (
     "import sys; sys.path[:] = sys.argv[1:]; from peer.console.previews.child import main; main({})"
 )
@@ -171,7 +180,7 @@ class Previews:
         self._guests = asyncio.Semaphore(CHILDREN)
         # By `needs_media`. A child that has loaded FFmpeg forks more slowly, and leaves its workers less memory.
         self._idle: dict[bool, list[_Child]] = {False: [], True: []}
-        self._has_warned = False
+        self._warned: set[str] = set()
         self._ending: set[asyncio.Task[int]] = set()
         self._timers: list[asyncio.TimerHandle] = []
 
@@ -196,7 +205,7 @@ class Previews:
         content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
         if outcome != MADE or content_type is None:
             why, spare = WHY.get(outcome, WHY[UNREADABLE]), self._budget.spare_bytes
-            if spare < MEMORY_BYTES and outcome != UNSUPPORTED:
+            if spare < MEMORY_BYTES and outcome not in (UNSUPPORTED, NOT_LOADED):
                 if outcome != TOO_LARGE:
                     why = WHY[STOPPED]  # some decoders report a lack of memory as damage
                 why += f" (this machine has only {spare // MB} MB of memory for previews)"
@@ -213,14 +222,17 @@ class Previews:
     def _require_decoder(self, kind: Kind) -> None:
         if kind.is_installed():
             return
-        if not self._has_warned:
-            self._has_warned = True
-            log.warning(
-                "HEIC pictures and videos have no previews. To add their decoders, run in Atoll's checkout:"
-                " %s -m pip install -r requirements-media.txt (for an image, see docs/containers.md)",
-                sys.executable,
-            )
+        self._warn_once(
+            "HEIC pictures and videos have no previews. To add their decoders, run in Atoll's checkout:"
+            " %s -m pip install -r requirements-media.txt (for an image, see docs/containers.md)",
+            sys.executable,
+        )
         raise no_preview("the operator has not installed the decoders for HEIC and videos")
+
+    def _warn_once(self, template: str, detail: object) -> None:
+        if template not in self._warned:
+            self._warned.add(template)
+            log.warning(template, detail)
 
     @contextlib.asynccontextmanager
     async def _turn(self, source: Source) -> AsyncIterator[None]:
@@ -272,6 +284,8 @@ class Previews:
                     raise TooLarge
                 child = await self._child(idle)
                 made = await child.ask(source, kind, size)
+            if made[0] == NOT_LOADED:
+                self._warn_once(_NOT_LOADED_WARNING, made[1][:200].decode(errors="replace"))
             if made[0] != STOPPED:
                 idle.append(child)
                 child = None
@@ -279,6 +293,8 @@ class Previews:
         except TooLarge:
             return TOO_LARGE, b""
         except (OSError, EOFError) as error:  # also the timeout
+            if not isinstance(error, TimeoutError):
+                self._warn_once(_NO_CHILD_WARNING, error)
             raise Unavailable(
                 f"the process that makes previews gave no answer ({type(error).__name__}); try again"
             ) from error

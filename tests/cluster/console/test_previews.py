@@ -163,6 +163,38 @@ def test_previews_go_on_after_a_fault(
     run(scenario())
 
 
+@pytest.mark.parametrize(
+    ("decoder", "error", "logged"),
+    [
+        ("import no_such_module", Unavailable, "cannot start, or has ended"),
+        ("def make(data, size):\n    import wave", Invalid, "lacks a module: \"No module named 'wave'"),
+    ],
+    ids=["in the child", "in the confined worker"],
+)
+@pytest.mark.skipif(os.uname().machine not in ("x86_64", "aarch64"), reason="no filter for this processor")
+def test_a_decoder_that_cannot_be_loaded_is_logged_once(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    decoder: str,
+    error: type[Exception],
+    logged: str,
+) -> None:
+    (tmp_path / "decoder.py").write_text(decoder)
+    monkeypatch.syspath_prepend(tmp_path)
+    replace = "import peer.console.previews.child as c; c.KINDS = [c.KINDS[0]._replace(module='decoder')]; "
+    monkeypatch.setattr(service, "_START", service._START.replace("from peer", f"{replace}from peer"))
+
+    async def scenario() -> None:
+        async with asking() as asker:
+            for name in "ab":
+                with pytest.raises(error, match=r"gave no answer|cannot be loaded"):
+                    await asker.get(name)
+
+    uvloop.run(scenario())
+    assert caplog.text.count(logged) == 1
+
+
 CONFINED = """
 import os, socket, sys
 from peer.console.previews import confinement
