@@ -2,6 +2,7 @@
 
 It refuses a repeated key, of which a plain parser would keep only the last, and a document that is too large or nested too
 deeply. What Atoll has stored is not read here: it has to open even if an earlier version accepted such a document.
+A syntax error names its likely cause, and never quotes the line, which may hold a secret.
 """
 
 from __future__ import annotations
@@ -22,6 +23,32 @@ MAX_VALUES: Final = 100_000
 _TOKEN: Final = re.compile(r'("[^"]*")(\s*:)?|[{}]')
 _TOML_KEY: Final = re.compile(r"""\s*(?:([\w."'@-]+)\s*=|(\[+[\w."'@-]+\]+)\s*$)""")
 _DEEP_TOML_KEY: Final = re.compile(rf"""(?m)^[ \t\[]*(?:[\w"'-]+\.){{{MAX_DEPTH}}}""")
+
+_FENCE: Final = "remove the lines with ```, which belong to the page that this was copied from"
+_CURLY_QUOTES: Final = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
+_ODD_SPACE: Final = {
+    "[\u00a0\u200b\u202f\ufeff]": "it has a no-break or invisible space; type the line again"
+}
+_JSON_CAUSES: Final = {
+    "```": _FENCE,
+    r"//|#|/\*": "JSON has no comments",
+    f"[{_CURLY_QUOTES}']": 'type plain double quotes, "',
+    **_ODD_SPACE,
+    r",?\s*[\]}]": "look for a comma before a closing bracket",
+}
+"""How a text may go on where it stops being JSON, and the likely cause."""
+_TOML_CAUSES: Final = {
+    r"^\s*```": _FENCE,
+    r"""^\s*(//|/\*|;)|^[^"']*(["'][^"']*["'][^"']*)?\s(//|/\*|;)""": "a comment begins with #",
+    f"[{_CURLY_QUOTES}]": 'it has curly quotes; type plain ones, "',
+    **_ODD_SPACE,
+    r'"[A-Za-z]:\\': "write a path with backslashes in single quotes",
+    r"""^\s*[\w-]+\s*=\s*[^\s"'\[{]""": 'a text needs quotes, as in "200GB"; so does a size or a time',
+    r"""^\s*\[[^"']*[@+~]""": 'this name needs quotes, as in [keys."ann@example.org"]',
+    r"^\s*[\w-]+\s*:": "this looks like YAML; write KEY = VALUE, below a [HEADING]",
+    r"^\s*{": "this looks like JSON; write KEY = VALUE, below a [HEADING]",
+}
+"""What a line that is not valid TOML may look like, and the likely cause."""
 
 
 class BadDocument(Invalid):
@@ -52,7 +79,7 @@ def parse_json(content: str | bytes, what: str, *, max_values: int = MAX_VALUES)
         _check_shape(masked, what, max_values)
         document = json.loads(text, object_pairs_hook=object_of, parse_constant=_refuse_constant)
     except ValueError as error:
-        raise _bad_syntax(f"{what} is not JSON: {error}", error) from None
+        raise _bad_syntax(f"{what} {_json_problem(error)}", error) from None
     if repeats:
         key, line = _first_repeat(text, masked)
         raise RepeatedKey(
@@ -71,7 +98,7 @@ def parse_toml(text: str, what: str) -> dict[str, Any]:
     except RecursionError:
         raise _too_deep(what) from None
     except ValueError as error:
-        raise _bad_syntax(f"{what} is not valid TOML: {error}{_toml_repeat(text, error)}", error) from None
+        raise _bad_syntax(f"{what} is not valid TOML: {error}{_toml_cause(text, error)}", error) from None
     level: list[Any] = [document]
     for _ in range(MAX_DEPTH):
         values = (value for outer in level for value in (outer.values() if type(outer) is dict else outer))
@@ -114,12 +141,26 @@ def _first_repeat(text: str, masked: str) -> tuple[str, int]:
     raise AssertionError("the parser has seen a repeated key")
 
 
-def _toml_repeat(text: str, error: ValueError) -> str:
-    """Name a repeated key. tomllib gives only the line on which its value ends."""
-    if not TOML_TWICE.search(str(error)):
-        return ""
+def _json_problem(error: ValueError) -> str:
+    if not isinstance(error, json.JSONDecodeError):
+        return f"is not JSON: {error}"
+    if not error.doc.strip():
+        return "is empty"
+    rest = error.doc[error.pos :]
+    cause = next((f"; {why}" for pattern, why in _JSON_CAUSES.items() if re.match(pattern, rest)), "")
+    return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg}){cause}"
+
+
+def _toml_cause(text: str, error: ValueError) -> str:
     place = TOML_LINE.search(str(error))
-    before = "\n".join(text.split("\n")[: int(place[1]) if place else None])
+    lines = text.split("\n")[: int(place[1]) if place else None]
+    if TOML_TWICE.search(str(error)):
+        return _toml_repeat("\n".join(lines))
+    return next((f"; {why}" for pattern, why in _TOML_CAUSES.items() if re.search(pattern, lines[-1])), "")
+
+
+def _toml_repeat(before: str) -> str:
+    """Name a repeated key, given the text up to its error. tomllib gives only the line on which its value ends."""
     lines = re.sub(r"""(?s)("{3}|'{3}).*?\1""", "", before).split("\n")  # long strings may hold secrets
     key = next(filter(None, map(_TOML_KEY.match, reversed(lines))), None)
     return "; the file has this name already" + (f": {(key[1] or key[2])[:80]}" if key else "")

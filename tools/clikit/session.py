@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Iterator
@@ -223,9 +222,7 @@ def _credentials_in(path: Path) -> tuple[str, str, str]:
     except OSError as problem:
         raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
     except BadDocument as error:
-        if not isinstance(syntax := error.syntax, json.JSONDecodeError):
-            raise
-        raise Invalid(f"{path}, line {syntax.lineno}, is not JSON ({syntax.msg}); {wanted}") from None
+        raise Invalid(f"{error}; {wanted}") from None
     access_key, secret_key = (_text(keys, name) for name in ("access_key", "secret_key"))
     if not access_key or not secret_key:
         missing = "secret_key" if access_key else "access_key"

@@ -56,7 +56,7 @@ def test_a_mistake_is_shown_with_its_line_in_the_file(tmp_path: Path, form: str)
         (b" " * (2 << 20), "too large"),
         (TEXT.encode("latin-1"), "line 6: byte 0xFC is not UTF-8"),
         (TEXT.replace('*"', '*",').encode(), "a comma before"),
-        (TEXT.replace("[", "[\n// mine").encode(), "line 3, column 1, is not JSON (Expecting value); JSON has no comments"),
+        (TEXT.replace("[", "[\n// mine").encode(), "is not JSON: line 3, column 1 (Expecting value); JSON has no comments"),
         (TEXT.replace('"Allow"', "\u201cAllow\u201d").encode(), "plain double quotes"),
         (b"very-secret-words", "line 1, column 1"),
     ],

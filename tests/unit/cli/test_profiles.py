@@ -33,8 +33,8 @@ def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
         ('{"secret_key": "SK"}', "no access_key, or an empty one"),
         ('{"access_key": ["AK"], "secret_key": true}', "no access_key, or an empty one"),
         ('["AK", "SK"]', "no access_key"),
-        ('{"access_key": "AK",\n "secret_key": "SK",}', "line 2, is not JSON"),
-        ("", "line 1, is not JSON"),
+        ('{"access_key": "AK",\n "secret_key": "SK",}', "is not JSON: line 2"),
+        ("", "is empty; it should hold"),
     ],
 )
 def test_credentials_without_a_key_are_refused(atoll: Atoll, content: str, said: str) -> None:

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import sys
 import textwrap
 import unicodedata
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from peer.base.documents import BadDocument, parse_json
-from peer.base.textfile import text_of
 from peer.base.uncoded import POLICY_LINE
 from peer.errors import AtollError, Invalid
+from tools.clikit.user_files import name_of, read_json_text
 
 FILE_BYTES: Final = 1 << 20
 SHOWN_CHARACTERS: Final = 120
@@ -25,14 +22,6 @@ _WRAPPERS: Final = (
     *("policyInfo", "policyJSON", "Policy", "policy"),  # mc admin policy info, atoll policy show -o json
     *("PolicyVersion", "Document", "PolicyDocument"),  # aws iam get-policy-version, get-user-policy
 )
-_CAUSES: Final = {
-    r"^\s*```": "remove the lines with ```",
-    r"^\s*(//|#|/\*)": "JSON has no comments",
-    "^[\u201c\u201d\u201e\u2018\u2019']": 'type plain double quotes, "',
-    "^[\u00a0\u200b\u202f\ufeff]": "there is a no-break or invisible space",
-    r"^,?\s*[\]}]": "look for a comma before a closing bracket",
-}
-"""How the text may go on where it stops being JSON, and the likely cause."""
 
 
 class Document(NamedTuple):
@@ -59,28 +48,11 @@ class Document(NamedTuple):
 
 def read_policy(name: str) -> Document:
     """The policy in a file, or in stdin for `-`. Only its JSON is checked."""
-    source = "stdin" if name == "-" else name
-    try:
-        if name == "-":
-            content = sys.stdin.buffer.read(FILE_BYTES + 1)
-        else:
-            with Path(os.path.expanduser(name)).open("rb") as file:
-                content = file.read(FILE_BYTES + 1)
-    except OSError as problem:
-        if name.lstrip().startswith("{"):
-            raise Invalid("give the name of a file with the policy, not its text") from None
-        raise Invalid(f"{source} cannot be read: {problem.strerror}") from None
-    if len(content) > FILE_BYTES:
-        raise Invalid(f"{source} is too large for a policy")
-    with suppress(UnicodeError):  # PowerShell's `>` writes UTF-16
-        content = content.decode(json.detect_encoding(content)).encode()
-    return policy_in(text_of(content, source), source)
+    return policy_in(read_json_text(name, FILE_BYTES), name_of(name))
 
 
 def policy_in(text: str, source: str) -> Document:
     """The policy in a JSON text, without what `mc` and `aws` print around it."""
-    if not text.strip():
-        raise Invalid(f"{source} is empty; it should hold a policy")
     before: int | None = 0
     found = _parsed(text, source)
     while "Statement" not in found and (
@@ -123,18 +95,13 @@ def _parsed(text: str, source: str) -> dict[str, Any]:
     except BadDocument as error:
         if not isinstance(problem := error.syntax, json.JSONDecodeError):
             raise
-        rest = text[problem.pos :]
-        cause = next((f"; {why}" for pattern, why in _CAUSES.items() if re.match(pattern, rest)), "")
-        # Another kind of file may hold a secret.
-        line = _quoted(text, problem.lineno) if "Statement" in text else ""
-        raise Invalid(
-            f"{source}: line {problem.lineno}, column {problem.colno}, is not JSON ({problem.msg}){cause}{line}"
-        ) from None
+        raise Invalid(f"{error}{_quoted(text, problem.lineno)}") from None
     if not isinstance(found, dict):
         raise Invalid(f'{source} holds no policy, which begins as in {{"Statement": [')
     return found
 
 
 def _quoted(text: str, number: int) -> str:
+    """Only a policy is quoted: another kind of file may hold a secret."""
     line = "".join(text.split("\n")[number - 1 : number]).strip()
     return f"\n    {line}" if 1 < len(line) <= SHOWN_CHARACTERS and "Statement" in text else ""

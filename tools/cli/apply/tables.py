@@ -14,38 +14,17 @@ import click
 
 from peer.base.documents import BadDocument, parse_toml
 from peer.base.textfile import read_text
-from peer.base.uncoded import TOML_LINE, TOML_TWICE
 from peer.errors import AtollError, Invalid
 from tools.clikit.session import read_secret
 
-_LOOKALIKES = {
-    "^```": "remove the lines with ```, which belong to the page that this was copied from",
-    "[\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb]": 'it has curly quotes; type plain ones, "',
-    "[\u00a0\u200b\u202f\ufeff]": "it has a no-break or invisible space; type the line again",
-    r'"[A-Za-z]:\\': "write a path with backslashes in single quotes",
-    r"""^\s*[\w-]+\s*=\s*[^\s"'\[{]""": 'a text needs quotes, as in quota = "200GB"; so does a size or a time',
-    r"""^\s*\[[^"']*[@+~]""": 'this name needs quotes, as in [keys."ann@example.org"]',
-    r"^\s*[\w-]+\s*:": "this looks like YAML; write KEY = VALUE, below a heading such as [buckets.photos]",
-}
-"""What a line that is not valid TOML may look like, and the likely cause."""
-
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """The content of the file. An error never quotes a line, which may hold a secret."""
     try:
-        text = read_text(path)
+        return parse_toml(read_text(path), str(path))
     except OSError as problem:
         raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
-    try:
-        return parse_toml(text, str(path))
     except BadDocument as error:
-        if error.syntax is None or TOML_TWICE.search(str(error.syntax)):
-            raise Invalid(str(error)) from None
-        place = TOML_LINE.search(str(error.syntax))
-        lines = text.split("\n")
-        line = lines[int(place[1]) - 1] if place else lines[-1]
-        cause = next((f"; {why}" for pattern, why in _LOOKALIKES.items() if re.search(pattern, line)), "")
-        raise Invalid(f"{error}{cause}") from None
+        raise Invalid(str(error)) from None
 
 
 def suggestion(word: str, known: Iterable[str]) -> str:

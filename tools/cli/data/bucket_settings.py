@@ -12,7 +12,6 @@ from click.core import ParameterSource
 
 from peer.base.denials import policy_warnings
 from peer.base.documents import BadDocument, parse_json
-from peer.base.textfile import MAX_BYTES
 from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
@@ -35,6 +34,7 @@ from tools.clikit.output import (
 )
 from tools.clikit.rules import COMMAND, excludes, needs
 from tools.clikit.session import BucketName, client_of, confirm, connect, note, resolve
+from tools.clikit.user_files import name_of, read_json_text
 
 
 @click.group()
@@ -598,12 +598,9 @@ def _read(source: str, example: str) -> Json:
     """Read a JSON object from a file, or from stdin for `-`. Raises UsageError. `example`: what it should look like, for
     the message."""
     try:
-        with click.open_file(source, "rb") as file:
-            rules = parse_json(file.read(MAX_BYTES + 1), f"--set {source}")
-    except OSError as problem:
-        raise click.UsageError(f"--set {source}: {problem.strerror}") from None
-    except BadDocument as problem:
-        raise click.UsageError(str(problem)) from None
+        rules = parse_json(read_json_text(source), name_of(source))
+    except Invalid as problem:
+        raise click.UsageError(f"--set: {problem}") from None
     if not isinstance(rules, dict):
         raise click.UsageError(f"--set {source}: give an object, as in {example}")
     return rules

@@ -208,7 +208,8 @@ def _decode(text: str, name: str) -> Kit:
     damaged = f"{name} is incomplete or changed"
     try:
         fields = tomllib.loads(text)
-        if fields.pop("format", FORMAT) != FORMAT:
+        # Not strict, because a number that was typed again may have got quotes.
+        if msgspec.convert(fields.pop("format", FORMAT), int, strict=False) > FORMAT:
             raise Invalid(f"{name} is from a newer version of Atoll; install that one")
         checksum, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:

@@ -1,0 +1,35 @@
+"""Reads the policies and bucket settings that a user gives to a command. `peer.base.documents` parses them."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from contextlib import suppress
+
+from peer.base.textfile import MAX_BYTES, text_of
+from peer.errors import Invalid
+
+
+def name_of(source: str) -> str:
+    return "stdin" if source == "-" else source
+
+
+def read_json_text(source: str, max_bytes: int = MAX_BYTES) -> str:
+    """The text of a JSON file, or of stdin for `-`, in any of JSON's encodings. Raises Invalid."""
+    name = name_of(source)
+    try:
+        if source == "-":
+            content = sys.stdin.buffer.read(max_bytes + 1)
+        else:
+            with open(os.path.expanduser(source), "rb") as file:
+                content = file.read(max_bytes + 1)
+    except OSError as problem:
+        if source.lstrip().startswith("{"):
+            raise Invalid("give the name of a file with the JSON, not its text") from None
+        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
+    if len(content) > max_bytes:
+        raise Invalid(f"{name} is too large; it may have {max_bytes >> 20} MiB")
+    with suppress(UnicodeError):  # PowerShell's `>` writes UTF-16
+        content = content.decode(json.detect_encoding(content)).encode()
+    return text_of(content, name)
