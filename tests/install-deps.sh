@@ -48,6 +48,7 @@ fi
 PATH=$PATH:/usr/sbin command -v apache2 >/dev/null || bare+=(apache2-bin)
 command -v wg >/dev/null || bare+=(wireguard-tools)  # what it recommends is a kernel
 command -v wireguard-go >/dev/null || bare+=(wireguard-go)
+PATH=$PATH:/usr/sbin command -v ufw >/dev/null || bare+=(ufw)  # it stays disabled, except in namespaces of tests
 command -v pebble >/dev/null || bare+=(pebble)
 command -v lego >/dev/null || bare+=(lego)
 command -v litmus >/dev/null || bare+=(litmus)

@@ -37,6 +37,7 @@ messages       the error messages and advice for the rules' decisions
 summary        the summary of the plan, and the closing hints
 checks         preflight checks, and a prediction of the resulting ring
 firewall       finds the ports that ufw or firewalld blocks
+firewall_rules parses their rules, and decides which ports are open
 steps          the steps that change the machine and the cluster
 verify         tests the result
 system         the service's user, files and systemd unit

@@ -91,7 +91,11 @@ class Preflight:
         self._peer = disk_plan.peer  # the configuration that all peers share; above, each disk's own
         self._check_options()
         self.planned_ring = self._predict_ring(disk_plan.machine.code)
-        plan.warnings += firewall.warnings(plan.host, self._peer, has_other_machines=self._has_other_machines)
+        members = self.ring.members if self.ring else ()
+        other_hosts = {member.host for member in members} - {self._peer.advertised_host}
+        plan.warnings += firewall.warnings(
+            plan.host, self._peer, has_other_machines=self._has_other_machines, other_hosts=other_hosts
+        )
 
     @property
     def _has_other_machines(self) -> bool:
