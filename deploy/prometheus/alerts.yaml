@@ -363,11 +363,15 @@ groups:
           description: Objects stored through this peer get wrong times. Check its time synchronisation.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollCertificate
-        expr: atoll_tls_certificate_unusable > 0 or atoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        # Peers before 0.29 export no lifetime, so only the 14 days apply to them.
+        expr: >-
+          atoll_tls_certificate_unusable > 0 or (
+          atoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless atoll_tls_certificate_expiry_timestamp_seconds - time() >= atoll_tls_certificate_lifetime_seconds / 4)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ or $labels.peer_name $labels.instance }} expires within two weeks, or a new one cannot be used"
+          summary: "The certificate of {{ or $labels.peer_name $labels.instance }} expires soon, or a new one cannot be used"
           description: Clients will refuse this peer. `atoll status` says what is wrong. With `--tls auto` renewal is automatic.
           runbook: docs/security.md#certificates-of-another-authority
       - alert: AtollWrongKey

@@ -7,13 +7,12 @@ import ssl
 from typing import Final
 
 EXPIRES_SOON_S: Final = 14 * 86_400
-SHORT_LIVED_S: Final = 7 * 86_400
 
 
 def expires_soon(left_s: float, lifetime_s: float = math.inf) -> bool:
     """Whether automatic renewal would have replaced a certificate by now. That usually happens with a third of its
-    lifetime left, so one that lasts only days is not overdue from its start."""
-    return left_s < (lifetime_s / 4 if lifetime_s <= SHORT_LIVED_S else EXPIRES_SOON_S)
+    lifetime left, so a quarter is overdue. The alert AtollCertificate in deploy/prometheus has the same rule."""
+    return left_s < min(lifetime_s / 4, EXPIRES_SOON_S)
 
 
 def as_named(context: ssl.SSLContext) -> ssl.SSLContext:

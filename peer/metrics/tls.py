@@ -15,6 +15,10 @@ def families(certificates: Certificates | None) -> Families:
         [((), certificates.expires_at_s)] if certificates is not None else [],
     )  # fmt: skip
     yield gauges(
+        "atoll_tls_certificate_lifetime_seconds", "For how long that certificate was issued.", [],
+        [((), certificates.lifetime_s)] if certificates is not None else [],
+    )  # fmt: skip
+    yield gauges(
         "atoll_tls_certificate_unusable", "1 while there is a newer certificate that cannot be used.", [],
         [((), float(bool(certificates.problem)))] if certificates is not None else [],
     )  # fmt: skip

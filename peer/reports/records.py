@@ -226,7 +226,7 @@ class Certificate(TypedDict):
     expires_in_s: int
     """By this peer's clock."""
     lifetime_s: NotRequired[int]
-    """From the start of its validity to `not_after`. Older peers leave it out."""
+    """The length of its own validity, whatever its issuer's. Older peers leave it out."""
     fingerprint: Fingerprint
     """SHA-256 of the certificate."""
     authority: Fingerprint | None

@@ -153,6 +153,11 @@ class Certificates:
         return self._expires.timestamp()
 
     @property
+    def lifetime_s(self) -> float:
+        """The certificate's own period of validity. Its renewal follows that, even if the issuer expires earlier."""
+        return (self._leaf.not_valid_after_utc - self._leaf.not_valid_before_utc).total_seconds()
+
+    @property
     def names(self) -> list[str]:
         """The DNS names and IP addresses of the certificate in use."""
         return names_in(self._leaf)
@@ -167,7 +172,7 @@ class Certificates:
             "names": self.names,
             "not_after": self._expires.strftime("%Y-%m-%dT%H:%M:%SZ"),
             "expires_in_s": round(self.expires_at_s - self._clock()),
-            "lifetime_s": round(self.expires_at_s - self._leaf.not_valid_before_utc.timestamp()),
+            "lifetime_s": round(self.lifetime_s),
             "fingerprint": fingerprint_of(self._leaf),
             "authority": fingerprint_of(x509.load_pem_x509_certificate(authority)) if authority else None,
             "problem": self.problem,

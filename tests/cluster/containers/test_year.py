@@ -119,7 +119,7 @@ class Year:
                 await_new_reports(client)
 
     def gets_certificate(self, days: int) -> None:
-        certificate, key = self.authority.issue("nas-1", days=self.day + days)
+        certificate, key = self.authority.issue("nas-1", days=self.day + days, since_days=60)
         put_pair(self.tls, (certificate + self.authority.pem, key))
 
     def is_told(self, fault: str) -> str:

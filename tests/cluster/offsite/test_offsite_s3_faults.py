@@ -169,8 +169,8 @@ def test_the_guard_judges_each_connection() -> None:
 
 @pytest.mark.parametrize(
     ("days", "since_days", "later_days", "ends_in_days"),
-    [(15, 75, 0, None), (13, 77, 0, 13), (0.4, 0.1, 0, None), (800, 1, 390, 400)],
-    ids=["far", "near", "short-lived", "its authority"],
+    [(15, 75, 0, None), (13, 77, 0, 13), (0.4, 0.1, 0, None), (10, 20, 0, None), (800, 1, 390, 400)],
+    ids=["far", "near", "short-lived", "a third is left", "its authority"],
 )
 def test_the_store_knows_if_its_certificate_expires_soon(
     tmp_path, days, since_days, later_days, ends_in_days

@@ -76,6 +76,10 @@ def test_all_peers_have_certificates_of_one_authority(secured: ClusterWorld) -> 
         page = secured.call("GET", "/metrics", peer=peer).body.decode()
         assert 'atoll_tls_connections_total{outcome="handshakes"}' in page
         assert "atoll_tls_certificate_unusable 0.0" in page
+        (lifetime,) = (
+            line for line in page.splitlines() if line.startswith("atoll_tls_certificate_lifetime")
+        )
+        assert float(lifetime.split()[1]) == own["lifetime_s"]
     key = secured.place(0).directory / "tls"
     assert not key.exists()  # private keys are not written to disk
 

@@ -241,7 +241,7 @@ def test_a_certificate_that_is_not_yet_valid_is_used_once_it_is(
 def test_a_warning_is_given_before_and_after_a_certificate_expires(tmp_path: Path) -> None:
     """Goal: there is a warning 13 days before a certificate's end, but none at 20 days, and another one after the end. An
     expired certificate can still be loaded at a start."""
-    paths = put_pair(tmp_path, new_authority().issue("localhost", days=20))
+    paths = put_pair(tmp_path, new_authority().issue("localhost", days=20, since_days=70))
     at_s = datetime.now(UTC).timestamp()
     clock = [at_s]
     shown = Certificates(Files(*paths), lambda: clock[0])
@@ -268,11 +268,24 @@ def test_an_issuer_that_expires_before_its_certificate_is_warned_of(tmp_path: Pa
     assert "in 10.0 days" in warning["message"]
 
 
-@pytest.mark.parametrize(("days", "warns"), [(5, False), (2, False), (1, True)])
-def test_a_six_day_certificate_is_warned_of_only_when_its_renewal_is_overdue(
-    tmp_path: Path, days: int, warns: bool
+def test_an_issuer_that_expires_soon_does_not_make_a_new_certificate_short_lived(tmp_path: Path) -> None:
+    authority = new_authority(days=10)
+    certificate, key = authority.issue("localhost", days=90)
+    shown = Certificates(Files(*put_pair(tmp_path, (certificate + authority.pem, key))))
+    assert reasons.warnings_of([("p", {"tls": shown.info()}, ())])
+
+
+@pytest.mark.parametrize(
+    ("lifetime_days", "days", "warns"),
+    [
+        *((6, 5, False), (6, 2, False), (6, 1, True), (8, 8, False), (8, 2.1, False), (8, 1.9, True)),
+        *((42, 10.6, False), (42, 10.4, True), (90, 14.1, False), (90, 13.9, True)),
+    ],
+)
+def test_a_certificate_is_warned_of_only_when_its_renewal_is_overdue(
+    tmp_path: Path, lifetime_days: int, days: float, warns: bool
 ) -> None:
-    pair = new_authority().issue("localhost", days=days, since_days=6 - days)
+    pair = new_authority().issue("localhost", days=days, since_days=lifetime_days - days)
     shown = Certificates(Files(*put_pair(tmp_path, pair)))
     assert bool(reasons.warnings_of([("p", {"tls": shown.info()}, ())])) == warns
 

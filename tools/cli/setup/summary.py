@@ -34,7 +34,7 @@ _RENEWAL_ADVICE = """\
 Atoll uses a copy of your certificate, so renewing the original is not enough. After each renewal, run as root:
   install -C -o {user} -m 600 NEW-CERTIFICATE {certificate}
   install -C -o {user} -m 600 NEW-KEY {key}
-No restart is needed. Status and --alert warn you two weeks before it expires. docs/security.md automates this."""
+No restart is needed. Status and --alert warn you before it expires. docs/security.md automates this."""
 _OWN_CERTIFICATE_NOTICE = """\
 Your browser warns, because the certificate is Atoll's own. It warns again when that is renewed, once a year; Chrome
 does so every week. A free public certificate avoids this, and most phone apps need one: see docs/security.md."""
