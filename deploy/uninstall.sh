@@ -48,7 +48,8 @@ kept=$({
   these /var/lib/atoll | as "list of disks"
   these /var/log/atoll | as "logs"
   these /usr/local/share/atoll | as "CA certificates"
-  these $link /opt/atoll /opt/atoll-* /etc/systemd/system/atoll.service* /etc/cron.*/atoll* | as "made by hand"
+  these $link /opt/atoll /opt/atoll-* /etc/systemd/system/atoll.service* /etc/cron.*/atoll* \
+    /etc/systemd/system/atoll-* /usr/local/sbin/atoll-* | as "made by hand"
   id -un atoll 2>/dev/null | as "system user"
 } | awk -F '\t' '!listed[$2]++ { printf "  %-19s%s\n", $1, $2 }')
 

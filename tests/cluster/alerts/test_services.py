@@ -22,6 +22,7 @@ from peer.outgoing.webhook import Webhooks
 from tests import ROOT
 from tests.support.api.alert_servers import get, server
 from tests.support.cluster.machine_world import MachineWorld
+from tests.support.documents import fences
 from tests.support.ports import free_port
 
 UUID = "01234567-89ab-cdef-0123-456789abcdef"
@@ -150,7 +151,9 @@ def test_ntfy_shows_text_also_for_the_bare_url_of_a_topic(tmp_path: Path) -> Non
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is missing; make test-deps installs it")
 def test_the_heartbeat_of_the_manual_stops_with_the_machine(tmp_path: Path) -> None:
-    (recipe,) = re.findall(r"^\*/5 \* \* \* \* (.+)", (ROOT / "docs" / "alerts.md").read_text(), re.M)
+    (recipe,) = (
+        block for block in fences(ROOT / "docs" / "alerts.md", "sh") if block.startswith("#!/bin/sh -e")
+    )
 
     async def pings(api: str) -> int:
         paths = []
@@ -163,7 +166,7 @@ def test_the_heartbeat_of_the_manual_stops_with_the_machine(tmp_path: Path) -> N
             own = f"http://127.0.0.1:{check.port}"
             hosts = {"http://127.0.0.1:7401": api or own, "https://hc-ping.com": own}
             line = re.sub(r"https?://[^/]+", lambda match: hosts[match[0]], recipe)
-            await asyncio.to_thread(subprocess.run, ["/bin/sh", "-c", line], env={}, timeout=120)
+            await asyncio.to_thread(subprocess.run, ["/bin/sh", "-ec", line], env={}, timeout=120)
         return paths.count("/UUID")
 
     with MachineWorld(tmp_path, 1, 1) as world:

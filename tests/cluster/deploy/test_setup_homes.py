@@ -66,14 +66,15 @@ class Owner:
             part = peer.replace("PUBLIC-KEY", self._public_keys[other.number])
             part = part.replace("10.8.0.2", vpn_address(other))
             part = part.replace("ben.example.org", self.street.dns_name(other.number))
-            parts += [re.sub("Endpoint.*\n", "", part) if other.number == WITHOUT_PORT else part] * (
+            parts += [re.sub(".*Endpoint.*\n", "", part) if other.number == WITHOUT_PORT else part] * (
                 other is not server
             )
-        (server.system / "root/etc/wireguard/wg0.conf").write_text("\n".join(parts))
+        (file := server.system / "root/etc/wireguard/wg0.conf").write_text("\n".join(parts))
+        file.chmod(0o600)  # the page's umask
 
     def let_a_minute_pass(self) -> None:
         for server in self.street.servers:
-            server.run_cron()
+            assert server.fire_timers() == ""
 
     # --- Atoll
 
@@ -236,10 +237,44 @@ def test_a_cluster_is_founded_in_its_homes_and_a_system_is_reinstalled(owner):
         owner.configure(server)
     cat.sh(START_VPN)
     for server in (ann, ben):
-        server.run_cron()
+        assert server.fire_timers() == ""
     cat.setup("--from", "-", stdin=kit)
     owner.await_health()
     owner.read_all(cat)
+
+
+def test_a_machine_reboots_while_the_name_of_a_lost_home_has_lapsed(owner):
+    """Nothing can connect to `cat`, so it depends on the names. The one that lapses comes first in its file."""
+    street, (ann, ben, cat) = owner.street, owner.street.servers
+    for server in street.servers:
+        street.move(server.number, forwards=server.number != WITHOUT_PORT)
+    for server in street.servers:
+        server.sh(START_VPN)
+    follow(ann, FOUND)
+    for server in (ben, cat):
+        invite(ann, server)
+    with owner.laptop(cat) as client:
+        client.create_bucket("photos")
+        owner.store(client, 300_000)
+    owner.await_health()
+
+    street.net.drop(ann.number)
+    with street.name_lapsed(ann.number):
+        cat.power_off()
+        cat.stop_vpn()
+        cat.sh(START_VPN)
+        starts = cat.log.count("ready: serving")
+        cat.boot()
+        wait_until(lambda: cat.log.count("ready: serving") > starts, "it serves again", DEADLINE_S)
+        with owner.laptop(cat) as client:
+            owner.store(client, 300_000)
+        owner.read_all(ben)
+        complaint = cat.fire_timers()
+        assert street.dns_name(ann.number) in complaint and complaint.endswith("failed")
+    street.net.restore(ann.number)
+    owner.let_a_minute_pass()
+    owner.await_health()
+    owner.read_all(ann)
 
 
 def test_machines_that_have_moved_without_a_vpn_are_invited_again(owner, monkeypatch):

@@ -1,7 +1,7 @@
 """Machines of the stand-in for systemd that begin on one LAN, and move to the homes of an `Internet`, each behind a NAT.
 
-They have their own network, host name, /etc/hosts, /etc/wireguard, /etc/cron.d and /run. People's clients run in the
-namespace of their router, which is on the LAN but not on the VPN.
+They have their own network, host name, /etc/hosts, /etc/wireguard, units, /usr/local/sbin and /run. Names resolve only by
+/etc/hosts. People's clients run in the namespace of their router, which is on the LAN but not on the VPN.
 """
 
 from __future__ import annotations
@@ -10,17 +10,30 @@ import ctypes
 import os
 import socket
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests import ROOT
 from tests.support.deploy.stand_in import Machine
 from tests.support.network.internet import Internet
 
 NEW_NETWORK = 0x40000000
 WIREGUARD_PORT = 51820
-_PRIVATE = ("etc/wireguard", "etc/cron.d", "run")
-_SYSTEMCTL = 'systemctl() { [ "$1 $2" = "enable --now" ]; wg-quick up "${3#wg-quick@}"; }'
+_PRIVATE = ("etc/wireguard", "etc/systemd/system", "usr/local/sbin", "run")
+_SYSTEMCTL = """
+fire() { $(sed -n 's/^ExecStart=//p' "${1%.timer}.service"); }
+systemctl() {
+    [ "$1 $2" = "enable --now" ]
+    for unit in "${@:3}"; do
+        case $unit in
+        wg-quick@*) wg-quick up "${unit#wg-quick@}" ;;
+        *.timer) grep -qx OnActiveSec=0 "/etc/systemd/system/$unit"; fire "/etc/systemd/system/$unit" || true ;;
+        *) false ;;
+        esac
+    done
+}
+"""
 _NAT = """
 flush ruleset
 table ip home {{
@@ -74,11 +87,15 @@ class Server(Machine):
 
     def sh(self, script: str) -> str:
         mounts = [f"mount --bind {self.system}/root/{folder} /{folder}" for folder in _PRIVATE]
-        lines = (*mounts, f"mount --bind {self._street.hosts} /etc/hosts", _SYSTEMCTL, script)
+        mounts += [
+            f"mount --bind {file} /etc/{file.name}" for file in (self._street.hosts, self._street.nsswitch)
+        ]
+        lines = (*mounts, f"cd {ROOT}", _SYSTEMCTL, script)
         return _sh("\n".join(lines), *self._street.net.within(self.number), "unshare", "--mount")
 
-    def run_cron(self) -> None:
-        self.sh("cut -d' ' -f7- /etc/cron.d/* | sh -e")
+    def fire_timers(self) -> str:
+        """Return the errors of their services."""
+        return self.sh("for timer in /etc/systemd/system/*.timer; do fire $timer 2>&1 || echo failed; done")
 
     def stop_vpn(self) -> None:
         """wireguard-go ends with its interface."""
@@ -111,6 +128,8 @@ class Street:
 
     def __init__(self, directory: Path, net: Internet) -> None:
         self.net, self.hosts, self._directory = net, directory / "hosts", directory
+        self.nsswitch = directory / "nsswitch.conf"
+        self.nsswitch.write_text("passwd: files\ngroup: files\nhosts: files\n")
         self._names: dict[int, str] = {}
         self.servers: list[Server] = []
         lan = f"ip -n {net.router(0)}"
@@ -135,7 +154,16 @@ class Street:
 
     def _publish(self, home: int, address: str) -> None:
         self._names[home] = f"{address} {self.dns_name(home)}\n"
-        self.hosts.write_text("".join(("127.0.0.1 localhost\n", *self._names.values())))
+        self._write_hosts(self._names.values())
+
+    def _write_hosts(self, lines: Iterable[str]) -> None:
+        self.hosts.write_text("".join(("127.0.0.1 localhost\n", *lines)))
+
+    @contextmanager
+    def name_lapsed(self, home: int) -> Iterator[None]:
+        self._write_hosts(line for other, line in self._names.items() if other != home)
+        yield
+        self._write_hosts(self._names.values())
 
     def move(self, home: int, *, forwards: bool) -> None:
         """Plug a machine in at its home. Unless the router `forwards` WireGuard's port, nothing can connect to it."""
