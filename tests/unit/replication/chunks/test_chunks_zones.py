@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -12,9 +13,10 @@ from peer.errors import Full, Unavailable
 from peer.replication.chunks.patience import MAX_LINGERING
 from peer.replication.chunks.put import MAX_FAR_MESSAGE_BYTES
 from peer.replication.chunks.timings import FALLBACK_S, FLUSH_AFTER_S
-from tests.support.replication.chunks import BYTES, LARGE, Store, name_of, simulate_stores
+from ring.changes import drained, joint_of
+from tests.support.replication.chunks import BYTES, LARGE, SMALL, Store, name_of, simulate_stores
 from tests.support.replication.fragments import DATA, believe_dead, simulate_coded
-from tests.support.replication.world import World
+from tests.support.replication.world import World, ring_of
 from tests.support.waiting import until
 
 
@@ -50,11 +52,12 @@ def slow_down(store: Store, link_s: Callable[[str], float]) -> None:
     bulk.call = slowly
 
 
-async def put_in_window(store: Store, data: bytes) -> None:
+async def put_in_window(store: Store, data: bytes, before_confirming: Callable[[], None] = int) -> None:
     window = store.chunks.window(b"attempt1", b"back")
     with await store.pool.take(30) as lease:
         lease.fill(data)
         await window.put(lease)
+    before_confirming()
     await window.confirm()
 
 
@@ -75,6 +78,108 @@ def test_one_machine_alone_confirms_nothing(data: bytes, put, fault: str) -> Non
             await put(here[0], data)
         assert world.now - began_s < 5
         await asyncio.sleep(FLUSH_AFTER_S)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+@BYTES
+def test_a_machine_that_is_cut_off_before_it_confirms_does_not_count(data: bytes) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        move_apart(*stores)
+        a, b, c = machines(stores, data)
+        believe_dead(world, b[1], *c)
+        with pytest.raises(Unavailable):
+            await asyncio.wait_for(put_in_window(a[0], data, lambda: world.isolate(b[0].peer)), 5)
+        await asyncio.sleep(FLUSH_AFTER_S)
+        assert holders(stores, data) >= set(a), "a majority of the slots was filled"
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+@pytest.mark.parametrize("refuses", [True, False])
+def test_a_put_that_only_one_machine_has_stored_says_so_as_soon_as_it_knows(refuses: bool) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        move_apart(*stores)
+        a, b, c = machines(stores, SMALL)
+        for store in (*b, *c):
+            store.files.full = True
+        if not refuses:
+            believe_dead(world, b[1], *c)
+        b[0].files.append_s = 0.5 if refuses else 10
+        with pytest.raises(Full) if refuses else pytest.raises(Unavailable, match="too few machines"):
+            await asyncio.wait_for(a[0].put(SMALL), 1 if refuses else 5)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_no_fallback_is_asked_on_the_only_machine_that_has_the_chunk() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, SMALL)
+        for store in (*b, *c):
+            world.isolate(store.peer)
+        with pytest.raises(Unavailable):
+            await a[0].put(SMALL)
+        assert holders(stores, SMALL) == {a[0]}
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_fallbacks_whose_bytes_move_are_not_replaced() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c, _ = machines(stores, LARGE)
+        for owner in (b[0], c[0]):
+            world.isolate(owner.peer)
+        slow_down(a[0], lambda member: 4 * (member not in (b[0].peer.id, c[0].peer.id)))
+        await a[0].put(LARGE)
+        assert a[0].chunks.counts["fallbacks"] == 2
+
+    simulate_stores(scenario, 8, disks=2)
+
+
+async def let_join(stores: tuple[Store, ...], *new: Store) -> None:
+    """Install a joint epoch with the present owners, as if these members were just joining."""
+    now = stores[0].peer.replica.epoch
+    before = ring_of(*(store.peer.member for store in stores if store not in new))
+    await asyncio.gather(*(store.peer.replica.epochs.install(joint_of(before, now)) for store in stores))
+
+
+@pytest.mark.parametrize("way", ["put", "refer"])
+def test_a_joining_owner_is_no_second_machine(way: str) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, SMALL)
+        if way == "refer":
+            await a[0].put(SMALL, b"earlier1")
+        await let_join(stores, b[0])
+        believe_dead(world, *c)
+        if way == "refer":
+            await a[0].chunks.refer_all([name_of(SMALL)], b"attempt1", b"back")
+        else:
+            await a[0].put(SMALL)
+        assert b"attempt1" in b[1].references(name_of(SMALL))
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_a_degraded_owner_writes_its_copy_at_once_if_another_owner_is_joining() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, _ = machines(stores, SMALL)
+        await let_join(stores, b[0])
+        a[0].peer.replica.preference.degraded = frozenset([a[0].peer.id])
+        await asyncio.wait_for(a[0].put(SMALL), 0.1)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_members_that_join_or_own_nothing_are_no_fallbacks() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, SMALL)
+        await let_join(stores, b[1])
+        assert set(a[0].chunks.fallbacks_of(name_of(SMALL))) == {a[1].peer.id, c[1].peer.id}
+        replica = a[0].peer.replica
+        await replica.epochs.install(
+            replace(drained(ring_of(*replica.epoch.members), c[1].peer.id), number=3)
+        )
+        assert c[1].peer.id not in a[0].chunks.fallbacks_of(name_of(SMALL))
 
     simulate_stores(scenario, 6, disks=2)
 
@@ -175,10 +280,15 @@ def test_a_fallback_keeps_the_only_copy_on_a_second_machine() -> None:
         await a[0].put(LARGE)
         await asyncio.sleep(1)
         reference = b[1].chunks.store.key_of(name_of(LARGE)) + b"attempt1"
+        b[1].chunks.on_spare_copy = (spare := list[bytes]()).append
         for target, stays in ((a[0], True), (b[0], False)):
             b[1].chunks.hints.on_chunk_delivered(target.peer.id, reference)
             await asyncio.sleep(1)
             assert b[1].holds(name_of(LARGE)) is stays
+        a[0].chunks.hints.on_chunk_delivered(a[1].peer.id, reference)
+        await asyncio.sleep(1)
+        assert a[0].holds(name_of(LARGE)), "an owner keeps its copy"
+        assert spare == [reference[:-8]], "the collector looks at the copy that stayed"
 
     simulate_stores(scenario, 6, disks=2)
 

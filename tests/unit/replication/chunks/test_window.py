@@ -6,19 +6,23 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
-from peer.errors import Full, NotFound, ProtocolError, Unavailable
+from peer.base.buffers import BufferPool
+from peer.errors import Full, NotFound, ProtocolError, Refused, Unavailable
 from peer.replication.chunks import window
 from peer.replication.chunks.confirm import MAX_WRITES, Written
 from peer.replication.chunks.headers import WriteFragment
+from peer.replication.chunks.ownwrites import OwnWrites
 from peer.replication.chunks.store import SMALL_BYTES, OtherEpoch
-from peer.replication.messages import CONFIRM, STALE
+from peer.replication.fragments.seating import Seating
+from peer.replication.hints import CHUNK, FRAGMENT
+from peer.replication.messages import CONFIRM, STALE, ConfirmOk
 from peer.rpc.bulksocket import FRAGMENT_KINDS
 from tests.support.replication.chunks import Store, name_of, owners_first, simulate_stores
-from tests.support.replication.fragments import believe_dead, set_code
+from tests.support.replication.fragments import DATA, believe_dead, set_code, simulate_coded
 from tests.support.replication.world import World, next_of
 
 ATTEMPT = b"attempt1"
@@ -142,6 +146,10 @@ async def test_a_peer_that_lost_its_writes_gets_hints(request: Request) -> None:
     await forget(request.stores[1])
     await request.confirm()
     assert (await request.hinted())[:3] == [0, 3, 0] and not request.stored_again
+    first = request.stores[0]
+    assert {key[8] for key in first.peer.disk.tables["hints"]} == {
+        FRAGMENT if first.peer.replica.epoch.seats else CHUNK
+    }
 
 
 @in_each_form
@@ -269,6 +277,63 @@ def test_the_window_is_bounded() -> None:
     simulate_stores(scenario)
 
 
+def test_the_newer_half_of_a_full_window_is_confirmed_in_the_end() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        request = Request(world, stores)
+        with patch.object(window, "MAX_CHUNKS", 4):
+            await request.write(4)
+        await request.confirm()
+        await asyncio.sleep(1)
+        assert stores[0].chunks.counts["confirmed"] == 4 * len(stores)
+
+    simulate_stores(scenario)
+
+
+def test_fragments_are_confirmed_only_if_they_survive_the_loss_of_a_machine() -> None:
+    """Goal (FRAG-2): k + 1 fragments are too few if one machine has two of them."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        receipt = Seating(stores[0].chunks._shared, name_of(DATA)).receipt()
+        ordered = [store.peer.id for store in sorted(stores, key=lambda store: store.peer.member.zone)]
+        assert receipt.enough({one: one for one in ordered[1:]})
+        assert not receipt.enough({one: one for one in ordered[:4]})
+
+    simulate_coded(scenario, "3+3", 6, disks=2)
+
+
+def test_a_repair_lists_the_fragments_to_confirm_and_has_an_earlier_peer_sync() -> None:
+    async def scenario(world: World, first: Store, earlier: Store, newer: Store) -> None:
+        world.network.earlier.add(earlier.peer.id)
+        fragments, unconfirmed = first.chunks.fragments, list[Written]()
+        with await first.pool.take(30) as lease:
+            lease.fill(DATA)
+            await fragments.spread(lease, name_of(DATA), ATTEMPT, b"back", [1, 2], unconfirmed=unconfirmed)
+        assert [write.member for write in unconfirmed] == [newer.peer.id]
+        assert earlier.peer.disk.tables["fragment_refs"] and not await fragments.confirm_writes(unconfirmed)
+
+    simulate_coded(scenario, "2+1", 3)
+
+
+def test_one_write_that_syncs_passes_the_queue_while_only_deferred_ones_run() -> None:
+    pool, writes, running = BufferPool(4, name="test", chunk_bytes=4096), OwnWrites(1), {}
+
+    def add(name: str) -> None:
+        def start(lease, ended) -> None:
+            running[name] = ended
+            lease.release()
+
+        with pool.take_blocking(0) as lease:
+            writes.add(lease, start, Mock(), deferred=name.startswith("deferred"))
+
+    for name in ("deferred 1", "deferred 2", "synced 1", "synced 2"):
+        add(name)
+    assert list(running) == ["deferred 1", "synced 1"]
+    running.pop("deferred 1")(None)
+    assert list(running) == ["synced 1"]
+    running.pop("synced 1")(None)
+    assert list(running) == ["deferred 2", "synced 2"]
+
+
 def test_fallbacks_confirm_with_their_hints() -> None:
     async def scenario(world: World, *stores: Store) -> None:
         request = Request(world, owners_first(stores, name_of(random.Random(0).randbytes(2000))))
@@ -289,6 +354,8 @@ def test_a_confirmation_says_why_it_fails_and_adds_no_reference() -> None:
         failures = await store.chunks.fragments.confirm_writes([*[good] * MAX_WRITES, old, other])
         assert {write: type(error) for write, error in failures.items()} == {old: OtherEpoch, other: NotFound}
         assert store.references(name) == [ATTEMPT]
+        with patch("peer.replication.chunks.confirm.answer_of", AsyncMock(return_value=ConfirmOk([], False))):
+            assert isinstance((await store.chunks.fragments.confirm_writes([good]))[good], Refused)
         for references in ([[b"short", ATTEMPT]], [[name, ATTEMPT]] * (MAX_WRITES + 1)):
             assert isinstance(await store.peer.ask(CONFIRM, references), ProtocolError)
 
