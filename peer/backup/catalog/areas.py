@@ -17,7 +17,7 @@ from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import RIGHTS_PREFIX, BucketSettingsArea, closed_buckets
 from peer.backup.catalog.common import rows_in, space_id_of
 from peer.backup.items import Area
-from peer.backup.target.marks import encrypted_bucket_phrase
+from peer.backup.target.marks import MORE_ENCRYPTED, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.objects.encryption.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
@@ -100,7 +100,7 @@ class Catalog:
             bucket.name async for bucket in self.buckets() if self.wants(bucket.name) and bucket.key_number
         ]
         rest = (
-            [f"{len(encrypted) - MAX_NAMED_BUCKETS:,} more encrypted buckets"]
+            [f"{len(encrypted) - MAX_NAMED_BUCKETS:,}{MORE_ENCRYPTED}"]
             if len(encrypted) > MAX_NAMED_BUCKETS
             else []
         )

@@ -125,6 +125,10 @@ def encrypted_bucket_phrase(name: str) -> str:
     return f"the encrypted bucket {name}"
 
 
+MORE_ENCRYPTED: Final = " more encrypted buckets"
+"""Follows the number of those that `left_out` does not name. Restores match this text, too."""
+
+
 class ClaimHistory(NamedTuple):
     """The times of the oldest and the newest claim at a target, and one claim in full."""
 

@@ -14,7 +14,7 @@ from enum import IntEnum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from peer.backup.target.marks import BackupClaim
+from peer.backup.target.marks import MORE_ENCRYPTED, BackupClaim
 from tools.restoring.caveats import copies_bucket
 
 
@@ -73,7 +73,10 @@ class Candidate(NamedTuple):
         return bool(self.summary(Subject(Aspect.SETTINGS, name)).digest)
 
     def is_set_to_copy(self, bucket: str) -> bool:
-        return self.claim is not None and copies_bucket(self.claim, bucket)
+        if self.claim is None or not copies_bucket(self.claim, bucket):
+            return False
+        # A claim names only the first encrypted buckets that it leaves out. Any bucket that is absent may be a further one.
+        return self.has_bucket(bucket) or not any(it.endswith(MORE_ENCRYPTED) for it in self.claim.left_out)
 
     def is_set_to_copy_everything(self) -> bool:
         return self.claim is not None and not (self.claim.buckets or self.claim.left_out)
