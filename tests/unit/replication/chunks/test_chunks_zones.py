@@ -124,6 +124,35 @@ def test_no_fallback_is_asked_on_the_only_machine_that_has_the_chunk() -> None:
     simulate_stores(scenario, 6, disks=2)
 
 
+@pytest.mark.parametrize("answer_s", [1.3, 10])
+def test_another_machine_is_asked_although_this_one_has_filled_all_slots(answer_s: float) -> None:
+    """Goal: one machine is degraded and the other full, so disks here stand in. Then the last owner refuses, or is late."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        move_apart(*stores)
+        a, b, c = machines(stores, SMALL)
+        a[0].peer.replica.preference.degraded = frozenset(store.peer.id for store in b)
+        for store in (b[0], *c):
+            store.files.full = True
+        b[0].files.append_s, c[0].files.append_s = answer_s, 1
+        await a[0].put(SMALL)
+        assert holders(stores, SMALL) > set(a)
+
+    simulate_stores(scenario, 9, disks=3)
+
+
+def test_two_fallbacks_are_tried_on_different_machines() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, SMALL)
+        a[0].peer.replica.preference.degraded = frozenset(store.peer.id for store in a[1:])
+        believe_dead(world, b[0], *c)
+        await a[0].put(SMALL)
+        await asyncio.sleep(1)
+        assert len(holders(stores, SMALL) & set(b)) == 1
+
+    simulate_stores(scenario, 9, disks=3)
+
+
 def test_fallbacks_whose_bytes_move_are_not_replaced() -> None:
     async def scenario(world: World, *stores: Store) -> None:
         a, b, c, _ = machines(stores, LARGE)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from unittest.mock import Mock
 
 from peer.replication.agreement.earlier import Earlier
 from peer.replication.env import durable
+from peer.replication.healing.service import Healing
 from ring.changes import joint_of
 from tests.support.replication.chunks import SMALL, Store, name_of, owners_first, simulate_stores
 from tests.support.replication.collected import collected
@@ -40,3 +42,15 @@ def test_a_chunk_that_no_owner_knows_of_is_handed_to_them() -> None:
         await until(lambda: not stranger.holds(SMALL) and not healers.kept, 100)
 
     simulate_stores(scenario, 4)
+
+
+def test_chunks_are_spreading_through_further_changes_until_all_are_fetched() -> None:
+    """Goal (SPREAD-1): the first change spreads the owners over three zones, and the later ones leave them so."""
+    narrow, wide = (Mock(all_owners=[owners]) for owners in (("a1", "a2", "a3"), ("a1", "b1", "c1")))
+    healing = Mock(_is_spreading=False)
+    healing._replica.epoch.table, healing._replica.zones = wide, {one: one[0] for one in ("a1", "b1", "c1")}
+    for before, fetching, expected in ((narrow, 0, True), (wide, 1, True), (wide, 0, False)):
+        healing._replica.epochs.earlier.tables = [(1, before)]
+        healing.anti_entropy.detail = {"fetching": fetching}
+        Healing._note_spreading(healing)
+        assert healing._is_spreading == expected
