@@ -73,8 +73,7 @@ def test_no_machine_may_fail_if_one_has_four_of_six_disks(replicas: int, code: s
     assert not play(schedule, (4, 1, 1), replicas, coding=1.0).safeguards[SAID]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("ending", ["aborted", "completed"])
+@pytest.mark.parametrize("ending", only(["aborted"], ["completed"]))
 def test_no_machine_may_fail_until_the_others_have_fetched_what_only_one_has(ending: str) -> None:
     """Goal: a chunk is stored while one machine owns everything. Then the table spreads it, but the bytes are slow."""
 

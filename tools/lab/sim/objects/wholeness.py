@@ -16,7 +16,7 @@ from peer.replication.fragments.names import COPY
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status.members import Snapshot
-from peer.status.verdict.health import Partitions
+from peer.status.verdict.health import Partitions, verdict
 from peer.status.verdict.redundancy import Redundancy
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.holdings import places
@@ -60,6 +60,8 @@ class Wholeness:
         heads = snapshot.reach.margin(partitions.spread(snapshot.epoch), snapshot.lacking_or_spreading)
         if (machines := (coded.margin(heads) if coded else heads).machines) > 0:
             self._judge_machines(machines)
+        elif _implies_that_a_machine_may_fail(snapshot, partitions):
+            self._judge_machines(1)
 
     def _named(self) -> list[Reference]:
         named, margins = named_attempts(self._cluster.peers), self._margins
@@ -99,6 +101,14 @@ class Wholeness:
         }
         views = {peer.id: _view(peer, replica) for peer, replica in up.items()}
         return Snapshot(epoch, judge.me, views, infos, infos.keys(), (), {})
+
+
+def _implies_that_a_machine_may_fail(snapshot: Snapshot, partitions: Partitions) -> bool:
+    """Whether status lists several machines, lets a disk fail, and does not warn that a machine is needed."""
+    if not snapshot.by_machine or len(partitions.spread(snapshot.epoch).machines) < 2:
+        return False
+    health = verdict(snapshot, partitions, ())
+    return health["tolerates"] > 0 and all(one["code"] != "no_machine_may_fail" for one in health["warnings"])
 
 
 def _report(store: Store, replica: Replica) -> Report:
