@@ -125,8 +125,10 @@ def encrypted_bucket_phrase(name: str) -> str:
     return f"the encrypted bucket {name}"
 
 
+SECRETS: Final = "the secrets of accounts"
+"""Begins an entry of `left_out` in every plain backup. Restores match this text, too."""
 MORE_ENCRYPTED: Final = " more encrypted buckets"
-"""Follows the number of those that `left_out` does not name. Restores match this text, too."""
+"""Follows the number of encrypted buckets that `left_out` does not name. Restores match this text, too."""
 
 
 class ClaimHistory(NamedTuple):

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.reports.backups import BEING_RESTORED
+from peer.backup.target.marks import SECRETS
 from tools.restoring.caveats import Caveat, CaveatKind
 from tools.restoring.choosing.candidates import (
     Aspect,
@@ -62,7 +62,7 @@ def choose_backup(
 
     def rank(candidate: Candidate) -> _Rank:
         claim = candidate.claim
-        has_secrets = claim is not None and all(it.startswith(BEING_RESTORED) for it in claim.left_out)
+        has_secrets = claim is not None and not any(it.startswith(SECRETS) for it in claim.left_out)
         return _Rank(
             is_usable=has_secrets if bucket is None else candidate.is_set_to_copy(bucket),
             has_no_gaps=not any(find_gaps(candidate, [*candidates, *only_compared])),
