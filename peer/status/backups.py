@@ -58,6 +58,12 @@ CAUSES: Final = {
         "its target fails for one object, but not for others",
         "`atoll backup status {name}` names the object. See the target's log, or rename the object.",
     ),
+    "refused": (
+        "its target refuses a large object",
+        "`atoll backup status {name}` names the object and the answer. Raise the target's limit, or delete the object."
+        " If the limit is 1,000 parts, keep 10 GB free on each data disk."
+        " `atoll backup check {name}` tries again; otherwise Atoll does so daily.",
+    ),
     "tls": (
         "its target's certificate is not trusted",
         f"Renew the target's certificate, or name its CA certificate: `{_ADD_COMMAND} --to-ca-file FILE`.",

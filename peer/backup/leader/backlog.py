@@ -154,6 +154,8 @@ class Backlog:
         self._failures: dict[Job, Failure] = {}
         self._retry_timers: dict[Job, Cancellable] = {}
         """Only for jobs that wait after a failure of the whole target."""
+        self._refused_timers: dict[Job, Cancellable] = {}
+        """For jobs whose upload the target keeps refusing. Each waits until its key is added again."""
         self._last_ticket = self._latest_round = self._writes = 0
         self._is_closed = False
 
@@ -221,6 +223,9 @@ class Backlog:
             job.noted[row] = max(ballot, job.noted.get(row, b""))
         if watcher is not None:
             job.watchers.append(watcher)
+        if job in self._refused_timers:
+            self._refused_timers[job].cancel()
+            self._retry(job)
         return True
 
     def _add_round(self, job: Job, round: int) -> None:
@@ -242,6 +247,7 @@ class Backlog:
 
     def _retry(self, job: Job) -> None:
         self._retry_timers.pop(job, None)
+        self._refused_timers.pop(job, None)
         self._enqueue(job)
 
     def close(self) -> None:
@@ -361,12 +367,13 @@ class Backlog:
                 self._on_copied(job, done)
                 self._finish(job, done.wrote, done.witnesses or ())
                 continue
+            was_added_again = job.rerun_round is not None
             job.rerun_round = None  # the job runs again in any case
             if status == FAILED:
                 failure = OrderFailed.of(outcome)
                 target_failed |= failure.cause in GLOBAL_CAUSES
                 job.distrust([] if failure.in_doubt is None else [failure.in_doubt])
-                self._record_failure(job, failure.cause, failure.text)
+                self._record_failure(job, failure.cause, failure.text, was_added_again=was_added_again)
                 continue
             if status == LARGER:  # the key is too large for its lane
                 job.order = job.order._replace(lane=min(OrderLarger.of(outcome).lane, len(peer.queues) - 1))
@@ -422,7 +429,7 @@ class Backlog:
             watcher(wrote)
         self._on_done(wrote, witnesses)
 
-    def _record_failure(self, job: Job, cause: str, message: str) -> None:
+    def _record_failure(self, job: Job, cause: str, message: str, *, was_added_again: bool) -> None:
         """Record the failure, and schedule a retry. GLOBAL_CAUSES are those that normally concern the whole target."""
         previous = self._failures.get(job)
         # Even a cause that points at the target is blamed on the key if it repeats while other keys are being written.
@@ -436,13 +443,20 @@ class Backlog:
         job.peer_offset += 1
         job.failures += 1
         max_delay_s = self._options.max_retry_s
-        if is_key_specific and job.failures >= PERSISTENT_AFTER_FAILURES:
+        is_refused_again = cause == "refused" and previous is not None and previous.cause == cause
+        if is_refused_again or (is_key_specific and job.failures >= PERSISTENT_AFTER_FAILURES):
             if cause not in GLOBAL_CAUSES:
                 max_delay_s *= SLOW_RETRY_FACTOR
             # The job stays, but its watchers stop waiting for it.
             watchers, job.watchers = job.watchers, []
             for watcher in watchers:
                 watcher(None)
+        if is_refused_again and not was_added_again:
+            # Each try sends gigabytes in vain. So wait until a change of the key, a check or the daily comparison adds
+            # the key again. The timer is for an order by folder, which those may not repeat.
+            delay_s = 2 * self._options.compare_s
+            self._refused_timers[job] = self._env.call_later(delay_s, partial(self._retry, job))
+            return
         delay_s = Backoff(self._options.retry_s, max_delay_s).pause_s(job.failures - 1)
         if cause == "outrun":
             # The object is replaced faster than it is copied, and each try uploads for minutes.

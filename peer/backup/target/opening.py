@@ -27,7 +27,7 @@ def open_store(
     """Create a store without touching disk or network. Raises Invalid for malformed credentials.
 
     The options apply to S3 only. `sockets` creates each socket, and may refuse an address (GUARD-1). `spool` is the
-    directory that buffers the upload parts of objects over 150 GB; the default is the system's temporary directory.
+    directory that buffers the upload parts of objects over 16 GB; the default is the system's temporary directory.
     `clock_us` gives the time for signatures.
     """
     if address.folder:

@@ -27,16 +27,21 @@ _TRANSIENT_CODES: Final = (
     "OperationAborted",
     "InternalError",
 )
+_PATH_STYLE_CODES: Final = ("SecondLevelDomainForbidden", "PathStyleDomainForbidden")
+"""The answers of Alibaba OSS and Tencent COS to a request with the bucket in its path."""
 NOT_S3: Final = "its answer is not that of an S3 store; check that the address has the store's S3 port"
 
 
 class Fault(Exception):
-    """One attempt at a request failed. If it `is_transient`, a retry may succeed."""
+    """One attempt at a request failed. If it `is_transient`, a retry may succeed. If it `is_refusal`, the store objects
+    to this very request, and would take others."""
 
-    def __init__(self, message: str, cause: Cause = "other", *, is_transient: bool = False) -> None:
+    def __init__(
+        self, message: str, cause: Cause = "other", *, is_transient: bool = False, is_refusal: bool = False
+    ) -> None:
         super().__init__(message)
         self.cause: Cause = cause
-        self.is_transient = is_transient
+        self.is_transient, self.is_refusal = is_transient, is_refusal
         self.code = self.store_text = ""
         """The S3 error code and a quotation of the store's error response, if there was one."""
 
@@ -77,6 +82,12 @@ class Refusal(NamedTuple):
             return Fault("the store has no such bucket; create it there, or correct the address", "no-bucket")
         if self.code == "NoSuchKey":
             return Fault("it is missing", "missing")
+        if self.code in _PATH_STYLE_CODES:
+            return Fault(
+                "the store wants the bucket in the host's name, which Atoll cannot do;"
+                " have the provider allow path-style requests, or choose another store",
+                "forbidden",
+            )
         if 300 <= self.status < 400:
             where = (
                 f"the endpoint of the region {self.region}" if self.region else "the store's final address"
@@ -109,8 +120,9 @@ class Refusal(NamedTuple):
         if self.code in _TRANSIENT_CODES or self.status in (408, 500):
             return Fault("the store failed; see its log", is_transient=True)
         if self.status == 413:
-            return Fault("the store or a proxy before it refuses requests of this size; raise its limit")
-        return Fault("the store refuses the request" if self.code else NOT_S3)
+            message = "the store or a proxy before it refuses requests of this size; raise its limit"
+            return Fault(message, is_refusal=True)
+        return Fault("the store refuses the request", is_refusal=True) if self.code else Fault(NOT_S3)
 
     def _matches(self, pattern: re.Pattern[str]) -> bool:
         """Only the start of the message counts, since the rest may quote a user's file name."""

@@ -29,7 +29,7 @@ from aiohttp.abc import AbstractResolver, AbstractStreamWriter
 from aiohttp.connector import Connection
 from yarl import URL
 
-from peer.backup.target.s3_faults import Fault, Refusal, fault_of
+from peer.backup.target.s3_faults import NOT_S3, Fault, Refusal, fault_of
 from peer.backup.target.store import Address, Credentials, TargetError
 from peer.base.authorities import as_named, expires_soon
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
@@ -273,7 +273,12 @@ class BucketClient:
         quoted = "".join(char if char.isprintable() else " " for char in quoted[:300])
         where = f"{self._address}/{name}".removesuffix("/")
         answered = f" (it answered {quoted})" if quoted else ""
-        return TargetError(f"cannot {verb} {where}: {fault}{answered}", fault.cause)
+        # If the host's name has the bucket, the store takes a listing for a request about one key.
+        is_not_a_listing = verb == "list" and (
+            fault.code == "NoSuchKey" or fault.is_refusal or str(fault) == NOT_S3
+        )
+        advice = self._address.virtual_host_advice() if is_not_a_listing else ""
+        return TargetError(f"cannot {verb} {where}: {fault}{answered}{advice and f'; {advice}'}", fault.cause)
 
     async def close(self) -> None:
         session, self._session = self._session, None

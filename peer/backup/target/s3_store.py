@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import builtins
 import itertools
+import shutil
+import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
 from contextlib import aclosing, closing, contextmanager, suppress
 from datetime import datetime
@@ -33,8 +35,13 @@ from peer.backup.target.s3_requests import (
 from peer.backup.target.store import Entry, read_all, split_name
 
 PART_BYTES: Final = 8 << 20
+MAX_PART_BYTES: Final = 5 << 30
+PREFERRED_PARTS: Final = 990
+"""Some services allow only 1,000 parts. The rest is for what encryption adds to the announced size."""
 PLANNED_PARTS: Final = 9000
-"""An object of the announced size is split into at most this many parts. S3 allows 10,000."""
+"""The limit if that would make the parts too large. S3 allows 10,000."""
+SPOOL_RESERVE_BYTES: Final = 4 << 30
+"""The spool is on a data disk, which refuses new data if less than this is free."""
 MAX_COPY_BYTES: Final = 5 * 10**9
 """S3's limit for a copy in one request."""
 COPY_PART_BYTES: Final = 1 << 30
@@ -50,10 +57,14 @@ _ITEM_TAGS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "U
 _URL_ENCODED_TAGS: Final = ("Key", "Prefix", "NextKeyMarker")
 
 
-def part_bytes(size_hint: int, number: int) -> int:
-    """Return the size of part `number`. Parts beyond PLANNED_PARTS grow, in case the object is larger than announced."""
-    usual = max(PART_BYTES, -(-size_hint // PLANNED_PARTS))
-    return min(usual << max(0, (number - PLANNED_PARTS) // 100), 5 << 30)
+def part_bytes(size_hint: int, number: int, room_bytes: int = MAX_PART_BYTES) -> int:
+    """Return the size of part `number`, if `room_bytes` can be buffered.
+
+    Parts beyond PLANNED_PARTS grow, in case the object is larger than announced."""
+    usual = -(-size_hint // PREFERRED_PARTS)
+    if usual > min(room_bytes, MAX_PART_BYTES):
+        usual = -(-size_hint // PLANNED_PARTS)
+    return min(max(PART_BYTES, usual) << max(0, (number - PLANNED_PARTS) // 100), MAX_PART_BYTES)
 
 
 class S3Store:
@@ -90,7 +101,9 @@ class S3Store:
                         number = str(len(etags) + 1)
                         etags.append(await self._put_body(name, body, partNumber=number, uploadId=upload_id))
                 await self._complete_upload(name, upload_id, etags, size)
-            except BaseException:
+            except BaseException as error:
+                if etags and isinstance(error, Fault) and error.is_refusal:
+                    error.cause = "refused"
                 if upload_id:
                     await self._discard(name, uploadId=upload_id)
                 raise
@@ -261,12 +274,13 @@ class S3Store:
         self, blocks: AsyncIterator[bytes], size_hint: int
     ) -> AsyncGenerator[tuple[Body, bool], None]:
         """Yield each part, and whether it is the last."""
+        room_bytes = await self._room_for_part(size_hint)
         body, number = Body(self._spool), 1
         try:
             async for block in blocks:
                 rest = memoryview(block)
                 while rest:
-                    if free_bytes := part_bytes(size_hint, number) - body.size:
+                    if free_bytes := part_bytes(size_hint, number, room_bytes) - body.size:
                         await body.add(rest[:free_bytes])
                         rest = rest[free_bytes:]
                     else:
@@ -276,6 +290,15 @@ class S3Store:
             yield body, True
         finally:
             body.close()
+
+    async def _room_for_part(self, size_hint: int) -> int:
+        """Return how large a part memory or the spool can hold. The spool's disk is asked only if it is needed."""
+        in_memory = s3_requests.MAX_MEMORY_BYTES
+        if size_hint > PREFERRED_PARTS * in_memory:
+            with suppress(OSError):
+                usage = await asyncio.to_thread(shutil.disk_usage, self._spool or tempfile.gettempdir())
+                return max(in_memory, usage.free - SPOOL_RESERVE_BYTES)
+        return in_memory
 
     async def _begin_upload(self, name: str) -> str:
         response = await self._bucket.call(Request("POST", name, {"uploads": ""}))

@@ -17,7 +17,7 @@ from peer.errors import AtollError, Invalid, invalid_argument
 
 Cause = Literal[
     "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
-    "damaged", "archived", "other",
+    "damaged", "archived", "refused", "other",
 ]  # fmt: skip
 MAX_PREFIX_BYTES: Final = 64
 """Limits the prefix of an address, because S3 allows only 1,024 bytes for prefix and file name together."""
@@ -28,8 +28,8 @@ class TargetError(AtollError):
     """An operation on the target failed.
 
     Of the causes, `unavailable` means HTTP 502 to 504, `keys` a rejected credential or the wrong private key,
-    `no-bucket` an absent bucket or root folder, `missing` an absent file, and `damaged` that the bytes read differ from
-    those written.
+    `no-bucket` an absent bucket or root folder, `missing` an absent file, `damaged` that the bytes read differ from
+    those written, and `refused` that the store has rejected an upload after it took some of its parts.
     """
 
     code = "BackupTargetFailed"
@@ -172,6 +172,19 @@ class Address:
             raise _invalid_address("the folder's name ends with a blank")
         return Address(folder=folder)
 
+    def virtual_host_advice(self) -> str:
+        """Return advice in case this was meant as `https://BUCKET.HOST/PREFIX`; "" if it cannot have been."""
+        scheme, _, host = self.endpoint.partition("://")
+        # A bucket's name may have dots, so prefer to split before a label like `s3`.
+        match = re.fullmatch(r"(.+?)\.(s3[.-].+)", host) or re.fullmatch(
+            r"(?!s3[.-])([^.]+)\.(.+\.[a-z].*)", host
+        )
+        if match is None:
+            return ""
+        bucket, prefix = match[1], f"{self.bucket}/{self.prefix}".lstrip("/")
+        meant = Address(endpoint=f"{scheme}://{match[2]}", bucket=bucket, prefix=prefix)
+        return f"if {bucket} is the bucket, Atoll needs it after the host's name: {meant}"
+
     def __str__(self) -> str:
         return self.folder or f"{self.endpoint}/{self.bucket}/{quote(self.prefix)}".removesuffix("/")
 
@@ -194,7 +207,12 @@ def _parse_url(text: str) -> Address:
         endpoint += f":{port}"
     bucket, *prefix_parts = [part for part in path.split("/") if part] or [""]
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}", bucket):
-        raise _invalid_address(f"{endpoint} must be followed by the name of a bucket")
+        advice = Address(
+            endpoint=endpoint, bucket=bucket, prefix=_join_prefix(prefix_parts)
+        ).virtual_host_advice()
+        raise _invalid_address(
+            f"{endpoint} must be followed by the name of a bucket{advice and f' ({advice})'}"
+        )
     return Address(endpoint=endpoint, bucket=bucket, prefix=_join_prefix(prefix_parts))
 
 

@@ -6,6 +6,7 @@ import asyncio
 import base64
 import hashlib
 import random
+import re
 import socket
 import ssl
 import tracemalloc
@@ -27,6 +28,7 @@ from peer.backup.target.s3_past import PastStore
 from peer.backup.target.store import Address, Credentials, Store, TargetError, certificate_expiry_s
 from peer.errors import Invalid
 from peer.outgoing.guard import Resolver, guarded_socket
+from peer.storage.datadir import floor_bytes
 from tests.support.backup.scripted_store import (
     KEYS,
     Heard,
@@ -407,10 +409,85 @@ def test_the_parts_of_a_terabyte_are_not_in_memory(tmp_path: Path, monkeypatch: 
     assert sent.digest() == came.digest() == base64.b64decode(heard[0].headers["content-md5"])
 
 
+@pytest.mark.parametrize("room", [0, 1 << 50])
 @pytest.mark.parametrize("size", [0, 75 << 30, 1 << 40, 5 << 40])
-def test_any_object_fits_into_the_parts_that_s3_allows(size: int) -> None:
-    parts = [s3_store.part_bytes(size, number) for number in range(1, 10_001)]
+def test_any_object_fits_into_the_parts_that_s3_allows(size: int, room: int) -> None:
+    parts = [s3_store.part_bytes(size, number, room) for number in range(1, 10_001)]
     assert sum(parts) >= 1.5 * size and max(parts) <= 5 << 30
+
+
+@given(st.integers(0, 5 << 40), st.integers(0, 6 << 30))
+def test_an_encrypted_object_has_at_most_1000_parts_if_there_is_room_for_one(size: int, room: int) -> None:
+    part = s3_store.part_bytes(size, 1, room)
+    if size // 980 < min(room, 5 << 30):
+        assert 1000 * part >= size + size // 4096 + 1000  # age adds 16 bytes to 64 KiB, and a header
+    assert part <= max(room, s3_store.PART_BYTES, size // 9000 + 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_store_with_1000_parts_takes_a_large_object_unless_the_spool_is_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_room: bool
+) -> None:
+    assert floor_bytes(1 << 60) <= s3_store.SPOOL_RESERVE_BYTES
+    monkeypatch.setattr(s3_store, "PART_BYTES", 500)
+    monkeypatch.setattr(s3_store, "SPOOL_RESERVE_BYTES", 0 if has_room else 1 << 60)
+    monkeypatch.setattr(s3_requests, "MAX_MEMORY_BYTES", 600)
+
+    async def limited(request: Heard) -> bytes:
+        await request.read()
+        if "partNumber=1001&" in request.target:
+            return refusal(400, "InvalidArgument", "Part number must be an integer between 1 and 1000")
+        return COMPLETED if request.method == "POST" else OK
+
+    result, heard = outcome(put_parts, BEGUN, limited, spool=tmp_path)
+    if has_room:
+        assert result is None and b"".join(request.body for request in heard[1:-1]) == DATA
+    else:
+        assert (result.cause, heard[-1].method) == ("refused", "DELETE") and "1 and 1000" in str(result)
+
+
+@pytest.mark.parametrize(
+    ("steps", "cause"),
+    [
+        ((OK, OK, refusal(400, "EntityTooLarge")), "refused"),
+        ((OK, reply(413)), "refused"),
+        ((reply(413),), "other"),
+        ((OK, refusal(500, "InternalError")), "other"),
+        ((OK, refusal(403, "RequestTimeTooSkewed")), "other"),
+        ((OK, refusal(403, "QuotaExceeded")), "full"),
+    ],
+    ids=["at the end", "second part", "first part", "failure", "clock", "quota"],
+)
+def test_only_a_lasting_refusal_after_a_part_was_sent_is_retried_rarely(
+    steps: tuple[Step, ...], cause: str
+) -> None:
+    assert outcome(put_parts, BEGUN, *steps)[0].cause == cause
+
+
+@pytest.mark.parametrize(
+    ("text", "meant"),
+    [
+        ("https://copy.s3.fr-par.example", "https://s3.fr-par.example/copy"),
+        ("https://my.copy.s3-eu.example.org/", "https://s3-eu.example.org/my.copy"),
+        ("http://copy.objects.example:9000", "http://objects.example:9000/copy"),
+        ("https://s3.eu.example.org", ""),
+        ("https://s3-eu.example.org", ""),
+        ("http://nas.local:9000", ""),
+        ("http://192.0.2.1:9000", ""),
+        ("http://[::ffff:192.0.2.1]", ""),
+    ],
+)
+def test_an_address_with_the_bucket_only_in_its_host_gets_the_right_one(text: str, meant: str) -> None:
+    with pytest.raises(Invalid, match="must be followed by the name of a bucket") as caught:
+        Address.parse(text)
+    assert "".join(re.findall(r"after the host's name: (\S+)\)", str(caught.value))) == meant
+
+
+@pytest.mark.parametrize("code", ["SecondLevelDomainForbidden", "PathStyleDomainForbidden"])
+def test_a_store_without_path_style_is_not_taken_for_a_lack_of_rights(code: str) -> None:
+    error, _ = outcome(names, refusal(403, code))
+    assert "choose another store" in str(error) and "rights" not in str(error)
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,6 +25,7 @@ from tools.lab.sim.machine.loop import VirtualLoop
 
 KEY = Order("photos", b"a")
 CLAIM_US = 5000
+OPTIONS = replace(DEFAULT, compare_s=500.0)
 
 
 class Run(SimpleNamespace):
@@ -46,7 +48,7 @@ class World:
         self.copied: list[tuple[int, int | None]] = []
         """For each finished run, the time of its first change by the leader and by the worker."""
         self.backlog = Backlog(
-            self, DEFAULT, "offsite", b"", lambda _: [self.me], lambda: (0, CLAIM_US), lambda *_: None,
+            self, OPTIONS, "offsite", b"", lambda _: [self.me], lambda: (0, CLAIM_US), lambda *_: None,
             on_copied=lambda job, done: self.copied.append((job.first_change_us, done.changed_us)),
         )  # fmt: skip
         self.worker = BackupWorker(self, DEFAULT, int)
@@ -116,6 +118,39 @@ async def test_an_order_and_its_outcome_arrive_complete(world: World) -> None:
     assert run.noted == {b"row": ceiling(20), b"other row": ceiling(30)}
     assert (run.distrusted, run.after_us, run.page.next) == (("damaged",), CLAIM_US, b"next")
     assert world.copied == [(10, 15)] and world.backlog.first_open_round() is None
+
+
+async def refuse(world: World, run: Run | None = None) -> None:
+    (run or await world.begun()).end.set_exception(TargetError("too many parts", "refused"))
+    await asyncio.sleep(0.9)
+
+
+@simulated
+async def test_an_upload_that_is_refused_twice_waits_until_its_key_is_added_again(world: World) -> None:
+    outcomes: list[bool | None] = []
+    world.backlog.add(KEY, None, 1, watcher=outcomes.append)
+    await refuse(world)
+    await refuse(world)
+    world.backlog.retry_now()  # as by `status --wait`
+    await asyncio.sleep(OPTIONS.compare_s)
+    assert world.runs.empty() and outcomes == [None] and world.backlog.first_open_round() == 1
+    world.backlog.add(KEY, None, 2, watcher=outcomes.append)
+    await refuse(world)
+    await asyncio.sleep(2 * OPTIONS.compare_s - 10)
+    assert world.runs.empty() and outcomes == [None, None]
+    await world.finish()
+    await asyncio.sleep(3 * OPTIONS.compare_s)
+    assert world.runs.empty() and world.backlog.oldest_failure() is None
+
+
+@simulated
+async def test_a_key_that_changes_during_a_refused_upload_is_tried_again(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    await refuse(world)
+    second = await world.begun()
+    world.backlog.add(KEY, None, 2, {b"row": ceiling(20)})
+    await refuse(world, second)
+    assert (await world.finish()).noted == {b"row": ceiling(20)} and not world.backlog
 
 
 @simulated
