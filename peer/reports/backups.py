@@ -105,7 +105,7 @@ class BackupReport(TypedDict):
     comparing: ComparisonReport | None
     compared_us: int
     pruning_refused: str
-    """Why the target refused to delete, during the last comparison."""
+    """Why files stay although their retention has ended, in words; or ""."""
     asked_us: int
     """When a check was last asked for. It has ended once `checked["asked_us"]` is as high."""
     asked_all: bool

@@ -72,6 +72,64 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
         run(schedule, keep_s=KEEP_S, compare_s=1000.0 if "bucket" in kind else 4.0, max_retry_s=1.0)
 
 
+def test_a_key_that_does_not_fit_keeps_a_later_deletion_from_being_pruned_and_status_says_so() -> None:
+    """Goal (BACKUP-7): although no comparison ends, or has begun; and the reason goes with its cause."""
+    put_stream = MemoryStore.put_stream
+
+    async def put_if_small(store: MemoryStore, name: str, blocks: Any, size: int) -> None:
+        if name.startswith(f"{BUCKETS[1]}/"):
+            raise TargetError("the target is full", "full")
+        await put_stream(store, name, blocks, size)
+
+    async def schedule(world: BackupWorld) -> None:
+        await put(world, 0)
+        assert await world.until_complete()
+        with patch.object(MemoryStore, "put_stream", put_if_small):
+            await put(world, 1)
+            await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+            assert not report(world)["pruning_refused"]
+            for _ in range(2):
+                await asyncio.sleep(15)
+                reason = report(world)["pruning_refused"]
+                assert contents(world, 0) and "extra-b/1 is not copied yet. Make room" in reason
+                await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+        assert await world.until_complete() and not report(world)["pruning_refused"]
+        await asyncio.sleep(8)  # until a claim at the target covers that
+        await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+        await world.nemesis.until(lambda: not contents(world, 0), 60.0)
+        assert contents(world, 1) and not contents(world, 0)
+
+    run(schedule, keep_s=5, max_retry_s=1.0)
+
+
+@pytest.mark.slow
+def test_a_refused_upload_stays_in_status_and_is_repeated_only_daily_and_by_a_check() -> None:
+    put_stream, tries = MemoryStore.put_stream, list[str]()
+
+    async def refuse(store: MemoryStore, name: str, *more: Any) -> None:
+        if name.startswith(f"{BUCKETS[1]}/"):
+            tries.append(name)
+            raise TargetError("too many parts", "refused")
+        await put_stream(store, name, *more)
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(MemoryStore, "put_stream", refuse):
+            await put(world, 1)
+            await put(world, 0)
+            assert not await world.until_complete(60.0) and len(tries) == 2 and contents(world, 0)
+            await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+            for count, seconds in ((3, 60), (4, 200)):
+                await asyncio.sleep(seconds)
+                assert (len(tries), report(world)["cause"]) == (count, "refused")
+                assert report(world)["problem"] == "extra-b/1 is not copied: too many parts"
+            assert report(world)["checked"]["uncopied"] == 1
+            await ask(world, lambda store: store.objects.delete(BUCKETS[1], b"1"))
+            await world.nemesis.until(lambda: not report(world)["problem"], 30.0)
+            assert not report(world)["problem"]
+
+    run(schedule, compare_s=200.0, max_retry_s=1.0)
+
+
 def test_rot_in_an_earlier_state_is_reported_once_and_new_rot_again() -> None:
     """Goal: also by another leader, and after a check whose sample has missed it."""
 

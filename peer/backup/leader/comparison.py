@@ -204,7 +204,7 @@ class Comparison:
         self._inventory = InventoryWriter(
             self._env, options, target, self._yield_to_others, self._report_loss
         )
-        self.pruner = Pruner(options, target, leader, self._inventory, remembered, display_name)
+        self.pruner = Pruner(options, target, leader, self._inventory, remembered)
         self._folders_with_loss: set[str] = set()
         # Damaged files that cannot be copied again, as hashes of their names: from earlier checks, and from this one.
         self._reported_before: set[int] = set(remembered.get(REPORTED_KEY, ()))

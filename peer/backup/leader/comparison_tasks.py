@@ -70,7 +70,7 @@ class ComparisonTasks:
         self.running: dict[Comparison, asyncio.Task[None]] = {}
         """Holds at most one comparison that fills a gap, and one other."""
         self.pruning_refused = ""
-        """A comparison of everything also prunes old files. This explains to the user why the last one kept some."""
+        """A comparison of everything also prunes old files. This tells the user of deletions that the target refused."""
         self._env, self._options = self.host.replica.env, self.host.options
         self._caught_up_round = 0
         """The last round after which no change was left unread in the journals."""

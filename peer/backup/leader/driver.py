@@ -25,10 +25,11 @@ from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.changes import ChangeResolver, KeyChange
 from peer.backup.leader.claim_task import ClaimTask
 from peer.backup.leader.claims import ClaimTracker
-from peer.backup.leader.comparison import Comparison
+from peer.backup.leader.comparison import Comparison, display_name
 from peer.backup.leader.comparison_tasks import ComparisonTasks
 from peer.backup.leader.coverage import Coverage
 from peer.backup.leader.failures import FailureTracker
+from peer.backup.leader.pruner import explain_uncovered
 from peer.backup.leader.register import ProgressRegister, begin_term
 from peer.backup.leader.retries import Retries
 from peer.backup.leader.rounds import JournalReader, LeaderHost, describe_missing_peers
@@ -147,7 +148,17 @@ class Leader:
     @property
     def pruning_refused(self) -> str:
         """Explains to the user why some old files at the target were not deleted, or is empty."""
-        return self._comparison_tasks.pruning_refused
+        uncovered = ""
+        if self._claim_task.has_loaded_cover:
+            oldest, failure = self.backlog.oldest_order(), self.failures.current()
+            uncovered = explain_uncovered(
+                self._target.backup,
+                self._coverage.cover.covered_us,
+                self._env.wall_us(),
+                waiting_key=display_name(oldest) if oldest else "",
+                is_full=failure is not None and failure.cause == "full",
+            )
+        return self._comparison_tasks.pruning_refused or uncovered
 
     def want_claim(self) -> None:
         """Have the next round's claim written to the target without delay, because a user is waiting for it."""

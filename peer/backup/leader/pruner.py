@@ -10,7 +10,7 @@ at a full target too. So the target has a **reserve**, a filler file that can be
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -18,10 +18,10 @@ from peer.backup.instance import BackupInstance
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import Options
+from peer.backup.records import Backup
 from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.listings import Listing
 from peer.backup.target.marks import RESERVE, Cover, Marks, Pruning, delete_all, ensure_reserve, thin_claims
-from peer.backup.worker import Order
 from peer.base.times import SECOND_US
 
 RUN_TIMES_KEY: Final = "ran_us"
@@ -55,16 +55,14 @@ class Pruner:
         leader: PruningLeader,
         inventory: InventoryWriter,
         remembered: Mapping[str, Any],
-        display_name: Callable[[Order], str],
     ) -> None:
         self._options = options
         self._instance = instance
         self._leader = leader
         self._inventory = inventory
         self._run_times_us: list[int] = list(remembered.get(RUN_TIMES_KEY, ()))
-        self._display_name = display_name
         self.refusal = ""
-        """Explains to the user why some old files were not pruned."""
+        """Tells the user of deletions that the target has refused."""
 
     async def begin(self, marks: Marks, now_us: int) -> Pruning:
         """Compute the horizon from `marks`, the target's control files, and prepare a run."""
@@ -103,8 +101,6 @@ class Pruner:
         # The horizon has a time for each of two clocks. `named_us` is by the cluster's, which dates the files' names.
         if covered_us < pruning.horizon.named_us:
             pruning.horizon = pruning.horizon._replace(named_us=covered_us)
-            if order := self._leader.backlog.oldest_order():
-                self.refusal = f"deleted files may only have been renamed, and {self._display_name(order)} is not copied yet"
 
     async def prune(self, folder: Listing, pruning: Pruning) -> Listing:
         """Delete a folder's old files. Return its most recent listing, which may still show deleted files."""
@@ -144,6 +140,24 @@ async def has_prunable_files(folder: Listing, pruning: Pruning) -> bool:
         return False
     superseded_count = await folder.total(lambda files: len(files.prunable(pruning.horizon)))
     return bool(superseded_count or await folder.orphans(pruning.horizon))
+
+
+def explain_uncovered(
+    backup: Backup, covered_us: int, now_us: int, waiting_key: str, *, is_full: bool
+) -> str:
+    """Tell the user if the covered time keeps pruning from files whose retention has ended; else return "".
+
+    A full target can stay so for ever: the key that does not fit holds back the covered time, and with it the pruning
+    that would make room."""
+    is_behind = max(covered_us, backup.created_us) < now_us - backup.keep_s * SECOND_US
+    if not is_behind or not (waiting_key or is_full):
+        return ""
+    obstacle = f"{waiting_key} is not copied yet" if waiting_key else "the backup has not caught up"
+    remedy = (
+        f". Make room for what waits; when `atoll backup status {backup.name} --wait` has succeeded,"
+        f" `atoll backup check {backup.name}` prunes them"
+    )
+    return f"deleted files may only have been renamed, and {obstacle}{remedy if is_full else ''}"
 
 
 def target_full_failure(backlog: Backlog) -> Failure | None:

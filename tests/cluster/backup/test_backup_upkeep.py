@@ -9,6 +9,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -149,3 +150,37 @@ def test_a_full_target_prunes_for_the_first_time(world: ClusterWorld, tmp_path: 
         succeed(world, "backup", "status", "--wait")
         succeed(world, "backup", "check", "offsite", "--all")
         client.remove_backup("offsite")
+
+
+def test_the_advice_frees_a_target_that_a_mistaken_upload_has_filled(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
+    """Goal: a file that does not fit was put before the deletion, so nothing is pruned until it has room (BACKUP-7)."""
+    (mount := tmp_path / "mount").mkdir()
+    if subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", "size=20m", "tmpfs", mount], capture_output=True
+    ).returncode:
+        pytest.skip("a small disk needs root")
+    with ExitStack() as stack, world.client() as client:
+        stack.callback(subprocess.run, ["umount", "-l", mount], check=True)
+        target = Target.folder(mount)
+        add(world, "usb", target, "--keep", "5s")
+        client.put("docs", "mistake", os.urandom(17 * MIB))
+        succeed(world, "backup", "status", "--wait")
+        client.put("docs", "new", os.urandom(MIB))
+        wait_until(lambda: "is full" in client.backups()[0].message, "it is full", 120)
+        client.delete("docs", "mistake")
+        folder = Path(target.address, "docs/mistake@")
+        wait_until(lambda: list(folder.glob("*_deleted_*")), "the deletion is copied", 120)
+        (removal,) = folder.glob("*_deleted_*")
+        wait_until(lambda: time.time() > removal.stat().st_mtime + 6, "the keep has passed")
+        client.check_backup("usb")
+        wait_until(lambda: (client.backups()[0].raw["comparison"] or {}).get("listed"), "it has pruned", 120)
+        (advice,) = re.findall("old files +stay, as (.*)", world.atoll("backup", "status").stdout)
+        assert "docs/new is not copied yet. Make room" in advice and list(folder.glob("*_content_*"))
+
+        subprocess.run(["mount", "-o", "remount,size=22m", mount], check=True)
+        for line in re.findall("`atoll ([^`]+)`", advice):
+            succeed(world, *shlex.split(line))
+        assert not list(folder.glob("*_content_*")) and "old files" not in succeed(world, "backup", "status")
+        client.remove_backup("usb")
