@@ -16,7 +16,7 @@ COPIER-4  A record or removal whose put has failed may still arrive. Call it a *
 COPIER-5  If a version is deleted after its content was written but before its record, the content is marked as abandoned.
     Otherwise a restore would find a content without a record, and would have to report the record as lost.
 COPIER-6  The content of a key's newest version has a later time in its name than the other contents, even if clocks were
-    wrong. People who fetch a file without Atoll rely on that order.
+    wrong. People who choose among a key's contents without Atoll rely on that order.
 """
 
 from __future__ import annotations

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
@@ -16,7 +12,6 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.errors import AtollError
-from tests import ROOT
 from tests.support.backup.drills import (
     Target,
     Writer,
@@ -30,6 +25,7 @@ from tests.support.backup.drills import (
     succeed,
     survey,
 )
+from tests.support.backup.recipe import fetch_by_the_manual
 from tests.support.cluster.world import ClusterWorld
 from tests.support.importing import other_stores
 from tests.support.s3.comparison import Account
@@ -172,21 +168,3 @@ def delete_all(world: ClusterWorld) -> None:
             client.delete_user(user.name)
         client.delete_tenant("acme")
     assert _all_buckets(world) == ["vault"]
-
-
-def fetch_by_the_manual(target: Target) -> bytes:
-    """Run the manual's lines for one file, with rclone and age."""
-    section = (ROOT / "docs/backup.md").read_text().partition("### Without Atoll")[2]
-    lines = section.partition("```sh\n")[2].partition("```")[0]
-    keys = json.loads((target.home / "target.json").read_text())
-    remote = {
-        "TYPE": "s3", "PROVIDER": "Other", "ENDPOINT": target.address.rpartition("/")[0], "REGION": target.region,
-        "ACCESS_KEY_ID": keys["access_key"], "SECRET_ACCESS_KEY": keys["secret_key"],
-    }  # fmt: skip
-    environment = {f"RCLONE_CONFIG_OFFSITE_{name}": value for name, value in remote.items()}
-    environment |= {"PATH": os.environ["PATH"], "HOME": str(target.home), "AWS_EC2_METADATA_DISABLED": "true"}
-    shutil.copy(target.home / "identity.txt", target.home / "backup.key")
-    subprocess.run(
-        ["bash", "-eo", "pipefail", "-c", lines], cwd=target.home, env=environment, check=True, timeout=120
-    )
-    return (target.home / "a.jpg").read_bytes()
