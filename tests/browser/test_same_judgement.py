@@ -89,6 +89,7 @@ def states() -> list[Any]:
         judged("degraded", 0, "disk_full", node(2, flags=["full"]), node(3, ring="draining"), paused=True),
         judged("unavailable", 0, "no_quorum", node(2, "left"), node(3, "dead")),
         judged("degraded", 0, "catching_up", node(2, whole=False), node(3, "suspect")),
+        judged("degraded", 1, "restore_stopped", node(2), node(3)),
         later,
     ]
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     Reply = tuple[str, str, Severity]
     """A short answer, the explanation, and how serious it is."""
 
-NEED_NO_REPAIR: Final = facts.RESTORE_CODES | {"requests_failing", "encryption_key", "tls_certificate"}
+NEED_NO_REPAIR: Final = frozenset({"requests_failing", "encryption_key", "tls_certificate"})
 
 
 def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused) -> list[Answer]:
@@ -105,6 +105,10 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         return "Yes", damaged, URGENT
     if "chunks_missing" in codes_of(cluster["reasons"]):
         return "Perhaps", "some data is on no disk that answers", URGENT
+    if restore := facts.unfinished_restore(cluster):
+        if restore["code"] == "restoring":
+            return "Not known", "until the restore has finished", CAUTION
+        return "Perhaps", "some files or accounts may be only in the backup", URGENT
     if "backup_held" in codes_of(cluster.get("warnings", [])):
         return "Perhaps", "a held backup may have files that the cluster lacks", CAUTION
     if cluster["partitions"]["unavailable"]:
@@ -245,7 +249,8 @@ def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable
 
 def _repair_done(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Reply:
     redundancy = cluster["redundancy"]
-    if redundancy["whole"] and codes_of(cluster["reasons"]) <= NEED_NO_REPAIR:
+    is_whole = redundancy["whole"] and not facts.unfinished_restore(cluster)
+    if is_whole and codes_of(cluster["reasons"]) <= NEED_NO_REPAIR:
         if any(warning.get("case") == MIRROR_COMPARING for warning in cluster["warnings"]):
             return "Not yet", "Atoll is comparing the copies", CAUTION
         return "Now", "nothing waits for repair", FINE
@@ -268,6 +273,10 @@ def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
         return "the damaged objects are restored, replaced or deleted"
     if facts.message_of(cluster, "link_down"):
         return "the network is repaired"
+    if restore := facts.unfinished_restore(cluster):
+        return (
+            "the restore has finished" if restore["code"] == "restoring" else "you have repeated the restore"
+        )
     # Peers that are down need not return: they may be removed, which has an estimated time. See `_awaited_event`.
     if facts.down_names(cluster):
         return ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -154,6 +155,8 @@ def test_a_bucket_is_closed_until_it_is_complete(lost: Lost, world: ClusterWorld
     wait_for_status(world, "restore_stopped")
     shown = atoll("status").out
     assert "A restore has stopped" in shown and "Repeat the" in shown and "restored: docs." in shown
+    assert re.search(r"lost\? +Perhaps .*only in the backup", shown), shown
+    assert re.search(r"done\? +Not yet .*repeated the restore", shown), shown
     assert atoll(*lost.target.restore, "docs/a").code == 0
     assert listing_status(world) == 503, "one file does not complete it"
 
