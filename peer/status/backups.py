@@ -16,7 +16,7 @@ for operators, may.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from peer.base.remedies import PUBLIC_KEY
@@ -25,7 +25,7 @@ from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
 from peer.reports.records import BackupState, BackupSummary, Reason, Severity
-from peer.reports.report import Report
+from peer.reports.report import MachineReport, Report
 from peer.status.health_texts import remedy as standard_remedy
 from peer.status.node_status import CAUTION, FINE, URGENT
 
@@ -127,6 +127,15 @@ class _Fault(NamedTuple):
     remedy: str
 
 
+class MovedDisks(NamedTuple):
+    """A machine's name follows its data disks. So if they are moved, another host is to write the backup's folder."""
+
+    host: str
+    """The name of the host that has the disks now."""
+    successor: str
+    """The name that the cluster has for their former host, if that runs with other disks; else ""."""
+
+
 class BackupHealth:
     """The health of one backup, according to one peer's report of it.
 
@@ -141,9 +150,11 @@ class BackupHealth:
         machines: Collection[str] = (),
         unwritable: str = "",
         by_setup: bool = False,
+        moved: MovedDisks | None = None,
     ) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
-        self._by_setup = by_setup
+        self._by_setup, self._moved = by_setup, moved
+        self._host = moved.host if moved else report["machine"]
         self.covered_by: str | None = None
         """While this backup's disk is unplugged, the name of the backup that takes its place."""
         self.behind_s = self._seconds_since(report["complete_us"] or self._without_claim_since_us())
@@ -232,7 +243,9 @@ class BackupHealth:
         description, action = CAUSES.get(self._cause, unknown_cause)
         if self.report["machine"]:
             description = _FOLDER_DESCRIPTIONS.get(self._cause, description)
-        fields = {"name": self.name, "machine": self.report["machine"]}
+        if self._moved and self._cause in _FOLDER_DESCRIPTIONS:
+            description = "the data disks of {machine} are in {host}, and there " + description
+        fields = {"name": self.name, "machine": self.report["machine"], "host": self._host}
         return _Fault(description.format_map(fields), steps_remedy or action.format_map(fields))
 
     def _held_advice(self) -> Advice:
@@ -248,7 +261,7 @@ class BackupHealth:
 
     def _failure_steps(self) -> list[Step]:
         """The remedy for a failure as structured steps; empty if the sentence in CAUSES is used instead."""
-        name, machine = self.name, self.report["machine"]
+        name, machine = self.name, self._host
         if self._waits_for:
             return [step("wait", purpose=f"you have mended {self._waits_for}; the backup then resumes")]
         if self._cause == "master-key":
@@ -267,7 +280,7 @@ class BackupHealth:
             case "marker" | "no-bucket":
                 mount = step("mount", backup=name, machine=machine)
                 if settings := self.report.get("settings"):
-                    return [mount, *self._new_disk_steps(settings)]
+                    return [mount, *self._former_host_steps(settings), *self._new_disk_steps(settings)]
                 return or_add_backup(mount, "it is lost or was emptied")
             case "forbidden" | "other":
                 remark = f"unless `atoll backup status {name}` shows another cause, such as access rights"
@@ -283,24 +296,38 @@ class BackupHealth:
             case _:
                 return []
 
-    def _new_disk_steps(self, settings: SettingsReport) -> list[Step]:
-        """The steps that add the backup again on an empty disk: by `atoll setup` if possible, otherwise by hand."""
-        name, machine = self.name, self.report["machine"]
-        folder, keep_s = settings["folder"], settings["keep_s"]
-        argv = ["atoll", "backup", "add", name, "--to", f"{machine}:{folder}"]
+    def _add_again(self, settings: SettingsReport, machine: str, condition: str, first: str = "") -> Step:
+        """The step that removes the backup, and adds it with the same settings for this machine."""
+        name, keep_s = self.name, settings["keep_s"]
+        argv = ["atoll", "backup", "add", name, "--to", f"{machine}:{settings['folder']}"]
         argv += ["--encrypt-to", settings["recipient"]] if settings["recipient"] else ["--plain"]
         argv += ["--keep", f"{keep_s}s" if keep_s % 86_400 else f"{keep_s // 86_400}d"]
-        purpose = f"create {folder} for the user that runs Atoll, run `atoll backup remove {name}`, and add it again"
+        purpose = f"{first}run `atoll backup remove {name}`, and add it again"
         if settings["buckets"]:
             argv, purpose = [*argv, "BUCKET..."], f"{purpose} with its buckets"
-        add_again = step(
-            "add_backup", backup=name, purpose=purpose, command=shlex.join(argv), otherwise=_IF_REPLACED
-        )
+        return step("add_backup", backup=name, purpose=purpose, command=shlex.join(argv), otherwise=condition)
+
+    def _former_host_steps(self, settings: SettingsReport) -> list[Step]:
+        """The step for a backup's disk that has stayed behind when the data disks of two machines changed places."""
+        if not (self._moved and self._moved.successor):
+            return []
+        machine, successor = self.report["machine"], self._moved.successor
+        return [
+            self._add_again(
+                settings, successor, f"it is to stay on {machine}, which Atoll now calls {successor}"
+            )
+        ]
+
+    def _new_disk_steps(self, settings: SettingsReport) -> list[Step]:
+        """The steps that add the backup again on an empty disk: by `atoll setup` if possible, otherwise by hand."""
+        folder = settings["folder"]
+        create = f"create {folder} for the user that runs Atoll, "
+        add_again = self._add_again(settings, self.report["machine"], _IF_REPLACED, first=create)
         if not (self._by_setup and settings["recipient"]):
             return [add_again]
         setup = f"sudo atoll setup --from KIT --backup {shlex.quote(folder)}"
         return [
-            add_again | {"purpose": f"run on {machine}", "command": setup},
+            add_again | {"purpose": f"run on {self._host}", "command": setup},
             add_again | {"otherwise": "you have no recovery kit"},
         ]
 
@@ -448,11 +475,14 @@ def evaluate_backups(
 ) -> list[BackupHealth]:
     """Merge the reports of the answering peers (`infos`) into one result for each backup, sorted by name."""
     by_name: dict[str, list[BackupHealth]] = {}
+    infos = list(infos)
+    names_by_host = {part["host_name"]: part["name"] for info in infos if (part := info.get("machine"))}
     for info in infos:
         # `atoll setup` is what installs Atoll as a system service.
         by_setup = bool((machine := info.get("machine")) and machine.get("service"))
         for report in info.get("backups", ()):
-            backup = BackupHealth(report, info["wall_us"], machines, unwritable, by_setup)
+            moved = _moved_disks(report["machine"], machine, names_by_host)
+            backup = BackupHealth(report, info["wall_us"], machines, unwritable, by_setup, moved)
             by_name.setdefault(report["name"], []).append(backup)
     chosen = [max(by_name[name], key=_report_priority) for name in sorted(by_name)]
     for backup in chosen:  # each peer knows only its own disk
@@ -460,6 +490,16 @@ def evaluate_backups(
         backup.used_part = max(other.used_part for other in by_name[backup.name])
         backup.covered_by = next((other.name for other in chosen if backup.is_covered_by(other)), None)
     return chosen
+
+
+def _moved_disks(
+    writer: str, reporter: MachineReport | None, names_by_host: Mapping[str, str]
+) -> MovedDisks | None:
+    """Where the data disks of `writer`, the machine of a backup's folder, are; None unless in a host of another name."""
+    if not reporter or reporter["name"] != writer or reporter["host_name"] == writer:
+        return None
+    successor = names_by_host.get(writer, writer)
+    return MovedDisks(reporter["host_name"], "" if successor == writer else successor)
 
 
 def _report_priority(backup: BackupHealth) -> tuple[int, bool, int]:

@@ -163,7 +163,8 @@ def test_rotation_keeps_the_headline_calm_and_raises_no_alert() -> None:
 
 @pytest.mark.parametrize("by_setup", [False, True])
 def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup: bool) -> None:
-    info = {"backups": [unmounted(buckets=("secret",))], "wall_us": NOW, "machine": {"service": by_setup}}
+    machine = {"name": "nas", "host_name": "nas", "service": by_setup}
+    info = {"backups": [unmounted(buckets=("secret",))], "wall_us": NOW, "machine": machine}
     ((warning,),) = (one.warnings() for one in evaluate_backups([info]))
     assert re.findall("`([^`]+)`", warning["remedy"]) == [
         *["sudo atoll setup --from KIT --backup '/mnt/my a'"] * by_setup,
@@ -171,6 +172,58 @@ def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup:
         "atoll backup add a --to 'nas:/mnt/my a' --encrypt-to age1x --keep 90d BUCKET...",
     ]
     assert warning["remedy"].startswith("Mount the disk") and "secret" not in str(warning)
+
+
+@pytest.mark.parametrize(
+    ("names_by_host", "writers"),
+    [
+        ({"nas": "nas", "other": "other"}, ["nas"]),
+        ({"other": "nas", "nas": "other"}, ["other", "nas"]),
+        ({"other": "nas", "nas": "third", "third": "other"}, ["third", "nas"]),
+        ({"new": "nas", "other": "other"}, ["nas"]),
+    ],
+    ids=["in place", "swapped", "rotated", "in a new host"],
+)
+def test_a_folder_is_looked_for_where_the_data_disks_of_its_machine_are(
+    names_by_host: dict[str, str], writers: list[str]
+) -> None:
+    infos: list[Any] = [
+        {
+            "backups": [unmounted(leads=name == "nas")],
+            "wall_us": NOW,
+            "machine": {"name": name, "host_name": host},
+        }
+        for host, name in names_by_host.items()
+    ]
+    ((warning,),) = (one.warnings() for one in evaluate_backups(iter(infos)))
+    host = next(iter(names_by_host))
+    assert (f"the data disks of nas are in {host}" in warning["message"]) == (host != "nas")
+    assert warning["remedy"].startswith(f"Mount the disk of the backup a on {host}.")
+    assert re.findall(r"--to '(\w+):", warning["remedy"]) == writers
+
+
+@pytest.mark.parametrize("closed", [0, 2])
+@pytest.mark.parametrize("dead", [False, True])
+@pytest.mark.parametrize(
+    ("runs", "title", "lost", "repair"),
+    [
+        (True, "Restoring from a backup", "Not known", "when the restore has finished"),
+        (False, "Not all is restored", "Perhaps", "when you have repeated the restore"),
+    ],
+)
+def test_the_answers_agree_with_the_title_of_an_unfinished_restore(
+    runs: bool, title: str, lost: str, repair: str, dead: bool, closed: int
+) -> None:
+    cluster = Machines(1, 1, 1)
+    cluster.dead = {"m3-1"} if dead else set()
+    cluster.more["m1-1"] = {
+        "restore": {"closed": closed, "names": ["a", "b"][:closed], "percent": 50, "runs": runs}
+    }
+    summary = cluster.told()["summary"]
+    can_work, is_lost, _, repair_done = summary["answers"]
+    assert (summary["title"], can_work["answer"], is_lost["answer"]) == (title, "Partly", lost)
+    assert (repair_done["answer"], repair_done["because"]) == ("Not yet", repair)
+    assert is_lost["look"] == summary["look"]
 
 
 def test_no_object_is_blamed_for_a_missing_master_key() -> None:

@@ -238,9 +238,14 @@ def _place(client: Client, to: str) -> str:
     if sys.platform != "linux" or not (to.startswith(("/", "~", "./", "../")) or os.path.isdir(to)):
         return to
     folder, here = os.path.abspath(os.path.expanduser(to)), socket.gethostname()
-    if not current().endpoint and any(node.raw.get("zone") == here for node in client.nodes()):
-        return f"{here}:{folder}"
-    return folder
+    nodes = [] if current().endpoint else [node.raw for node in client.nodes()]
+    if not any(node.get("zone") == here for node in nodes):
+        return folder
+    from peer.runtime.advertise import is_own
+
+    # A machine's name follows its data disks. If those have changed places, this host's name means another machine.
+    zones = {node["zone"] for node in nodes if is_own(node["host"])}
+    return f"{zones.pop() if len(zones) == 1 else here}:{folder}"
 
 
 @backup.command("list")
