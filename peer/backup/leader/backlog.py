@@ -74,6 +74,7 @@ class Job:
     peer_offset: int = 0
     """Rotates the choice among the peers that can run the job."""
     failures: int = 0
+    was_refused: bool = False
     watchers: list[Watcher] = field(default_factory=list)
     sent_rows: Sequence[tuple[bytes, bytes]] = ()
     """The part of `noted` that was sent with the current run."""
@@ -443,7 +444,8 @@ class Backlog:
         job.peer_offset += 1
         job.failures += 1
         max_delay_s = self._options.max_retry_s
-        is_refused_again = cause == "refused" and previous is not None and previous.cause == cause
+        is_refused_again = cause == "refused" and job.was_refused
+        job.was_refused |= cause == "refused"
         if is_refused_again or (is_key_specific and job.failures >= PERSISTENT_AFTER_FAILURES):
             if cause not in GLOBAL_CAUSES:
                 max_delay_s *= SLOW_RETRY_FACTOR

@@ -74,6 +74,8 @@ class S3Store:
         self._bucket = bucket
         self._prefix = prefix
         self._spool = spool
+        self._prefers_small_parts = False
+        """Set when a first part is refused, as for its size. Reset when a later one is, as for their number."""
 
     @property
     def expires_s(self) -> int:
@@ -102,8 +104,10 @@ class S3Store:
                         etags.append(await self._put_body(name, body, partNumber=number, uploadId=upload_id))
                 await self._complete_upload(name, upload_id, etags, size)
             except BaseException as error:
-                if etags and isinstance(error, Fault) and error.is_refusal:
-                    error.cause = "refused"
+                if upload_id and isinstance(error, Fault) and error.is_refusal:
+                    self._prefers_small_parts = not etags
+                    if etags:
+                        error.cause = "refused"
                 if upload_id:
                     await self._discard(name, uploadId=upload_id)
                 raise
@@ -274,7 +278,7 @@ class S3Store:
         self, blocks: AsyncIterator[bytes], size_hint: int
     ) -> AsyncGenerator[tuple[Body, bool], None]:
         """Yield each part, and whether it is the last."""
-        room_bytes = await self._room_for_part(size_hint)
+        room_bytes = 0 if self._prefers_small_parts else await self._room_for_part(size_hint)
         body, number = Body(self._spool), 1
         try:
             async for block in blocks:

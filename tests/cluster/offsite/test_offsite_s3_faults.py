@@ -447,6 +447,21 @@ def test_a_store_with_1000_parts_takes_a_large_object_unless_the_spool_is_full(
         assert (result.cause, heard[-1].method) == ("refused", "DELETE") and "1 and 1000" in str(result)
 
 
+def test_parts_shrink_after_their_size_is_refused_and_grow_after_their_number_is(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(s3_store, "PART_BYTES", 1)
+
+    async def thrice(store: Store) -> None:
+        for _ in range(3):
+            with pytest.raises(TargetError):
+                await store.put_stream("a", blocks_of(DATA), 9000 * 99)
+
+    too_large, too_many = (BEGUN, reply(413), OK), (BEGUN, OK, refusal(400, "InvalidArgument"), OK)
+    _, heard = outcome(thrice, *too_large, *too_many, *too_large)
+    assert [len(request.body) for request in heard if request.method == "PUT"] == [900, 99, 99, 900]
+
+
 @pytest.mark.parametrize(
     ("steps", "cause"),
     [

@@ -130,6 +130,7 @@ async def test_an_upload_that_is_refused_twice_waits_until_its_key_is_added_agai
     outcomes: list[bool | None] = []
     world.backlog.add(KEY, None, 1, watcher=outcomes.append)
     await refuse(world)
+    (await world.begun()).end.set_exception(TargetError("the first part is too large"))
     await refuse(world)
     world.backlog.retry_now()  # as by `status --wait`
     await asyncio.sleep(OPTIONS.compare_s)
