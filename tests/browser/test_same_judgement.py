@@ -171,7 +171,7 @@ def check_page(page: Page, failed_disk: Any) -> None:
         events["cluster"] = state
         shown = flat(until(page, state["summary"]["title"]))
         for words in words_of(state):
-            assert words in shown
+            assert words.replace("`", "") in shown  # the page sets commands as code
         assert standings(page) == standings_of(state)
     page.evaluate("location.hash = '#/~control/ring/beliefs'")
     until(page, "peer-3 is in two minds")
