@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import socket
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
@@ -70,3 +71,19 @@ def named_url(names: Sequence[str], url: str) -> str:
     is no such name."""
     full = [name for name in names if "*" not in name and not is_address(name) and not is_loopback(name)]
     return url if covers(names, url) or not full else with_host(url, full[0].lower())
+
+
+def is_own(host: str) -> bool:
+    """Whether `host` is an IP address that the machine has now. True also for a wildcard address."""
+    try:
+        with socket.socket(family_of(host), socket.SOCK_DGRAM) as probe:
+            probe.bind((host, 0))
+            probe.connect(probe.getsockname())  # with `ip_nonlocal_bind`, only this fails
+    except (OSError, ValueError):
+        return False
+    return True
+
+
+def family_of(host: str) -> socket.AddressFamily:
+    """The address family of an IP address. Raises ValueError for a host name."""
+    return socket.AF_INET6 if ipaddress.ip_address(host).version == 6 else socket.AF_INET

@@ -12,13 +12,14 @@ Under `atoll serve` the supervisor decides for all peers (`peer.machine.address`
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 import socket
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, NoReturn
 
+from peer.base.addresses import family_of
+from peer.base.addresses import is_own as is_own
 from peer.errors import AtollError
 from peer.rpc.resolver import resolve
 from peer.runtime.settings import PeerConfig, is_wildcard
@@ -66,17 +67,6 @@ class Moved(AtollError):
     """The machine's address has changed. The peer must start again to advertise the present one."""
 
     code = "Moved"
-
-
-def is_own(host: str) -> bool:
-    """Whether `host` is an IP address that the machine has now. True also for a wildcard address."""
-    try:
-        with socket.socket(_family(host), socket.SOCK_DGRAM) as probe:
-            probe.bind((host, 0))
-            probe.connect(probe.getsockname())  # with `ip_nonlocal_bind`, only this fails
-    except (OSError, ValueError):
-        return False
-    return True
 
 
 def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
@@ -135,13 +125,8 @@ async def _present(gone: str, others: Places, vpn: str) -> str:
     """The local address from which this machine would reach the first of `others` that has a route; "" if none has.
     Tries the first ASKED_MOST, and sends nothing to them. The result has the family (IPv4 or IPv6) of `gone`, the lost
     address, and is on the interface `vpn`, if that is given."""
-    found = await asyncio.gather(*(_toward(one, _family(gone)) for one in others[:ASKED_MOST]))
+    found = await asyncio.gather(*(_toward(one, family_of(gone)) for one in others[:ASKED_MOST]))
     return next((one for one in found if one and (not vpn or vpn_of(one) == vpn)), "")
-
-
-def _family(host: str) -> socket.AddressFamily:
-    """The address family of an IP address. Raises ValueError for a host name."""
-    return socket.AF_INET6 if ipaddress.ip_address(host).version == 6 else socket.AF_INET
 
 
 async def _toward(other: tuple[str, int], family: int) -> str:

@@ -278,6 +278,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "tui",
         "peer.client",
         "peer.errors",
+        "peer.base.addresses",
         "peer.base.backoff",
         "peer.base.denials",
         "peer.base.documents",

@@ -30,5 +30,5 @@ def test_a_folder_is_on_the_machine_whose_peers_run_here(
     client: Any = SimpleNamespace(nodes=lambda: nodes)
     monkeypatch.setattr(commands, "current", lambda: SimpleNamespace(endpoint=None))
     monkeypatch.setattr("socket.gethostname", lambda: host_name)
-    monkeypatch.setattr("peer.runtime.advertise.is_own", own_addresses.__contains__)
+    monkeypatch.setattr(commands, "is_own", own_addresses.__contains__)
     assert commands._place(client, "/mnt/usb") == place

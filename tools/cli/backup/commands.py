@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from peer.base.addresses import is_own
 from peer.base.backoff import Backoff
 from peer.client.methods.backups import BackupInfo
 from peer.client.sync import Client
@@ -241,8 +242,6 @@ def _place(client: Client, to: str) -> str:
     nodes = [] if current().endpoint else [node.raw for node in client.nodes()]
     if not any(node.get("zone") == here for node in nodes):
         return folder
-    from peer.runtime.advertise import is_own
-
     # A machine's name follows its data disks. If those have changed places, this host's name means another machine.
     zones = {node["zone"] for node in nodes if is_own(node["host"])}
     return f"{zones.pop() if len(zones) == 1 else here}:{folder}"
