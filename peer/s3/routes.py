@@ -88,6 +88,7 @@ WRITE = (
 COPY = " ".join((*copies.HEADERS, "x-amz-metadata-directive", "x-amz-tagging-directive", WRITE))
 COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE, WRITE))
 ATTRIBUTES = f"versionId {KEY} {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"
+ANNOTATIONS_PAGE = "versionId annotation-prefix max-annotation-results continuation-token"
 UPLOADS_PAGE = "prefix delimiter max-uploads encoding-type key-marker upload-id-marker"
 
 SERVICE = _table(_on("GET", "", "ListAllMyBuckets", "list_buckets", buckets.list_buckets, BUCKETS))
@@ -164,6 +165,9 @@ OBJECT = _table(
     _on("PUT", "retention", "PutObjectRetention", "settings", locks.put_retention, "versionId"),
     _on("GET", "legal-hold", "GetObjectLegalHold", "settings", locks.get_hold, "versionId"),
     _on("PUT", "legal-hold", "PutObjectLegalHold", "settings", locks.put_hold, "versionId"),
+    # These tell no more than HeadObject, and need the same right.
+    _on("GET", "annotation", "GetObject", "settings", unset.list_annotations, ANNOTATIONS_PAGE),
+    _on("GET", "annotation annotationName", "GetObject", "settings", unset.get_annotation, "versionId"),
 )
 
 PLAIN = {one.method: one for one in OBJECT if not one.needs}
@@ -185,7 +189,7 @@ MISSING = {
     ],
     ("POST", "BUCKET"): ["metadataConfiguration", "metadataTable"],
     ("DELETE", "BUCKET"): ["metadataConfiguration", "metadataTable"],
-    ("GET", "OBJECT"): ["annotation", "part", "torrent"],
+    ("GET", "OBJECT"): ["part", "torrent"],
     ("PUT", "OBJECT"): ["annotation", "encryption", "renameObject"],
     ("POST", "OBJECT"): ["restore", "select"],
     ("DELETE", "OBJECT"): ["annotation"],

@@ -467,6 +467,8 @@ SUBRESOURCES = frozenset(
         ),
         *("versions", "website"),
         *(
+            "annotation",
+            "annotationName",
             "attributes",
             "encryption",
             "intelligent-tiering",

@@ -1,4 +1,4 @@
-"""Settings of buckets that Atoll does not have.
+"""Settings of buckets that Atoll does not have, and annotations of objects.
 
 Reading one is answered as S3 does when it is not set, because Terraform and other tools read all of them after they have
 created a bucket. Removing one succeeds, as does setting it to what it is. Any other value is answered with 501.
@@ -13,7 +13,10 @@ from aiohttp import web
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
+from peer.s3.subresources.versions import version_header, version_of
 from peer.s3.xml import element
+
+MAX_ANNOTATIONS = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +55,29 @@ async def remove(call: S3Call) -> web.StreamResponse:
     exist."""
     await call.objects.buckets.find(call.bucket, fresh=True)
     return web.Response(status=NO_CONTENT)
+
+
+async def list_annotations(call: S3Call) -> web.StreamResponse:
+    """ListObjectAnnotations: an empty list, which clients ask for when they copy an object in parts."""
+    limit = call.number("max-annotation-results", MAX_ANNOTATIONS, 1, MAX_ANNOTATIONS)
+    found = await call.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+    answer = xml_answer(
+        "ListObjectAnnotationsOutput",
+        element("Annotations"),
+        element("Bucket", call.bucket),
+        element("Key", call.key.decode()),
+        element("AnnotationPrefix", call.query.get("annotation-prefix")),
+        element("MaxAnnotationResults", limit),
+        element("AnnotationCount", 0),
+    )
+    answer.headers.update(await version_header(call, found.head.version, header="x-amz-object-version-id"))
+    return answer
+
+
+async def get_annotation(call: S3Call) -> web.StreamResponse:
+    """GetObjectAnnotation. Raises NotFound for the object, else S3Error (NoSuchAnnotation)."""
+    await call.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+    raise S3Error("NoSuchAnnotation")
 
 
 OF_BUCKET = {

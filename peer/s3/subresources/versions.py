@@ -51,11 +51,13 @@ def checked(version: str) -> str:
     return version
 
 
-async def version_header(call: S3Call, version: str, name: str = "") -> dict[str, str]:
-    """The header `x-amz-version-id` with this version; {} if the bucket never kept versions. `name`: the bucket, by
+async def version_header(
+    call: S3Call, version: str, name: str = "", header: str = VERSION_ID
+) -> dict[str, str]:
+    """The `header` with this version; {} if the bucket never kept versions. `name`: the bucket, by
     default that of the request. Raises NotFound if it is missing."""
     bucket = await call.objects.buckets.find(name or call.bucket)
-    return {VERSION_ID: version} if bucket.versioning != NEVER else {}
+    return {header: version} if bucket.versioning != NEVER else {}
 
 
 def new_version(head: Head) -> dict[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+from functools import partial
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -82,6 +83,19 @@ def in_parts(client: Any, box: str, key: str, **begin: str) -> None:
     upload["UploadId"] = client.create_multipart_upload(**upload, **begin)["UploadId"]
     etag = client.upload_part(**upload, PartNumber=1, Body=b"theirs")["ETag"]
     client.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+
+
+def test_annotations_are_shown_to_those_who_may_read_the_object(s3: Any, other: Any, box: str) -> None:
+    calls = (other.list_object_annotations, partial(other.get_object_annotation, AnnotationName="n"))
+    assert {refusal(call, Bucket=box, Key=key) for call in calls for key in ("a", "none")} == {DENIED}
+    govern(s3, box, rule("Allow", "GetObject"))
+    assert other.list_object_annotations(Bucket=box, Key="a")["AnnotationCount"] == 0
+    assert refusal(calls[1], Bucket=box, Key="a") == (404, "NoSuchAnnotation")
+    for call in calls:
+        assert refusal(call, Bucket=box, Key="none") == DENIED, (
+            "only who may list learns that a key is missing"
+        )
+        assert refusal(call, Bucket=box, Key="a", VersionId="null") == DENIED
 
 
 def test_a_statement_that_never_applies_is_refused_but_a_stored_one_stays() -> None:

@@ -417,3 +417,26 @@ def test_only_the_current_version_is_told_with_an_expiration(s3: Any, box: str) 
         assert "Expiration" not in read(Bucket=box, Key="k", VersionId=old["VersionId"])
     s3.delete_object(Bucket=box, Key="k")
     assert "Expiration" not in s3.head_object(Bucket=box, Key="k", VersionId=new["VersionId"])
+
+
+def test_an_object_has_no_annotations_so_a_copy_in_parts_takes_all_of_them(s3: Any, box: str) -> None:
+    s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})
+    named, body = {"Bucket": box, "Key": "a&b"}, bytes(9 << 20)
+    version = s3.put_object(**named, Body=body)["VersionId"]
+    s3.copy(named, box, "copy", ExtraArgs={"AnnotationDirective": "COPY"})
+    assert s3.get_object(Bucket=box, Key="copy")["Body"].read() == body
+    assert refusal(s3.put_object_annotation, **named, AnnotationName="n", AnnotationPayload=b"x")[0] == 501
+    s3.delete_object(**named)
+    assert refusal(s3.list_object_annotations, **named) == (404, "NoSuchKey")
+    assert refusal(s3.get_object_annotation, **named, AnnotationName="n") == (404, "NoSuchKey")
+    listed = s3.list_object_annotations(
+        **named, VersionId=version, AnnotationPrefix="p", MaxAnnotationResults=5
+    )
+    del listed["ResponseMetadata"]
+    assert listed == named | {
+        "Annotations": [],
+        "AnnotationCount": 0,
+        "AnnotationPrefix": "p",
+        "MaxAnnotationResults": 5,
+        "ObjectVersionId": version,
+    }
