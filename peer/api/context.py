@@ -17,6 +17,7 @@ from peer.console.previews.service import Previews
 from peer.errors import Unavailable
 from peer.http import context
 from peer.http.accounting import OTHER, STREAMS, Requests
+from peer.http.outflow import Outflow
 from peer.http.sharing import SharedPort
 from peer.moves.service import Mover
 from peer.notifications.targets import Targets
@@ -89,6 +90,8 @@ class ArchiveNames:
         """Begin with no room reserved."""
         self.count = 0
         self._guests = 0
+        self.sending: set[Outflow] = set()
+        """The connections of the archives that are being sent."""
 
     def take(self, count: int, *, guest: bool) -> None:
         """Reserve room for `count` names. Raises Unavailable if they do not fit. `guest`: for somebody who has only a

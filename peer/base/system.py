@@ -24,6 +24,8 @@ SEEK_DATA: int = getattr(os, "SEEK_DATA", 3)
 SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
 CLOCK_BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", 7)
 TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
+TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+_TCP_INFO, _BYTES_ACKED = 11, slice(120, 128)  # tcpi_bytes_acked of struct tcp_info
 _RWF_NOWAIT, _MFD_CLOEXEC, _PR_SET_PDEATHSIG = 8, 1, 1
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
 
@@ -60,6 +62,15 @@ def read_cached(fd: int, into: memoryview, offset: int) -> int:
         return 0
     vector = _IoVector(ctypes.addressof(ctypes.c_char.from_buffer(into)), len(into))
     return max(0, int(_preadv2(fd, vector, 1, offset, _RWF_NOWAIT)))
+
+
+def acknowledged_bytes(sock: socket.socket) -> int:
+    """How many bytes the other end of a TCP connection has acknowledged; 0 if the system does not tell."""
+    try:
+        info = sock.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _BYTES_ACKED.stop)
+    except (OSError, ValueError):  # uvloop's, for a closed socket
+        return 0
+    return int.from_bytes(info[_BYTES_ACKED], sys.byteorder)
 
 
 def file_in_memory() -> IO[bytes]:

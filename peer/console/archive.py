@@ -219,7 +219,7 @@ class Archive:
         )  # fmt: skip
         return self._moved(head + self._name + self._extra + sizes)
 
-    def add(self, piece: bytes) -> None:
+    def add(self, piece: bytes | memoryview) -> None:
         """Add the next bytes of the member's content to its checksum and length. The caller sends them itself."""
         self._crc = zlib.crc32(piece, self._crc)
         self._left -= len(piece)

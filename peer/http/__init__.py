@@ -10,6 +10,7 @@ proxies       the client of a request that has passed reverse proxies
 sites         the host names of websites
 limits        seconds and bytes that clients may take
 bodies        request and response bodies, and the limits for clients that stall
+outflow       the sending side of a connection: room, progress, reset
 sending       sends an object to a client
 urls          paths and queries
 headers       the headers of an object

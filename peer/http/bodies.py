@@ -1,7 +1,7 @@
 """Request and response bodies, and the limits after which a client that stalls is cut off.
 
-A peer has few buffers for chunks. A stalled client that keeps one makes other requests wait. So `Transfers` looks for such
-clients several times a second (`server.SWEEP_S`).
+A peer has few buffers for chunks. A stalled upload that keeps one makes other requests wait. So `Transfers` looks for such
+clients several times a second (`server.SWEEP_S`). Downloads give their buffers back by themselves (`sending`).
 """
 
 from __future__ import annotations
@@ -9,16 +9,18 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Collection, Iterator
 from typing import Self
 
 from aiohttp import ClientError, HttpVersion11, web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from peer.base.buffers import Lease
 from peer.errors import Invalid
 from peer.http.accounting import STREAMED_BYTES, Requests
 from peer.http.digests import Digest
 from peer.http.limits import HttpLimits
+from peer.http.outflow import Outflow
+from peer.http.protocol import outflow_of
 from peer.objects.store import Objects
 
 BODY_ERRORS = (
@@ -33,6 +35,8 @@ BODY_ERRORS = (
 FEW_BYTES = 4096
 SLOWEST_BYTES_S = 64 * 1024
 """An upload below this rate, in bytes a second, may be cut off while it keeps a buffer that other requests wait for."""
+MAX_QUEUED_BYTES = 48 * 1024 * 1024
+"""Memory outside the pool that a port's connections may keep while the peer waits for their clients."""
 
 
 class Transfers:
@@ -41,86 +45,73 @@ class Transfers:
     def __init__(self, objects: Objects, requests: Requests, limits: HttpLimits) -> None:
         """`objects` tells whether requests wait for buffers. `requests` counts received bytes and stalled clients."""
         self.moving: dict[Transfer, None] = {}
+        self.outflows: Collection[Outflow] = ()
+        """Those of all connections of the port, so that every kind of answer is watched."""
+        self.copied_bytes = 0
+        """What downloads hold in copies of buffers (SEND-3)."""
         self.requests = requests
         self._objects = objects
-        self._limits = limits
+        self.limits = limits
 
     def cut_idle(self) -> None:
         """Abort the connections whose client has kept the peer waiting for more than `idle_body_s`.
 
-        While requests wait for buffers, also take the buffers of clients that stall. A download that sends copies out of its
-        buffer gives it back at once, and fetches the chunk again later. An upload, or a download that sends the buffer
-        itself, is aborted if it `stalls` for `pressed_body_s`. That limit drops to a fifth once uploads have starved
-        for `pressed_body_s`, so that many stalled clients lose their buffers soon. Downloads are spared while uploads only
-        wait for each other.
+        While requests wait for buffers, also abort the uploads that hold one and stall for `pressed_body_s`. That limit
+        drops to a fifth once uploads have starved for `pressed_body_s`, so that many stalled clients lose their buffers
+        soon. Beyond MAX_QUEUED_BYTES, abort the clients that have stalled longest, if for `pressed_body_s`.
         """
-        limits = self._limits
+        limits = self.limits
         starved_s = self._objects.uploads.starved_s if self.moving else None
         pressed_s = limits.pressed_body_s
         if starved_s is not None and starved_s > pressed_s:
             pressed_s /= 5
-        spares_downloads = starved_s is None or not self._objects.uploads.lacks_buffers
-        for transfer in list(self.moving):
-            waited_s = transfer.waited_s()
+        queued_bytes = 0
+        for waited_s, client in sorted(self._waiting(), key=lambda pair: pair[0]):
+            queued_bytes += (own_bytes := client.queued_bytes)
             if waited_s > limits.idle_body_s:
-                self.requests.idle_bodies += 1
-                transfer.cut(f"no byte of the body came for {limits.idle_body_s:g} s")
-            elif spares_downloads and not isinstance(transfer, Body):
-                continue
-            elif starved_s is not None and transfer.lent and transfer.stalls(pressed_s):
-                self.requests.idle_bodies += 1
-                transfer.cut("the body came too slowly while other requests waited for its buffer")
-            elif starved_s is not None and waited_s > 0:
-                transfer.give_back()
+                self._cut(client, f"no byte of the body came for {limits.idle_body_s:g} s")
+            elif own_bytes and queued_bytes > MAX_QUEUED_BYTES and waited_s > limits.pressed_body_s:
+                self._cut(client, "the body stalled while too many others did")
+            elif (
+                starved_s is not None
+                and isinstance(client, Body)
+                and client.lent
+                and client.stalls(pressed_s)
+            ):
+                self._cut(client, "the body came too slowly while other requests waited for its buffer")
+
+    def cut_if_stalled(self, outflow: Outflow) -> bool:
+        """Abort a download whose memory another request needs, if it has stalled for `pressed_body_s`."""
+        if stalls := outflow.stalled_s(time.monotonic()) > self.limits.pressed_body_s:
+            self._cut(outflow, "")
+        return stalls
+
+    def _waiting(self) -> Iterator[tuple[float, Body | Outflow]]:
+        now_s = time.monotonic()
+        yield from ((body.waited_s(), body) for body in self.moving if isinstance(body, Body))
+        yield from ((outflow.stalled_s(now_s), outflow) for outflow in self.outflows if outflow.waits)
+
+    def _cut(self, client: Body | Outflow, why: str) -> None:
+        self.requests.idle_bodies += 1
+        if isinstance(client, Body):
+            client.cut(why)
+        else:
+            client.reset()
 
 
 class Transfer:
-    """One body in transfer. `Transfers` watches it for stalls from its creation until `done`. The code that transfers
-    it calls `waits` before it waits for the client, and `moved` afterwards."""
+    """One body in transfer, from its creation until `done`."""
 
-    __slots__ = ("_request", "_transfers", "_why", "lease", "lent", "since_s")
+    __slots__ = ("_request", "_transfers")
 
     def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
-        """Register the body with `transfers`, which watches it until `done` is called."""
         self._request = request
         self._transfers = transfers
-        self._why = ""
-        self.since_s = math.inf
-        self.lent = False  # whether the connection itself uses a buffer, which only an abort can free
-        self.lease: Lease | None = None  # of a download in copies, whose chunk can be fetched again
         transfers.moving[self] = None
 
-    def waits(self) -> None:
-        """Note that the peer begins to wait for the client."""
-        self.since_s = time.monotonic()
-
-    def moved(self) -> None:
-        """Note that the client has sent or taken bytes, so that the peer does not wait for it any longer."""
-        self.since_s = math.inf
-
-    def waited_s(self) -> float:
-        """Return for how many seconds the peer has waited for the client; 0 or less if it does not wait now."""
-        return time.monotonic() - self.since_s
-
-    def give_back(self) -> None:
-        """Release `lease` before its chunk is sent, if there is one (SEND-2)."""
-        if self.lease is not None and self.lease.held:
-            self.lease.release()
-
-    def stalls(self, limit_s: float) -> bool:
-        """Whether the peer has waited for the client for more than `limit_s`."""
-        return self.waited_s() > limit_s
-
-    def cut(self, why: str) -> None:
-        """Abort the connection of a client that stalls. If the body is a request's, the error of its reader gives `why`
-        as the reason."""
-        self._why = why
-        self.abort()
-
     def abort(self) -> None:
-        """Abort the connection. Once an answer has begun, only this tells the client that it is incomplete."""
-        if self._request.transport is not None:
-            self._request.transport.abort()
+        """Reset the connection. Once an answer has begun, only this tells the client that it is incomplete."""
+        outflow_of(self._request).reset()
 
     def done(self) -> None:
         """Stop watching for stalls, because the body is complete or given up. Does not release a buffer."""
@@ -134,24 +125,31 @@ class Transfer:
 
     async def send(self, response: web.StreamResponse, piece: bytes) -> None:
         """Write a piece of an answer that has begun, and count it as traffic."""
-        self.waits()
         await response.write(piece)
-        self.moved()
-        self._transfers.requests.body_bytes_out += len(piece)
-        STREAMED_BYTES.set(STREAMED_BYTES.get() + len(piece))
+        self.count_sent(len(piece))
+
+    def count_sent(self, count: int) -> None:
+        self._transfers.requests.body_bytes_out += count
+        STREAMED_BYTES.set(STREAMED_BYTES.get() + count)
 
 
 class Body(Transfer):
     """The body of a request. Checks its length and the hashes that the client sent; answers `Expect: 100-continue` before
-    the first read."""
+    the first read. Code that reads it otherwise calls `waits` before it waits for the client, and `moved` afterwards."""
 
-    __slots__ = ("_digests", "_expected", "_held_bytes", "_held_s", "_left", "size")
+    __slots__ = (
+        "_collected_bytes", "_digests", "_expected", "_held_bytes", "_held_s", "_left", "_since_s", "_why", "lent", "size",
+    )  # fmt: skip
 
     def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
         """Register the body with `transfers`; nothing is read yet. `size` is its Content-Length, or None without one."""
         super().__init__(request, transfers)
         self.size = request.content_length
         self._left = self.size
+        self._why = ""
+        self._since_s = math.inf
+        self.lent = False  # whether it fills a buffer, which only an abort can free
+        self._collected_bytes: int | None = 0  # received before it first needed a buffer; None afterwards
         self._held_bytes = 0  # received since the upload began to fill a buffer
         self._held_s = 0.0  # how long the peer has waited for the client since then
         self._expected = request.headers.get("Expect", "").lower() == "100-continue"
@@ -174,14 +172,40 @@ class Body(Transfer):
         `stalls`)."""
         self.lent = yes
         self._held_bytes, self._held_s = 0, 0.0
+        if yes:
+            self._collected_bytes = None
+
+    @property
+    def queued_bytes(self) -> int:
+        """About how much memory outside the pool it keeps while the peer waits for the client."""
+        return (
+            min(self._collected_bytes or 0, self._transfers.limits.json_bytes)
+            if self._since_s < math.inf
+            else 0
+        )
+
+    def waits(self) -> None:
+        """Note that the peer begins to wait for the client."""
+        self._since_s = time.monotonic()
+
+    def waited_s(self) -> float:
+        """Return for how many seconds the peer has waited for the client; 0 or less if it does not wait now."""
+        return time.monotonic() - self._since_s
+
+    def cut(self, why: str) -> None:
+        """Abort the connection of a client that stalls. The error of the body's reader gives `why` as the reason."""
+        self._why = why
+        self.abort()
 
     def moved(self, count: int = 0) -> None:
         """Count `count` received bytes, and note that the peer no longer waits for the client."""
         if self.lent:
             self._held_s += max(0.0, self.waited_s())
             self._held_bytes += count
+        if self._collected_bytes is not None:
+            self._collected_bytes += count
         self._transfers.requests.body_bytes_in += count
-        super().moved()
+        self._since_s = math.inf
 
     def stalls(self, limit_s: float) -> bool:
         """Whether no byte came for `limit_s`, or the upload fills its buffer too slowly: the waits for the client add

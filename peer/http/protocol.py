@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 from aiohttp import StreamReader, web
 from aiohttp.http import RawRequestMessage
@@ -21,6 +21,7 @@ from aiohttp.web_protocol import RequestHandler
 
 from peer.base.failures import caught, in_short
 from peer.base.uncoded import TOO_MANY_HEADERS
+from peer.http.outflow import Outflow
 from peer.objects.callers import ADDRESS
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
@@ -61,6 +62,8 @@ class HttpServer(web.Server):
         self.refuse = refuse
         self.open = 0
         """The number of connections."""
+        self.outflows: set[Outflow] = set()
+        """Those of the open connections."""
         self.on_closed: Callable[[], None] = lambda: None
         self.in_use = asyncio.Event()
         """Set while there is a connection."""
@@ -127,10 +130,30 @@ class Connection(RequestHandler):
         """`server` renders the refusals of this connection. `options` are those of aiohttp's RequestHandler."""
         super().__init__(server, **options)
         self._refuse = server.refuse
+        self._outflows = server.outflows
+        self.outflow: Outflow
         self._ended = False
         self.owed: StreamReader | None = None  # the body of the request that is being answered
         self._newest: StreamReader | None = None  # the body of the newest request
         self._head_bytes = 0  # received of the next request's head
+
+    def connection_made(self, transport: Any) -> None:
+        self.outflow = Outflow(transport)
+        self._outflows.add(self.outflow)
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._outflows.discard(self.outflow)
+        self.outflow.lose()
+        super().connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self.outflow.pause()
+        super().pause_writing()
+
+    def resume_writing(self) -> None:
+        self.outflow.resume()
+        super().resume_writing()
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:
         """Close the connection once its request is answered. After `timeout` s, cancel the handler, whatever the client
@@ -255,6 +278,10 @@ class Connection(RequestHandler):
             response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({told})")
         response.force_close()
         return response
+
+
+def outflow_of(request: web.BaseRequest) -> Outflow:
+    return cast(Connection, request.protocol).outflow
 
 
 def may_have_left(request: web.BaseRequest) -> bool:

@@ -1,38 +1,41 @@
 """Sends an object to a client, and keeps slow clients from holding buffers that other requests wait for.
 
-SEND-1  A buffer is given back only when the socket has taken all bytes that were written from it, or the connection is
-    aborted. So a client never gets bytes of a buffer that is already used for something else (P5).
-SEND-2  While requests wait for buffers, a client that stalls keeps none. If it is sent copies, its buffer is given back
-    between two of them, and the chunk is fetched again. If the socket uses the buffer itself, the connection is aborted.
+SEND-1  A buffer is given back only when the socket has taken all bytes that were written from it: a transport gets only
+    copies. So a client never gets bytes of a buffer that is already used for something else (P5).
+SEND-2  A client that stalls keeps no buffer, read-ahead included. A download gives all back once it has waited STALL_S for
+    room, or HOLD_S on one chunk while requests wait for buffers. It fetches the rest when there is room again.
+SEND-3  What downloads copy out of the buffers that they give back is at most COPIES_BYTES for a port.
 
-An answer begins without copies: slices of the buffer go to the socket, and the next chunk is fetched meanwhile. Once a
-slice takes longer than `SLOW_S`, the rest of the answer is sent in copies.
+A download reads in rounds. The first asks for everything, and for a fast client it is the only one. But while requests
+wait for buffers, a client that has not yet shown that it reads begins with FULL_ROUND_BYTES. A later round asks for as much
+as the client took in the one before, or for twice that if it took all. So later rounds ask for at most twice what is sent,
+or for MIN_ROUND_BYTES. Each reads a compressed chunk whole, which is why a short round is filled up with a copy.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable
 
 from aiohttp import web
 
 from peer.base.buffers import Lease
 from peer.errors import Invalid
-from peer.http.accounting import STREAMED_BYTES
 from peer.http.bodies import Transfer
 from peer.http.conditions import read_status
 from peer.http.context import Call, Context
 from peer.http.headers import header_of
+from peer.http.protocol import outflow_of
 from peer.http.ranges import parse_range
 from peer.objects.heads import Found
 
-SLICE_BYTES = 256 * 1024
-QUICK_SLICE_BYTES = 1024 * 1024
-QUICK_AFTER_BYTES, QUICK_S = 8 * 1024 * 1024, 0.05
-"""A client gets larger slices, which cost less CPU time, once it has promptly taken more than the sockets hold."""
-COPIED_BYTES = 512 * 1024
 SMALL_BYTES = 256 * 1024
-SLOW_S = 0.5
+HOLD_S, STALL_S = 0.05, 2.0
+MIN_ROUND_BYTES, FULL_ROUND_BYTES = 64 * 1024, 512 * 1024
+COPIES_BYTES = 16 * 1024 * 1024
+MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 32 * 1024, 512 * 1024, 2 * 1024 * 1024
+"""Bytes that are encrypted at once: a share of ALL_TLS_BYTES. More cost less CPU time, but a connection keeps the memory."""
 OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""
 
@@ -91,124 +94,146 @@ async def send_object(
     and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
     returned as an unsent response; any other response is already sent when this returns.
     """
-    async with contextlib.aclosing(call.context.objects.read(found, start, stop)) as pieces:
+    round_bytes = _first_round_bytes(call) if stop - start > FULL_ROUND_BYTES else None
+    end = stop if round_bytes is None else start + round_bytes
+    async with contextlib.aclosing(call.context.objects.read(found, start, end)) as pieces:
         first = await anext(pieces, None)
         if before is not None:
             await before()
         if first is None or first.length == stop - start <= SMALL_BYTES:
             body = b"" if first is None else bytes(first.data)
             return web.Response(status=status, body=body, headers=headers)
-        sender = _Sender(call, found, stop)
-        try:
-            await sender.fast(start, status, headers, first, pieces)
-            await pieces.aclose()  # a slow client must not keep these buffers
-            await sender.slowly()
+        with Sender(call, status, headers) as sender:
+            sender.round_bytes = round_bytes
+            sender.response.content_length = stop - start
+            await sender.begin()
+            await sender.send_object(found, start, stop, (first, pieces))
             return await sender.end()
-        finally:
-            sender.transfer.done()
 
 
-async def copy_out(
-    call: Call[Context], found: Found, start: int, stop: int, transfer: Transfer,
-    write: Callable[[bytes], Awaitable[None]],
-) -> None:  # fmt: skip
-    """Pass bytes [start, stop) of an object to `write`, as copies of up to COPIED_BYTES. The chunk's buffer is the `lease`
-    of `transfer`, which `Transfers` may take away between two copies; then the chunk is fetched again (SEND-2)."""
-    at = start
-    while at < stop:
-        rest = call.context.objects.read(found, at, stop, ahead=False)
-        async with contextlib.aclosing(rest) as pieces:
-            async for piece in pieces:
-                transfer.lease, begin, end = piece, at, at + piece.length
-                try:
-                    while at < end and piece.held:
-                        part = bytes(piece.data[at - begin : at - begin + COPIED_BYTES])
-                        await write(part)
-                        at += len(part)
-                finally:
-                    transfer.moved()
-                    transfer.lease = None
-                if at < end:
-                    break
+def _first_round_bytes(call: Call[Context]) -> int | None:
+    is_cautious = not outflow_of(call.request).is_proven and call.context.objects.uploads.lacks_buffers
+    return FULL_ROUND_BYTES if is_cautious else None
 
 
-class _Sender:
-    """One answer that is streamed in several writes."""
+def next_round_bytes(asked_bytes: int, sent_bytes: int) -> int:
+    """How much a download asks for after a round."""
+    return max(MIN_ROUND_BYTES, 2 * sent_bytes if sent_bytes == asked_bytes else sent_bytes)
 
-    def __init__(self, call: Call[Context], found: Found, stop: int) -> None:
-        """Prepare to send `found` up to the offset `stop`. The caller must end the watch for stalls with `transfer.done`."""
-        self._call = call
-        self._found = found
-        self._stop = stop
-        self._at = 0
-        self._slow = False
-        self._quick_bytes = 0  # sent since a slice last took longer than QUICK_S
-        self._response: web.StreamResponse
-        self.transfer = Transfer(call.request, call.context.transfers)
 
-    async def fast(
-        self, start: int, status: int, headers: dict[str, str], first: Lease, rest: AsyncIterator[Lease]
-    ) -> None:
-        """Send the status, the headers, and pieces without copying them, until the end or until a write takes longer
-        than SLOW_S. Any error aborts the connection, before the piece's lease ends (SEND-1)."""
-        self._at = start
-        self._response = web.StreamResponse(
-            status=status, headers=headers | self._call.extra_headers | {"x-request-id": self._call.id}
+def copy_bytes(sent_bytes: int, copied_bytes: int, transfers: int) -> int:
+    """How much a download may copy after it has sent this much in a round, while others hold `copied_bytes` (SEND-3)."""
+    return max(0, min(FULL_ROUND_BYTES - sent_bytes, COPIES_BYTES // transfers, COPIES_BYTES - copied_bytes))
+
+
+class Sender(Transfer):
+    """An answer with a Content-Length that is streamed. An error that leaves its `with` block resets the connection."""
+
+    def __init__(
+        self, call: Call[Context], status: int, headers: dict[str, str],
+        on_sent: Callable[[memoryview], None] = lambda view: None,
+    ) -> None:  # fmt: skip
+        """`on_sent` sees the bytes of objects, each once and in order. It must not keep the view."""
+        self.response = web.StreamResponse(
+            status=status, headers=headers | call.extra_headers | {"x-request-id": call.id}
         )
-        self._response.content_length = self._stop - start
-        transport = self._call.request.transport
-        if transport is not None:
-            # With these limits a write returns only when the socket has taken all of it, and the buffer may be used again
-            # (SEND-1). TLS encrypts at once, into memory of its own, so there a write only waits for the one before it.
-            # (With a limit of 0 it would wait for ever: TLS does not report room when the socket takes the bytes at once.)
-            encrypted = transport.get_extra_info("sslcontext") is not None
-            transport.set_write_buffer_limits(high=1 if encrypted else 0, low=0)
-        try:
-            await self._response.prepare(self._call.request)
-            await self._lend(first.data)
-            while not self._slow and self._at < self._stop:
-                await self._lend((await anext(rest)).data)
-        except BaseException:
-            self.transfer.abort()
-            raise
+        super().__init__(call.request, call.context.transfers)
+        self.outflow = outflow_of(call.request)
+        self._objects = call.context.objects
+        self._on_sent = on_sent
+        self._sent_bytes = 0
+        self.round_bytes = _first_round_bytes(call)
+        """What the next round asks for; None for everything."""
 
-    async def _lend(self, view: memoryview) -> None:
-        """Write the buffer itself to the socket, slice by slice. A slice of up to 64 KiB is copied. If a slice takes
-        longer than SLOW_S, mark the client as slow and leave the rest to `slowly`."""
-        transfer = self.transfer
-        transfer.lent = True
-        try:
-            while view:
-                size = QUICK_SLICE_BYTES if self._quick_bytes >= QUICK_AFTER_BYTES else SLICE_BYTES
-                part, view = view[:size], view[size:]
-                transfer.waits()
-                await self._response.write(part if len(part) > 65536 else bytes(part))
-                self._at += len(part)
-                self._call.context.requests.body_bytes_out += len(part)
-                STREAMED_BYTES.set(STREAMED_BYTES.get() + len(part))
-                waited_s = transfer.waited_s()
-                self._quick_bytes = self._quick_bytes + len(part) if waited_s < QUICK_S else 0
-                if waited_s > SLOW_S:
-                    self._slow = True
-                    return
-        finally:
-            transfer.moved()
-            transfer.lent = False
+    def __exit__(self, *error: object) -> None:
+        if error[0] is not None:
+            self.abort()
+        self.done()
 
-    async def slowly(self) -> None:
-        """Fetch the bytes that are not yet sent, if any, and send them in copies. Any error aborts the connection."""
-        try:
-            await copy_out(self._call, self._found, self._at, self._stop, self.transfer, self._copy)
-        except BaseException:
-            self.transfer.abort()
-            raise
-
-    async def _copy(self, part: bytes) -> None:
-        """Send bytes that were copied out of a buffer, and count them."""
-        await self.transfer.send(self._response, part)
-        self._at += len(part)
+    async def begin(self) -> None:
+        """Send the status line and the headers."""
+        self.outflow.begin_stream()
+        await self.response.prepare(self._request)
 
     async def end(self) -> web.StreamResponse:
         """Finish the response, whose bytes are all written, and return it."""
-        await self._response.write_eof()
-        return self._response
+        await self.response.write_eof()
+        self.outflow.end_stream()
+        return self.response
+
+    async def send_bytes(self, data: bytes) -> None:
+        """Send bytes that belong to no object."""
+        view = memoryview(data)
+        while view:
+            await self._room()
+            view = view[self._offer(view) :]
+
+    async def send_object(
+        self,
+        found: Found,
+        start: int,
+        stop: int,
+        begun: tuple[Lease, AsyncGenerator[Lease, None]] | None = None,
+    ) -> None:
+        """Send bytes [start, stop) of an object. `begun`: its first piece and the following ones, if it is being read."""
+        while start < stop:
+            asked = min(self.round_bytes or stop, stop - start)
+            if begun is None:
+                await self._room()
+                ahead = asked > self._objects.pool.chunk_bytes
+                pieces = self._objects.read(found, start, start + asked, ahead=ahead)
+                begun = await anext(pieces), pieces
+            sent = await self._round(*begun)
+            start, begun = start + sent, None
+            if sent < asked or asked == self.round_bytes:
+                self.round_bytes = next_round_bytes(asked, sent)
+
+    async def _round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:
+        """Send pieces until they end or the client is too slow, and close `rest`. Return how many bytes were sent."""
+        transfers, sent, copy = self._transfers, 0, b""
+        piece: Lease | None = first
+        try:
+            async with contextlib.aclosing(rest):
+                while piece is not None:
+                    taken = await self._lend(piece.data)
+                    sent += taken
+                    if taken < piece.length:
+                        allowed = copy_bytes(sent, transfers.copied_bytes, len(transfers.moving))
+                        copy = bytes(piece.data[taken : taken + allowed])
+                        transfers.copied_bytes += len(copy)
+                        break
+                    piece = await anext(rest, None)
+            self._on_sent(memoryview(copy))
+            await self.send_bytes(copy)
+        finally:
+            transfers.copied_bytes -= len(copy)
+        return sent + len(copy)
+
+    async def _lend(self, view: memoryview) -> int:
+        """Send from a buffer for as long as SEND-2 allows. Return how many bytes were sent."""
+        sent, waited_s, stalled_s = 0, 0.0, 0.0
+        while sent < len(view):
+            if self.outflow.has_room:
+                taken = self._offer(view[sent:])
+                self._on_sent(view[sent : sent + taken])
+                sent, stalled_s = sent + taken, 0.0
+            elif stalled_s >= STALL_S or (waited_s >= HOLD_S and self._objects.uploads.lacks_buffers):
+                break
+            else:
+                began_s = time.monotonic()
+                await self.outflow.wait(HOLD_S)
+                took_s = time.monotonic() - began_s
+                waited_s, stalled_s = waited_s + took_s, stalled_s + took_s
+        return sent
+
+    async def _room(self) -> None:
+        """Wait for the client. `Transfers` cuts it off if it makes no progress."""
+        while not self.outflow.has_room:
+            await self.outflow.wait(STALL_S)
+
+    def _offer(self, view: memoryview) -> int:
+        share_bytes = ALL_TLS_BYTES // len(self._transfers.moving)
+        taken = self.outflow.offer(view, max(MIN_TLS_BYTES, min(MAX_TLS_BYTES, share_bytes)))
+        self._sent_bytes += taken
+        self.count_sent(taken)
+        return taken

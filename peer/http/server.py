@@ -94,6 +94,7 @@ class Server(ABC, Generic[ContextT]):
             read_bufsize=READ_BUFFER_BYTES,
             keepalive_timeout=limits.idle_connection_s,
         )
+        self.context.transfers.outflows = self._server.outflows
         self._runner = web.ServerRunner(self._server, shutdown_timeout=limits.drain_s)
         await self._runner.setup()
         site: web.BaseSite

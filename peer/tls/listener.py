@@ -23,6 +23,9 @@ from peer.tls.redirect import redirect
 log = logging.getLogger(__name__)
 
 HANDSHAKE_S = 10.0
+CLOSING_S = 3600.0
+"""Limit for sending the last bytes of a connection that is closed. The default of 30 s would cut off a slow reader; one that
+stalls is cut off by the server."""
 MOST_HALF_OPEN = 512
 LINGER_S = 1.0
 LINGER_BYTES = 1 << 20
@@ -125,7 +128,11 @@ class TlsListener:
                 first = await _first_byte(sock)
                 if first == TLS_HANDSHAKE:
                     await asyncio.get_running_loop().connect_accepted_socket(
-                        factory, sock, ssl=self._certificates.context, ssl_handshake_timeout=HANDSHAKE_S
+                        factory,
+                        sock,
+                        ssl=self._certificates.context,
+                        ssl_handshake_timeout=HANDSHAKE_S,
+                        ssl_shutdown_timeout=CLOSING_S,
                     )
                     counts["handshakes"] += 1
                     return True

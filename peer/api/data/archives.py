@@ -42,10 +42,9 @@ from peer.base.shapes import Count, about
 from peer.base.tasks import cancel_all
 from peer.console.archive import Archive, Member, Plan, plan
 from peer.errors import AtollError, Invalid, KeyNeeded, NotFound, Unavailable, invalid_argument
-from peer.http.bodies import Transfer
 from peer.http.dispositions import disposition
 from peer.http.headers import UNTRUSTED
-from peer.http.sending import copy_out
+from peer.http.sending import Sender
 from peer.http.urls import decode_name
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Found, Head
@@ -63,6 +62,10 @@ AHEAD: Final = 16
 """Objects that are looked up at once."""
 WRITTEN_BYTES: Final = 64 * 1024
 """Bytes are collected up to this size, so that small files are sent together."""
+RESERVED_NAMES: Final = 250
+"""Room for names is reserved in steps of this many. The first step also stands for an archive's other memory."""
+FREEING_S: Final = 0.25
+"""Time for archives that were cut off to give their room back."""
 ZERO: Final = b"\xc0\x80"
 """Stands for a zero byte within a packed name, because zero bytes separate the names. UTF-8 never has these bytes."""
 _PROOF: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
@@ -300,7 +303,7 @@ async def _planned(
     call: Call, selection: Selection, *, guest: bool = False
 ) -> AsyncIterator[tuple[Permit, list[ArchivedObject], Plan]]:
     """Yield a permit for the bucket, the selected objects, each once, and the plan of their archive. Their names count
-    towards the peer's limit (`context.ArchiveNames`), in steps of MAX_LIMIT, until the block ends. `guest`: the sender has
+    towards the peer's limit (`context.ArchiveNames`), until the block ends. `guest`: the sender has
     only a share link."""
     bucket = selection.bucket
     for key in selection.keys:
@@ -325,8 +328,8 @@ async def _planned(
                         code="TooManyObjects",
                     )
                 if len(found) == held:
-                    room.take(MAX_LIMIT, guest=guest)
-                    held += MAX_LIMIT
+                    await _reserve(call, guest=guest)
+                    held += RESERVED_NAMES
                 version = None if head.is_null else head.version
                 changed = changed_us(head.metadata, head.stored_us)
                 found[key] = ArchivedObject(key, head.size, head.modified_us, changed, head.etag, version)
@@ -336,6 +339,18 @@ async def _planned(
         yield permit, stored, await asyncio.to_thread(_plan, stored, len(selection.folder))
     finally:
         room.give(held, guest=guest)
+
+
+async def _reserve(call: Call, *, guest: bool) -> None:
+    """Reserve room for more names, if necessary that of archives whose clients stall. Raises Unavailable."""
+    room = call.context.archived
+    try:
+        room.take(RESERVED_NAMES, guest=guest)
+    except Unavailable:
+        if not sum(map(call.context.transfers.cut_if_stalled, room.sending)):
+            raise
+        await asyncio.sleep(FREEING_S)
+        room.take(RESERVED_NAMES, guest=guest)
 
 
 async def _need_object(call: Call, permit: Permit, bucket: str, key: bytes, head: Head) -> None:
@@ -445,8 +460,7 @@ async def send_archive(
             first = await anext(heads)
             if count is not None:
                 await count()
-            sending = _Sending(call, headers)
-            try:
+            with _Sending(call, headers) as sending:
                 await sending.begin()
                 members = iter(planned.members)
                 if planned.changed:
@@ -454,12 +468,7 @@ async def send_archive(
                 await sending.member(next(members), first)
                 for member in members:
                     await sending.member(member, await anext(heads))
-                return await sending.end(planned.length)
-            except BaseException:
-                sending.transfer.abort()
-                raise
-            finally:
-                sending.transfer.done()
+                return await sending.finish(planned.length)
 
 
 async def _unchanged(call: Call, permit: Permit, bucket: str, one: ArchivedObject) -> Found:
@@ -478,21 +487,20 @@ async def _unchanged(call: Call, permit: Permit, bucket: str, one: ArchivedObjec
     return found
 
 
-class _Sending:
+class _Sending(Sender):
     """Sends one archive to a client."""
 
     def __init__(self, call: Call, headers: dict[str, str]) -> None:
-        """Begin to watch the client for stalls. The caller ends that with `transfer.done`."""
-        self._call = call
         self._archive = Archive()
-        self._response = web.StreamResponse(headers=headers | call.extra_headers | {"x-request-id": call.id})
+        super().__init__(call, 200, headers, self._archive.add)
         self._held: list[bytes] = []
-        self._held_bytes = self._sent = 0
-        self.transfer = Transfer(call.request, call.context.transfers)
+        self._held_bytes = 0
+        self._room_for_names = call.context.archived
+        self._room_for_names.sending.add(self.outflow)
 
-    async def begin(self) -> None:
-        """Send the status line and the headers."""
-        await self._response.prepare(self._call.request)
+    def done(self) -> None:
+        self._room_for_names.sending.discard(self.outflow)
+        super().done()
 
     async def member(self, member: Member, content: Found | bytes) -> None:
         """Write one file of the archive. `content`: its bytes, or an object that is read meanwhile. Its last bytes may
@@ -500,18 +508,23 @@ class _Sending:
         await self._write(self._archive.begin(member))
         if isinstance(content, bytes):
             await self._add(content)
+        elif member.size <= WRITTEN_BYTES:
+            pieces = self._objects.read(content, 0, member.size, ahead=False)
+            async with contextlib.aclosing(pieces):
+                whole = b"".join([bytes(piece.data) async for piece in pieces])
+            await self._add(whole)
         else:
-            await copy_out(self._call, content, 0, member.size, self.transfer, self._add)
+            await self._flush()
+            await self.send_object(content, 0, member.size)
         await self._write(self._archive.end())
 
-    async def end(self, length: int) -> web.StreamResponse:
+    async def finish(self, length: int) -> web.StreamResponse:
         """Send the end of the archive. Raises AtollError if the archive has not the announced length."""
         await self._write(self._archive.close())
         await self._flush()
-        if self._sent != length:
-            raise AtollError(f"an archive has {self._sent} bytes, but {length} were announced")
-        await self._response.write_eof()
-        return self._response
+        if self._sent_bytes != length:
+            raise AtollError(f"an archive has {self._sent_bytes} bytes, but {length} were announced")
+        return await self.end()
 
     async def _add(self, piece: bytes) -> None:
         """Write a piece of the current member's content, and add it to the member's CRC."""
@@ -529,5 +542,4 @@ class _Sending:
         """Send the collected pieces as one, and count their bytes as traffic."""
         whole = self._held[0] if len(self._held) == 1 else b"".join(self._held)
         self._held, self._held_bytes = [], 0
-        await self.transfer.send(self._response, whole)
-        self._sent += len(whole)
+        await self.send_bytes(whole)

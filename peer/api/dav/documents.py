@@ -136,7 +136,6 @@ async def stream_multistatus(call: Call, entries: AsyncIterator[str]) -> web.Str
                 await transfer.send(answer, piece.encode())
                 piece = await _next_piece(entries)
             await transfer.send(answer, b"</D:multistatus>\n")
-            transfer.waits()
             await answer.write_eof()
         except BaseException:
             transfer.abort()

@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import http.client
 import json
-from collections.abc import AsyncIterator, Callable
+import math
+import socket
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 import uvloop
@@ -16,15 +23,19 @@ from peer.api.context import ApiContext
 from peer.api.server import ApiServer
 from peer.base.buffers import Lease
 from peer.errors import AtollError, Corrupt, Unavailable
+from peer.http import sending
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
+from peer.http.outflow import WAKING_BYTES
 from peer.objects.heads import CHUNKS, Found, Head
 from peer.runtime.realenv import LoopEnv
 from peer.status.timeline.events import STATES, Events
+from peer.tls.certificates import Certificates, Files
 from tests.support.api.listening import FakeCluster
 from tests.support.api.steps import context_of
+from tests.support.network.certificates import new_authority, put_pair
 from tests.support.replication.pools import OverwritingPool
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 AUTH = "Authorization: Bearer AK:SK\r\nHost: x\r\n"
 SIZE = 32 << 20  # more than any socket buffers
@@ -51,14 +62,14 @@ class Store:
     """Reads bodies to their end. Serves an object with other bytes in each mebibyte, and counts the buffers that are in
     use."""
 
-    def __init__(self) -> None:
+    def __init__(self, buffers: int = 4) -> None:
         self.failures: list[AtollError] = []
-        self.received = 0
-        self.pool = OverwritingPool(4, chunk_bytes=1 << 20)
+        self.received = self.read_bytes = 0
+        self.pool = OverwritingPool(buffers, chunk_bytes=1 << 20)
         self.break_at = SIZE
         self.go = asyncio.Event()
         self.starved_s: float | None = None
-        self.lacks_buffers = True
+        self.lacks_buffers = False
         self.uploads = self
         bucket = SimpleNamespace(tenant=ROOT.caller.tenant, more=None)
         self.rights = SimpleNamespace(known=lambda name: (bucket, {}))
@@ -91,6 +102,7 @@ class Store:
                 raise Corrupt("a chunk is damaged everywhere") if at else Unavailable("no owner answers")
             with await self.pool.take(0) as lease:
                 lease.fill(content(at, min(at + (1 << 20), stop)))
+                self.read_bytes += lease.length
                 yield lease
 
     @property
@@ -102,6 +114,42 @@ def content(start: int, stop: int) -> bytes:
     """The object's bytes from `start` to `stop`: 1 in the first mebibyte, 2 in the second, ..."""
     whole = b"".join(bytes([1 + (at >> 20)]) * (1 << 20) for at in range(start >> 20 << 20, stop, 1 << 20))
     return whole[start - (start >> 20 << 20) :][: stop - start]
+
+
+class Way(NamedTuple):
+    """An event loop, and the certificates of a port with TLS. Peers use uvloop, which unlike asyncio sends from the given
+    memory without copying it."""
+
+    run: Callable[[Any], None] = uvloop.run
+    certificates: Certificates | None = None
+    trust: ssl.SSLContext | None = None
+
+    async def get(self, port: int, more: str = "", times: int = 1) -> socket.socket:
+        """Ask for the object on a connection with a small receive buffer, whose window follows each read."""
+
+        def ask() -> socket.socket:
+            client = socket.socket()
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16384)
+            client.settimeout(DEADLINE_S)
+            client.connect(("127.0.0.1", port))
+            if self.trust is not None:
+                client = self.trust.wrap_socket(
+                    client, server_hostname="127.0.0.1", suppress_ragged_eofs=False
+                )
+            client.sendall(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}{more}\r\n".encode() * times)
+            return client
+
+        return await asyncio.to_thread(ask)
+
+
+@pytest.fixture(params=["uvloop", "uvloop TLS", "asyncio", "asyncio TLS"])
+def way(request: pytest.FixtureRequest, tmp_path: Path) -> Way:
+    run = uvloop.run if "uvloop" in request.param else asyncio.run
+    if "TLS" not in request.param:
+        return Way(run)
+    authority = new_authority()
+    certificates = Certificates(Files(*put_pair(tmp_path, authority.issue("127.0.0.1"))))
+    return Way(run, certificates, ssl.create_default_context(cadata=authority.pem.decode()))
 
 
 def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
@@ -126,7 +174,7 @@ def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
     assert "on purpose" in caplog.text
 
 
-def serve(store: Store, act: Callable[[int, ApiContext], Any]) -> None:
+def serve(store: Store, act: Callable[[int, ApiContext], Any], way: Way = Way()) -> None:  # noqa: B008
     """Run `act(port, context)` against a server over `store`."""
 
     async def run() -> None:
@@ -137,15 +185,15 @@ def serve(store: Store, act: Callable[[int, ApiContext], Any]) -> None:
         )
         context = context_of(replica, store, HttpLimits(idle_body_s=60.0))
         server = ApiServer(context)
-        port = await server.start("127.0.0.1", 0)
+        port = await server.start("127.0.0.1", 0, way.certificates)
         try:
-            async with asyncio.timeout(30):
+            async with asyncio.timeout(60):
                 await act(port, context)
         finally:
             await server.stop()
         assert not context.transfers.moving, "a transfer was not taken off the list"
 
-    uvloop.run(run())  # as peers do: unlike asyncio, uvloop sends from the given memory without copying it
+    way.run(run())
 
 
 @pytest.mark.parametrize("sent", [b"", b"x" * 1000])
@@ -262,63 +310,128 @@ def test_a_nearly_idle_upload_is_cut_only_while_others_wait_for_buffers(
     serve(store, act)
 
 
-def test_slow_reader_gives_its_buffer_back(clock: Clock) -> None:
-    """Goal: while other requests wait for buffers, a slow download gives its buffer back, and still gets every byte
-    right."""
+async def body_of(client: socket.socket) -> Callable[[int], Awaitable[bytes]]:
+    """Read the head of an answer. Return the function that reads a number of bytes of its body."""
+    answer = http.client.HTTPResponse(client)
+    await asyncio.to_thread(answer.begin)
+    return partial(asyncio.to_thread, answer.read)
+
+
+def waiting(context: ApiContext) -> int:
+    return sum(outflow.waits for outflow in context.transfers.outflows)
+
+
+def test_a_slow_reader_is_never_cut_and_gets_every_byte(clock: Clock, way: Way) -> None:
+    """Goal: a download at 1 KiB/s goes on, although the kernel's buffer is so large that no write ends for minutes. Others
+    want its buffers meanwhile, and overwrite them."""
+    store = Store()
+    store.starved_s, store.lacks_buffers = 0.0, True
+
+    async def act(port: int, context: ApiContext) -> None:
+        with await way.get(port, f"Range: bytes=0-{(12 << 20) - 1}\r\n") as client:
+            read = await body_of(client)
+            body = await read(4 << 20)
+            for _ in range(8):
+                await until(lambda: waiting(context) and not store.in_hand)
+                context.transfers.cut_idle()
+                clock.now_s += 59
+                context.transfers.cut_idle()
+                body += await read(96 << 10)
+            assert body + await read(SIZE) == content(0, 12 << 20)
+        assert not context.requests.idle_bodies
+        assert store.read_bytes < 2 * (12 << 20) + (1 << 20), "little is read twice"
+
+    serve(store, act, way)
+
+
+@pytest.mark.parametrize("pressed", [True, False])
+def test_a_stalled_reader_gives_its_buffer_back_and_may_go_on(
+    clock: Clock, monkeypatch: pytest.MonkeyPatch, pressed: bool
+) -> None:
+    """Goal: SEND-2. It is not cut off after `pressed_body_s`, as it keeps nothing that others need."""
+    monkeypatch.setattr(sending, "STALL_S", math.inf if pressed else 0.1)
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:
-        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=65536)
-        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Connection: close\r\n\r\n".encode())
-        while await reader.readline() != b"\r\n":
-            pass
-        transfer = next(iter(context.transfers.moving))
-        body = bytearray()
-        while transfer.lease is None:  # until it is known to be slow
-            clock.now_s += 1
-            body += await reader.read(65536)
-        store.starved_s = 0.0
-
-        def given_back() -> bool:
-            clock.now_s += 1
+        with await Way().get(port) as client:
+            await until(lambda: waiting(context))
+            store.starved_s, store.lacks_buffers = 0.0 if pressed else None, pressed
+            await until(lambda: not store.in_hand)
             context.transfers.cut_idle()
-            return store.in_hand == 0
-
-        await until(given_back)
-        while piece := await reader.read(1 << 20):
-            body += piece
-        assert body == content(0, SIZE)
-        assert not context.requests.idle_bodies
-        assert store.in_hand == 0
-        writer.close()
+            clock.now_s += 59
+            context.transfers.cut_idle()
+            assert await (await body_of(client))(SIZE) == content(0, SIZE)
+        assert not context.requests.idle_bodies and not context.transfers.copied_bytes
 
     serve(store, act)
 
 
-def test_stalled_reader_is_cut_sooner_while_others_wait(clock: Clock) -> None:
-    """Goal: a download that holds a buffer and reads nothing is cut off after 5 s if others wait for buffers."""
+def test_stalled_readers_share_a_bounded_amount_of_copies(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: SEND-3. Under pressure, they also cause little reading."""
+    monkeypatch.setattr(sending, "COPIES_BYTES", 1 << 20)
+    store = Store(buffers=20)
+    store.lacks_buffers = True
+
+    async def act(port: int, context: ApiContext) -> None:
+        with ExitStack() as clients:
+            for count in range(1, 21):
+                clients.enter_context(await Way().get(port))
+                await until(lambda count=count: waiting(context) == count and not store.in_hand)  # type: ignore[misc]
+            assert 0 < context.transfers.copied_bytes <= 1 << 20
+            assert sum(outflow.queued_bytes for outflow in context.transfers.outflows) <= 20 * WAKING_BYTES
+            assert store.read_bytes == 20 * sending.FULL_ROUND_BYTES
+        await until(lambda: not context.transfers.moving)
+        assert not context.transfers.copied_bytes
+
+    serve(store, act)
+
+
+@pytest.mark.parametrize("small", [False, True], ids=["streamed", "small answers"])
+def test_a_reader_that_is_cut_off_gets_a_reset(clock: Clock, way: Way, small: bool) -> None:
+    """Goal: every kind of answer has the limit, and no client can take its end for that of the body."""
+
+    async def act(port: int, context: ApiContext) -> None:
+        with await way.get(port, *(("Range: bytes=0-249999\r\n", 30) if small else ())) as client:
+
+            def cut() -> bool:
+                clock.now_s += 61
+                context.transfers.cut_idle()
+                return not context.transfers.outflows
+
+            await until(lambda: waiting(context))
+            await until(cut)
+            assert context.requests.idle_bodies == 1
+            with pytest.raises(ConnectionResetError):
+                while await asyncio.to_thread(socket.socket.recv, client, 1 << 20):  # below TLS
+                    pass
+
+    serve(Store(), act, way)
+
+
+def test_those_who_stall_longest_are_cut_when_too_much_memory_waits_for_clients(
+    clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.http.bodies.MAX_QUEUED_BYTES", 250_000)
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:
-        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1024)
-        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}\r\n".encode())
-        await reader.readline()
-        clock.now_s += 59
+        writers = []
+        for count in range(1, 6):
+            _, writer = await asyncio.open_connection("127.0.0.1", port)
+            head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Content-Length: 100001\r\n\r\n"
+            writer.write(head.encode() + bytes(100_000))
+            await until(partial(store.has, count * 100_000))
+            writers.append(writer)
+            clock.now_s += 0.5
+        bodies = list(context.transfers.moving)
         context.transfers.cut_idle()
-        assert not context.requests.idle_bodies
-        store.starved_s, store.lacks_buffers = 0.0, False
-        context.transfers.cut_idle()
-        assert not context.requests.idle_bodies, "uploads that wait for each other have no use for its buffer"
-        store.lacks_buffers = True
-
-        def cut() -> bool:
-            clock.now_s += 6
-            context.transfers.cut_idle()
-            return context.requests.idle_bodies >= 1
-
-        await until(cut)
-        await until(lambda: store.in_hand == 0)
-        writer.close()
+        assert not context.requests.idle_bodies, "none has stalled for `pressed_body_s`"
+        clock.now_s += 10
+        await until(lambda: len(store.failures) >= 3)
+        assert list(context.transfers.moving) == bodies[3:]
+        for writer in writers:
+            writer.close()
+        await until(lambda: not context.transfers.moving)
 
     serve(store, act)
 
@@ -390,7 +503,7 @@ def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
 
 @pytest.mark.parametrize(("break_at", "status"), [(0, b"503"), (5 << 20, b"200")])
 def test_a_failed_read_gets_an_error_status_or_a_truncated_body(break_at: int, status: bytes) -> None:
-    """Goal: a failure before the first byte gets an error status. After a later one the connection is closed before the body
+    """Goal: a failure before the first byte gets an error status. After a later one the connection is reset before the body
     is complete."""
     store = Store()
     store.break_at = break_at
@@ -402,6 +515,7 @@ def test_a_failed_read_gets_an_error_status_or_a_truncated_body(break_at: int, s
         with pytest.raises(ConnectionResetError):
             while piece := await reader.read(1 << 20):
                 answer += piece
+            assert status == b"503"
             raise ConnectionResetError
         head, _, body = answer.partition(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 " + status)

@@ -1,30 +1,34 @@
-"""How a download is cut into writes."""
+"""How much a download reads and copies for a slow client."""
 
 from __future__ import annotations
 
-import asyncio
-import math
-from unittest.mock import AsyncMock, Mock
+from hypothesis import given
+from hypothesis import strategies as st
 
-import pytest
-
-from peer.http import sending
-from peer.http.sending import QUICK_AFTER_BYTES, QUICK_SLICE_BYTES, SLICE_BYTES
+from peer.http.sending import COPIES_BYTES, FULL_ROUND_BYTES, MIN_ROUND_BYTES, copy_bytes, next_round_bytes
 
 
-@pytest.mark.parametrize(
-    ("quick_s", "later"), [(math.inf, QUICK_SLICE_BYTES), (-1, SLICE_BYTES)], ids=["quick", "not"]
-)
-def test_only_a_client_that_keeps_up_gets_larger_slices(
-    monkeypatch: pytest.MonkeyPatch, quick_s: float, later: int
-) -> None:
-    monkeypatch.setattr(sending, "QUICK_S", quick_s)
-    monkeypatch.setattr(sending, "SLOW_S", math.inf)
-    call, data = Mock(), bytes(QUICK_AFTER_BYTES + QUICK_SLICE_BYTES + 5)
-    call.context.transfers.moving, call.context.requests.body_bytes_out = {}, 0
-    sender = sending._Sender(call, Mock(), len(data))
-    sender._response = response = AsyncMock()
-    asyncio.run(sender._lend(memoryview(data)))
-    first = [SLICE_BYTES] * (QUICK_AFTER_BYTES // SLICE_BYTES)
-    sizes = [len(one.args[0]) for one in response.write.call_args_list]
-    assert sizes == [*first, *[later] * (QUICK_SLICE_BYTES // later), 5]
+@given(st.lists(st.integers(0, 64 << 20), min_size=1))
+def test_rounds_ask_for_little_more_than_the_client_takes(takes: list[int]) -> None:
+    asked = FULL_ROUND_BYTES
+    for taken in takes:
+        sent = min(asked, taken)
+        later = next_round_bytes(asked, sent)
+        assert max(sent, MIN_ROUND_BYTES) <= later <= max(2 * sent, MIN_ROUND_BYTES)
+        assert (later > asked) == (sent == asked), "rounds grow for a client that keeps up, and only for it"
+        asked = later
+
+
+@given(st.lists(st.integers(0, 2 * FULL_ROUND_BYTES), min_size=1, max_size=8))
+def test_copies_are_bounded_in_total_however_many_downloads_arrive(sent: list[int]) -> None:
+    copied = 0
+    for transfers, sent_bytes in enumerate(sent * 200, 1):
+        allowed = copy_bytes(sent_bytes, copied, transfers)
+        assert 0 <= allowed <= COPIES_BYTES // transfers
+        copied += allowed
+    assert copied <= COPIES_BYTES
+
+
+def test_a_short_round_is_filled_up_while_there_is_room() -> None:
+    assert copy_bytes(1000, 0, 1) == FULL_ROUND_BYTES - 1000
+    assert copy_bytes(FULL_ROUND_BYTES, 0, 1) == 0
