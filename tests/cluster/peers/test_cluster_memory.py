@@ -6,7 +6,6 @@ are 300 MiB under a hundred streams at once and 100 MiB when idle. One long stre
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 import threading
@@ -18,6 +17,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from tests.support.cluster.memory import BUSY_MIB, forget_peaks, memory_mib
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
@@ -25,24 +25,9 @@ from tests.support.waiting import wait_until
 
 Figure = Callable[[str, object], None]
 
-BUSY_MIB = 300
 IDLE_MIB = 100 if sys.version_info < (3, 12) else 115  # the same modules take 10 MiB more in Python 3.14
 TENANTS = 12
 """The number of different contents: a hundred ones of 256 MiB would need 77 GB of disk."""
-
-
-def memory_mib(world: ClusterWorld, peer: int, field: str = "VmRSS") -> float:
-    """A figure of the peer's memory in MiB, by default what is resident now."""
-    status = Path(f"/proc/{world.pid(peer)}/status").read_text()
-    found = re.search(rf"^{field}:\s+(\d+) kB$", status, re.MULTILINE)
-    assert found is not None
-    return int(found[1]) / 1024
-
-
-def forget_peaks(world: ClusterWorld) -> None:
-    """Reset the peak of each peer's memory."""
-    for peer in range(world.layout.peers):
-        Path(f"/proc/{world.pid(peer)}/clear_refs").write_text("5")
 
 
 def of_all(world: ClusterWorld, field: str = "VmRSS") -> list[int]:
