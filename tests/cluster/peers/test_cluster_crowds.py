@@ -196,7 +196,7 @@ def test_a_stalled_download_of_a_replaced_object_ends_with_a_reset(tmp_path: Pat
         answer = connection.getresponse()
         wait_until(lambda: not lent(world), "every buffer is back")
         assert world.call("PUT", OBJECT, b"new").status == 200
-        wait_until(lambda: not storage(world, 0)["live_bytes"], "its chunks are removed")
+        wait_until(lambda: storage(world, 0)["live_bytes"] < MIB, "its chunks are removed")
         body = b""
         with pytest.raises(ConnectionResetError):
             while part := answer.read(65536):
