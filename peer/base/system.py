@@ -12,6 +12,7 @@ import os
 import signal
 import socket
 import stat
+import struct
 import sys
 import tempfile
 import time
@@ -25,7 +26,7 @@ SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
 CLOCK_BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", 7)
 TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
 TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
-_TCP_INFO, _BYTES_ACKED = 11, slice(120, 128)  # tcpi_bytes_acked of struct tcp_info
+_TCP_INFO, _SENDING = 11, struct.Struct("=24xI92xQ16xI")  # of tcp_info: unacked, bytes_acked, notsent_bytes
 _RWF_NOWAIT, _MFD_CLOEXEC, _PR_SET_PDEATHSIG = 8, 1, 1
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
 
@@ -64,13 +65,14 @@ def read_cached(fd: int, into: memoryview, offset: int) -> int:
     return max(0, int(_preadv2(fd, vector, 1, offset, _RWF_NOWAIT)))
 
 
-def acknowledged_bytes(sock: socket.socket) -> int:
-    """How many bytes the other end of a TCP connection has acknowledged; 0 if the system does not tell."""
+def tcp_progress(sock: socket.socket) -> tuple[int, bool]:
+    """How many bytes the other end of a connection has acknowledged, and whether that is all; (0, False) if unknown."""
     try:
-        info = sock.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _BYTES_ACKED.stop)
-    except (OSError, ValueError):  # uvloop's, for a closed socket
-        return 0
-    return int.from_bytes(info[_BYTES_ACKED], sys.byteorder)
+        info = sock.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENDING.size)
+        in_flight, acknowledged_bytes, unsent_bytes = _SENDING.unpack(info)
+    except (OSError, ValueError, struct.error):  # uvloop raises ValueError for a closed socket
+        return 0, False
+    return acknowledged_bytes, not in_flight and not unsent_bytes
 
 
 def file_in_memory() -> IO[bytes]:

@@ -92,11 +92,14 @@ class Transfers:
         yield from ((outflow.stalled_s(now_s), outflow) for outflow in self.outflows if outflow.waits)
 
     def _cut(self, client: Body | Outflow, why: str) -> None:
+        if isinstance(client, Outflow) and client.is_delivered:
+            client.abort(reset=False)
+            return
         self.requests.idle_bodies += 1
         if isinstance(client, Body):
             client.cut(why)
         else:
-            client.reset()
+            client.abort()
 
 
 class Transfer:
@@ -111,7 +114,7 @@ class Transfer:
 
     def abort(self) -> None:
         """Reset the connection. Once an answer has begun, only this tells the client that it is incomplete."""
-        outflow_of(self._request).reset()
+        outflow_of(self._request).abort()
 
     def done(self) -> None:
         """Stop watching for stalls, because the body is complete or given up. Does not release a buffer."""

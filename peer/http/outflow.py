@@ -12,7 +12,7 @@ import socket
 import struct
 from contextlib import suppress
 
-from peer.base.system import TCP_NOTSENT_LOWAT, acknowledged_bytes
+from peer.base.system import TCP_NOTSENT_LOWAT, tcp_progress
 
 WAKING_BYTES = 4096
 """Copied to the transport when the socket is full, because a transport reports room only if it has bytes to send."""
@@ -105,7 +105,7 @@ class Outflow:
         """For how long the peer has waited without progress. Counts from the first call, so it must be called regularly."""
         if not self.waits:
             return 0.0
-        acknowledged = acknowledged_bytes(self._socket)
+        acknowledged, _ = tcp_progress(self._socket)
         if self._progress is None or self._progress[0] != acknowledged:
             self._progress = acknowledged, now_s
         return now_s - self._progress[1]
@@ -116,10 +116,15 @@ class Outflow:
         queued = self._transport.get_write_buffer_size()
         return 2 * queued + TLS_UNSEEN_BYTES if self._is_encrypted else queued
 
-    def reset(self) -> None:
-        """Abort the connection with a TCP reset. Some clients take a clean close for the end of a complete body."""
+    @property
+    def is_delivered(self) -> bool:
+        """Whether the client has all bytes, and only does not answer the end of TLS, as an idle one in a pool."""
+        return self._transport.is_closing() and tcp_progress(self._socket)[1]
+
+    def abort(self, *, reset: bool = True) -> None:
+        """End the connection at once. Without a `reset`, some clients take that for the end of a complete body."""
         if not self._is_lost:
-            self._reset_on_close(True)
+            self._reset_on_close(reset)
             self._transport.abort()
             self.lose()
 

@@ -3,7 +3,7 @@
 The address of an archive says what is in it. So any peer can make the archive, and nothing is stored for it.
 
 ARCHIVE-3  The versions of the objects are chosen before the first byte is sent. If one of them cannot be read any more,
-    or was replaced in a bucket without versions, the connection is closed before the announced length is reached.
+    or was replaced in a bucket without versions, the connection is reset before the announced length is reached.
 ARCHIVE-4  The gate judges each object when the archive is planned, and again before the object is sent. One that the sender
     may not read, or that needs its client's key, refuses the whole archive, which is never silently incomplete.
 ARCHIVE-5  A selection that is described by what it leaves out has exactly the names that were selected, or is refused.

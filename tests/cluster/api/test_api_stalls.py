@@ -408,6 +408,26 @@ def test_a_reader_that_is_cut_off_gets_a_reset(clock: Clock, way: Way, small: bo
     serve(Store(), act, way)
 
 
+def test_a_client_that_has_everything_and_stays_connected_is_no_stalled_one(clock: Clock, way: Way) -> None:
+    """Goal: TLS waits for the client to close, too. That has a limit, but is neither counted nor a reset."""
+
+    async def act(port: int, context: ApiContext) -> None:
+        with await way.get(port, "Range: bytes=0-99\r\nConnection: close\r\n") as client:
+            assert await (await body_of(client))(100) == content(0, 100)
+
+            def closed() -> bool:
+                clock.now_s += 61 * all(outflow.is_delivered for outflow in context.transfers.outflows)
+                context.transfers.cut_idle()
+                return not context.transfers.outflows
+
+            await until(closed)
+            while await asyncio.to_thread(socket.socket.recv, client, 1 << 20):
+                pass
+        assert not context.requests.idle_bodies
+
+    serve(Store(), act, way)
+
+
 def test_those_who_stall_longest_are_cut_when_too_much_memory_waits_for_clients(
     clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
