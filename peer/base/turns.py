@@ -3,6 +3,8 @@
 TURN-1  Users with waiting requests are served in rotation, and the requests of one user in their order.
 TURN-2  A user who holds nothing may draw on a reserve, and so does not wait for a user who holds all the rest.
 TURN-3  A request waits for as long as others make progress. It is refused after STUCK_S in which none has.
+TURN-4  For NEWEST_FIRST_S after a user has wasted a turn, that user's newest request is served first. The older ones may be
+    hundreds of stalled clients, each of which would waste another.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from peer.base.buffers import BufferStats
 from peer.errors import Unavailable
 
 STUCK_S = 30.0
+NEWEST_FIRST_S = 10.0
 
 
 class _Request(NamedTuple):
@@ -33,6 +36,7 @@ class Turns:
         self._lent = 0
         self._held: dict[Hashable, int] = {}
         self._queues: dict[Hashable, deque[_Request]] = {}  # in the order of the rotation
+        self._wasted_s: dict[Hashable, float] = {}  # only of users who wait
         self._progress_s = 0.0
         self._advances = self._refusals = 0
 
@@ -49,6 +53,11 @@ class Turns:
         """A turn has achieved something. Its end does not count, as its work may have failed."""
         self._progress_s = self._now()
         self._advances += 1
+
+    def note_wasted(self, user: Hashable) -> None:
+        """A turn has achieved nothing, through the fault of its client (TURN-4). Call this before it ends."""
+        if user in self._queues:
+            self._wasted_s[user] = self._now()
 
     def as_pool(self, name: str) -> BufferStats:
         """The figures of a pool whose buffers are the turns. Each progress counts as a wait that was served."""
@@ -79,6 +88,7 @@ class Turns:
                 self._queues[user].remove(request)
                 if not self._queues[user]:
                     del self._queues[user]
+                    self._wasted_s.pop(user, None)
                 self._grant()
             raise
 
@@ -99,13 +109,20 @@ class Turns:
                 user = next((other for other in self._queues if other not in self._held), user)
                 if not self._fits(user):
                     return
+            request = self._next(user)
             queue = self._queues.pop(user)
-            request = queue.popleft()
+            queue.remove(request)
             if queue:
                 self._queues[user] = queue
+            else:
+                self._wasted_s.pop(user, None)
             self._lend(user, request.amount)
             request.granted.set_result(None)
 
+    def _next(self, user: Hashable) -> _Request:
+        has_wasted = user in self._wasted_s and self._now() < self._wasted_s[user] + NEWEST_FIRST_S
+        return self._queues[user][-1 if has_wasted else 0]
+
     def _fits(self, user: Hashable) -> bool:
         reserve = 0 if user in self._held else self._reserve
-        return self._lent + self._queues[user][0].amount <= self._bound + reserve
+        return self._lent + self._next(user).amount <= self._bound + reserve

@@ -459,6 +459,9 @@ class Upload:
             self._body.holds_buffer(True)
             try:
                 return await self._fill(lease, pending, more)
+            except Invalid:
+                self._queues.buffers.note_wasted(CALLER.get())
+                raise
             finally:
                 self._body.holds_buffer(False)
 

@@ -7,13 +7,14 @@ import random
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from peer.base.buffers import BufferPool, Lease
 from peer.base.memory import Budget
-from peer.base.turns import STUCK_S, Turns
-from peer.errors import Unavailable
+from peer.base.turns import NEWEST_FIRST_S, STUCK_S, Turns
+from peer.errors import Invalid, Unavailable
 from peer.objects.callers import CALLER, Caller
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
@@ -77,6 +78,43 @@ async def test_uploads_wait_for_slow_clients_that_keep_sending() -> None:
     peer = Peer()
     await asyncio.gather(*(peer.upload(b"bob", 3, pause_s=STUCK_S / 2) for _ in range(14)))
     await asyncio.sleep(1)
+
+
+@simulated
+async def test_an_upload_does_not_wait_for_each_stalled_one_of_its_user() -> None:
+    async def stalled() -> None:
+        async def read(few: bool = False) -> bytes:
+            if pieces:
+                return pieces.pop()
+            await asyncio.sleep(5)
+            raise Invalid("cut off")
+
+        CALLER.set(Caller(user=b"bob"))
+        pieces = [b"x", b"x", b"x"]
+        await Upload(peer.uploads, SimpleNamespace(read=read, holds_buffer=bool), b"attempt", b"back").run()
+
+    peer = Peer()
+    with mock.patch("peer.objects.upload.GATHER_BYTES", 1):
+        crowd = asyncio.gather(*(stalled() for _ in range(200)), return_exceptions=True)
+        await asyncio.sleep(0.5)
+        assert await peer.upload(b"bob", 3) <= 5 + 3, "one stall, and a second for each chunk"
+        await crowd
+
+
+@simulated
+async def test_the_oldest_request_is_first_again_soon_after_a_wasted_turn() -> None:
+    async def request(number: int) -> None:
+        end = await turns.take("ann")
+        order.append(number)
+        await asyncio.sleep(NEWEST_FIRST_S * 0.6)
+        turns.note_progress()
+        if number == 0:
+            turns.note_wasted("ann")
+        end()
+
+    turns, order = Turns(now, 1, reserve=0), []
+    await asyncio.gather(*map(request, range(6)))
+    assert order == [0, 5, 4, 1, 2, 3]
 
 
 @simulated
