@@ -2,7 +2,7 @@
 
 One request, one reply, both msgpack, over a link that is already encrypted and authenticated:
 
-    [1, cluster id, sender id, kind, content]
+    [1, cluster id, sender id, kind, content]   a probe or its reply may add: padding, whether to pad the reply alike
     STATE, STATE_REPLY   content = [[record, boot, incarnation, state], ...], the sender's own first
     PROBE                content = the id of the member that should answer
     PROBE_REPLY          content = the id of the member that answers
@@ -44,6 +44,7 @@ class Content(NamedTuple):
     kind: int
     entries: list[Entry]
     member: str
+    reply_padding: int = 0
 
 
 def encode_state(
@@ -54,10 +55,13 @@ def encode_state(
     return bytes(msgpack.packb((_FORMAT, cluster_id, bytes.fromhex(sender), kind, list(entries))))
 
 
-def encode_probe(cluster_id: str, sender: str, kind: int, member: str) -> bytes:
+def encode_probe(
+    cluster_id: str, sender: str, kind: int, member: str, padding: int = 0, *, echo: bool = False
+) -> bytes:
     """Encode a probe or its reply. If `kind` is PROBE, `member` is the id of the member that should answer; if it is
-    PROBE_REPLY, of the one that answers."""
-    return bytes(msgpack.packb((_FORMAT, cluster_id, bytes.fromhex(sender), kind, bytes.fromhex(member))))
+    PROBE_REPLY, of the one that answers. `padding` bytes are added, and with `echo` as many to the reply."""
+    fields = (_FORMAT, cluster_id, bytes.fromhex(sender), kind, bytes.fromhex(member))
+    return bytes(msgpack.packb((*fields, bytes(padding), echo) if padding else fields))
 
 
 def decode(cluster_id: str, payload: bytes) -> Content:
@@ -80,7 +84,8 @@ def decode(cluster_id: str, payload: bytes) -> Content:
             raise Malformed("a membership must be an array")
         return Content(read_id(sender), kind, [_entry(fields) for fields in content], "")
     if kind in (PROBE, PROBE_REPLY):
-        return Content(read_id(sender), kind, [], read_id(content))
+        is_echoed = len(parts) > 6 and type(parts[5]) is bytes and parts[6] is True
+        return Content(read_id(sender), kind, [], read_id(content), len(parts[5]) if is_echoed else 0)
     raise Malformed(f"an exchange of unknown kind {kind}")
 
 

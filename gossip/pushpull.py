@@ -130,7 +130,8 @@ class Sync:
         changed."""
         content = decode(self._cluster_id, payload)
         if content.kind == PROBE:
-            return encode_probe(self._cluster_id, self._host.me.id, PROBE_REPLY, self._host.me.id)
+            me = self._host.me.id
+            return encode_probe(self._cluster_id, me, PROBE_REPLY, me, content.reply_padding)
         if content.kind != STATE:
             raise Malformed("a request was expected, not a reply")
         self._host.merge(content.sender, content.entries)

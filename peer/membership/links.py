@@ -4,6 +4,12 @@ Each second one member has its turn, and is sent a numbered datagram. It is also
 of its own have come or another link fails. A probe opens a new TCP connection, because a firewall that blocks one direction
 lets existing ones pass. A probe that fails is repeated at once.
 
+A wrong MTU loses only large packets. A *check* is a probe that is padded to fill a packet of its connection. It uses TCP,
+so it passes wherever data does, as through a VPN that lowers the MSS. It counts for all members on that host.
+
+MTU-1  A link that has failed counts again only after a check in both directions.
+MTU-2  Checks at rest keep within PADDING_BYTES_PER_S, so they are rare. Others are made when a member is new, a request or
+    a probe fails at either end, or somebody asks what may be stopped.
 LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
     outage or an overflowing socket makes one gap, however long it is.
 LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much is lost, and when that has ended.
@@ -12,14 +18,17 @@ LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
-from typing import Final, NoReturn
+from typing import Final, Literal, NamedTuple, NoReturn
 
 from gossip.roster import Rng
+from peer.base.tasks import cancel_all
 from peer.base.ticks import sleep_until_tick
 from peer.jobs.loops import supervised
 
@@ -35,11 +44,33 @@ BURST: Final = 48
 WINDOW: Final = 100
 """Loss is judged by so many received datagrams."""
 LOSSY_GAPS: Final = 8
+PADDING_BYTES_PER_S: Final = 60
+"""An idle peer sends about 1,000."""
+RECHECK_S: Final = 10.0
+"""While requests or probes fail, each host is checked this often."""
+FRESH_S: Final = 1.0
+"""`check_now` relies on a check for this long."""
+OVERDUE_S: Final = 1.0
+"""The least that `check_now` allows. On a busy machine or a full line it allows twice the duration of the last probe."""
+MAX_WAIT_S: Final = 1.5
+STUCK_S: Final = 15.0
+"""For so long after a repair, a connection may still wait to resend what was lost (`rpc.sockets.UNACKED_MS`)."""
+
+Host = tuple[str, str]
+"""The zone and address of a member."""
+Padded = Literal["nothing", "request", "both"]
+
+
+class ProbeResult(NamedTuple):
+    answered: bool
+    padding: int = 0
+    """The bytes that were added to the request; 0 if the connection did not open."""
 
 
 @dataclass(slots=True)
 class _Link:
     boot: int
+    host: Host
     turn: float
     turns_to_probe: int = 0
     heard: bool = False
@@ -47,8 +78,14 @@ class _Link:
     received: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
     gaps_seen: int = 0  # at its last turn
     wants_burst: bool = False
-    probing: bool = False
+    probe: asyncio.Task[None] | None = None
+    took_s: float = 0.0  # the last probe that was answered
     failing_s: float = 0.0
+    wants_check: bool = True
+    checked_s: float = -math.inf
+    overdue_s: float = math.inf  # when the check of `check_now` should have ended
+    stalls: int = 0  # checks in a row that connected, and then timed out
+    doubted_until_s: float = -math.inf
 
     def gaps(self) -> int:
         if not self.received or max(self.received) - min(self.received) < len(set(self.received)):
@@ -57,12 +94,12 @@ class _Link:
 
 
 class Links:
-    """`probe(member, deadline_s)` returns whether the member answered. `send(member, number)` sends it one datagram; with
+    """`probe(member, deadline_s, padded)` makes one probe. `send(member, number)` sends the member one datagram; with
     None, one that asks for a burst. `queue_s(member)` is what queues may add to a round trip."""
 
     def __init__(
         self,
-        probe: Callable[[str, float], Awaitable[bool]],
+        probe: Callable[[str, float, Padded], Awaitable[ProbeResult]],
         send: Callable[[str, int | None], None],
         rng: Rng,
         queue_s: Callable[[str], float] = lambda member: 0.0,
@@ -72,10 +109,27 @@ class Links:
         self._rng = rng
         self._queue_s = queue_s
         self._links: dict[str, _Link] = {}
+        self._probes: set[asyncio.Task[None]] = set()
+        self._next_padding_s = -math.inf
 
     def unreached(self) -> dict[str, float]:
-        """By member, for how many seconds all probes have failed."""
-        return {member: round(link.failing_s, 1) for member, link in self._links.items() if link.failing_s}
+        """By member, for how many seconds all probes have failed. 0 if the link is only in doubt: a check of its host is
+        overdue or has stalled, or a link to that host was repaired just now."""
+        now_s = time.monotonic()
+        doubted = {
+            link.host
+            for link in self._links.values()
+            if link.stalls or now_s >= link.overdue_s or now_s < link.doubted_until_s
+        }
+        return {
+            member: round(link.failing_s, 1)
+            for member, link in self._links.items()
+            if link.failing_s or link.host in doubted
+        }
+
+    def narrow(self) -> list[str]:
+        """The unreached members with which small packets pass, and full ones do not."""
+        return [member for member, link in self._links.items() if link.stalls > 1]
 
     def lossy(self) -> dict[str, float]:
         """By member, about which part of its datagrams is lost on the way here, if that is much (LOSSY-1)."""
@@ -99,27 +153,55 @@ class Links:
         if member in self._links and not (lives and self._links[member].boot == boot):
             del self._links[member]
 
-    async def watch(self, boots: Callable[[], Mapping[str, int]]) -> NoReturn:
-        """Measure until cancelled. `boots()` has the living members to measure."""
-        async with asyncio.TaskGroup() as probes:
+    def check_soon(self, member: str) -> None:
+        if (link := self._links.get(member)) is not None:
+            link.wants_check = True
+            self._start_probe(member, link)
+
+    async def check_now(self) -> None:
+        """Check the link to each host. Returns when `unreached` has the results, or after MAX_WAIT_S."""
+        now_s = time.monotonic()
+        stale = {
+            link.host: (member, link)
+            for member, link in self._links.items()
+            if not link.failing_s and link.checked_s < now_s - FRESH_S
+        }
+        for member, link in stale.values():
+            self.check_soon(member)
+            if link.probe is not None:
+                link.overdue_s = min(link.overdue_s, now_s + max(OVERDUE_S, 2 * link.took_s))
+        if probes := [link.probe for _, link in stale.values() if link.probe is not None]:
+            await asyncio.wait(probes, timeout=MAX_WAIT_S)
+
+    async def watch(
+        self, members: Callable[[], Mapping[str, tuple[int, Host]]], failures: Callable[[], int]
+    ) -> NoReturn:
+        """Measure until cancelled. `members()` has boot and host of the living members to measure. `failures()` grows
+        when a request of this peer fails."""
+        failure_count = failures()
+        try:
             while True:
                 await sleep_until_tick(EVERY_S)
-                if member := self._next(boots()):
+                before, failure_count = failure_count, failures()
+                if failure_count > before or self._any_fails():
+                    for link in self._links.values():
+                        link.wants_check |= link.checked_s < time.monotonic() - RECHECK_S
+                if member := self._next(members()):
                     link = self._links[member]
                     self._send_turn(member, link)
                     if self._takes_probe(link):
-                        probes.create_task(
-                            supervised(partial(self._probe_until_reached, member, link), "links")
-                        )
-        raise AssertionError("unreachable")
+                        self._start_probe(member, link)
+        finally:
+            self._links = {}  # so that no further probe starts
+            await cancel_all(*self._probes)
 
-    def _next(self, boots: Mapping[str, int]) -> str:
+    def _next(self, members: Mapping[str, tuple[int, Host]]) -> str:
         """Whose turn it is. The order is random, so that the peers of a machine try different links at one time."""
         first = min((link.turn for link in self._links.values()), default=0.0)
         self._links = {
             member: self._links.get(member)
-            or _Link(boot, first + self._rng.random(), int(PROBE_TURNS * self._rng.random()))
-            for member, boot in boots.items()
+            or _Link(boot, host, first + self._rng.random(), int(PROBE_TURNS * self._rng.random()))
+            for member, (boot, host) in members.items()
         }
         if member := min(self._links, key=lambda member: self._links[member].turn, default=""):
             self._links[member].turn += 1
@@ -135,20 +217,58 @@ class Links:
             self._send(member, None)
 
     def _takes_probe(self, link: _Link) -> bool:
-        is_due = not (link.heard and link.turns_to_probe) or bool(self.unreached())
+        is_due = not (link.heard and link.turns_to_probe) or link.wants_check or self._any_fails()
         link.heard, link.turns_to_probe = False, (link.turns_to_probe - 1) % PROBE_TURNS
-        return is_due and not link.probing and sum(one.probing for one in self._links.values()) < MAX_PROBES
+        return is_due
+
+    def _any_fails(self) -> bool:
+        return any(link.failing_s for link in self._links.values())
+
+    def _start_probe(self, member: str, link: _Link) -> None:
+        if link.probe is None and len(self._probes) < MAX_PROBES:
+            link.probe = asyncio.create_task(
+                supervised(partial(self._probe_until_reached, member, link), "links")
+            )
+            self._probes.add(link.probe)
+            link.probe.add_done_callback(self._probes.discard)
 
     async def _probe_until_reached(self, member: str, link: _Link) -> None:
-        now = asyncio.get_running_loop().time
-        link.probing = True
         try:
             while self._links.get(member) is link:
-                began_s, deadline_s = now(), PROBE_S + PROBE_TRIPS * self._queue_s(member)
-                if await self._probe(member, deadline_s):
-                    break
-                took_s = min(now() - began_s, deadline_s)  # more was a pause of this process
-                link.failing_s += max(took_s, EVERY_S)
-                await asyncio.sleep(max(0.0, EVERY_S - took_s))
+                began_s, deadline_s = time.monotonic(), PROBE_S + PROBE_TRIPS * self._queue_s(member)
+                padded = self._what_to_pad(link)
+                answered, padding = await self._probe(member, deadline_s, padded)
+                took_s = min(time.monotonic() - began_s, deadline_s)  # more was a pause of this process
+                if answered:
+                    link.took_s = took_s
+                    self._note_success(link, padded, padding)
+                    if not link.wants_check:  # it may have been asked for during this probe
+                        break
+                else:
+                    link.failing_s += max(took_s, EVERY_S)
+                    # A peer that refuses the probe does so at once.
+                    link.stalls = link.stalls + 1 if padding and took_s > deadline_s / 2 else 0
+                    link.wants_check, link.overdue_s = True, math.inf
+                    await asyncio.sleep(max(0.0, EVERY_S - took_s))
         finally:
-            link.probing, link.failing_s = False, 0.0
+            link.probe, link.failing_s, link.stalls, link.overdue_s = None, 0.0, 0, math.inf
+
+    def _what_to_pad(self, link: _Link) -> Padded:
+        if link.wants_check:
+            return "both"
+        is_next = all(link.checked_s <= other.checked_s or other.failing_s for other in self._links.values())
+        # At rest one direction is enough, because the member checks the other.
+        return "request" if is_next and time.monotonic() >= self._next_padding_s else "nothing"
+
+    def _note_success(self, link: _Link, padded: Padded, padding: int) -> None:
+        now_s = time.monotonic()
+        if link.failing_s > PROBE_S:
+            link.doubted_until_s = now_s + STUCK_S
+        if padded == "request":
+            pause_s = padding / PADDING_BYTES_PER_S
+            # The random part keeps peers that started together from checking together.
+            self._next_padding_s = max(self._next_padding_s, now_s - pause_s * self._rng.random()) + pause_s
+        for other in self._links.values():
+            if other is link or (other.host == link.host and not other.failing_s):
+                other.checked_s = other.checked_s if padded == "nothing" else now_s
+                other.wants_check &= padded != "both"

@@ -38,10 +38,12 @@ from peer.errors import AtollError, ProtocolError, Refused
 from peer.jobs.loops import RESTART_S, supervised
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.datagrams import Datagrams
-from peer.membership.links import Links
+from peer.membership.links import Host, Links, Padded, ProbeResult
 from peer.rpc.resolver import resolve
 
-ExchangeCall = Callable[[Address, bytes, float], Awaitable[bytes]]
+Request = bytes | Callable[[int], bytes]
+"""A function gets the number of bytes that fill a packet of the connection."""
+ExchangeCall = Callable[[Address, Request, float], Awaitable[bytes]]
 
 log = logging.getLogger(__name__)
 
@@ -268,6 +270,8 @@ class Membership:
                 self.links.received(packet.sender, number)
             case [Ack(_, member), Ack()] if member == self._swim.me.id:
                 self.links.received(packet.sender, None)
+            case [Ack(_, member), Ack(), Ack()] if member == self._swim.me.id:
+                self.links.check_soon(packet.sender)
             case _:
                 self._swim.receive(time.monotonic(), packet, source)
 
@@ -368,7 +372,7 @@ class Membership:
             self._bad_reply(request.address, error)
         self._flush()
 
-    async def _ask(self, address: Address, payload: bytes, timeout_s: float) -> bytes | None:
+    async def _ask(self, address: Address, payload: Request, timeout_s: float) -> bytes | None:
         """Send a request to an address, and return the reply; None after an error, or after `timeout_s`."""
         try:
             async with asyncio.timeout(timeout_s):
@@ -386,29 +390,39 @@ class Membership:
 
     # Links
 
-    async def watch_links(self, zones: Callable[[], Mapping[str, str]]) -> None:
+    async def watch_links(self, zones: Callable[[], Mapping[str, str]], failures: Callable[[], int]) -> None:
         """Measure `links` until cancelled. `zones()` has the zone of each member of the ring. No network lies between
-        members with the same zone and host."""
+        members with the same zone and host. `failures()` counts this peer's failed requests."""
 
-        def boots() -> dict[str, int]:
+        def members() -> dict[str, tuple[int, Host]]:
             zone_of, me = zones(), self._swim.me
             return {
-                member.id: member.belief[0]
+                member.id: (member.belief[0], (zone_of[member.id], member.record.host))
                 for member in self._swim.members.known.values()
                 if member.id in zone_of
                 and member.state <= SUSPECT
                 and (zone_of[member.id], member.record.host) != (zone_of.get(me.id), me.host)
             }
 
-        await self.links.watch(boots)
+        await self.links.watch(members, failures)
 
-    async def _probe(self, member_id: str, deadline_s: float) -> bool:
-        request = encode_probe(self._cluster_id, self._swim.me.id, PROBE, member_id)
-        reply = await self._ask(self._swim.members.known[member_id].address, request, deadline_s)
+    async def _probe(self, member_id: str, deadline_s: float, padded: Padded) -> ProbeResult:
+        address, me, padding = self._swim.members.known[member_id].address, self._swim.me.id, 0
+
+        def request(segment_bytes: int) -> bytes:
+            nonlocal padding
+            padding = 0 if padded == "nothing" else segment_bytes
+            return encode_probe(self._cluster_id, me, PROBE, member_id, padding, echo=padded == "both")
+
+        reply = await self._ask(address, request, deadline_s)
+        if reply is None and padding:  # three Acks ask the member to check the link from its end (MTU-2)
+            self._datagrams.send(address, pack(me, [encode(Ack(0, member_id))] * 3))
         try:
-            return reply is not None and decode(self._cluster_id, reply).member == member_id
+            return ProbeResult(
+                reply is not None and decode(self._cluster_id, reply).member == member_id, padding
+            )
         except GossipError:
-            return False
+            return ProbeResult(answered=False)
 
     def _send_numbered(self, member_id: str, number: int | None) -> None:
         """It is an Ack that names its receiver, which the gossip of every version ignores. Two ask for a burst."""

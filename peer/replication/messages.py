@@ -655,6 +655,7 @@ class Info(Request[InfoOk], code=INFO, grows=True):
     known: f.Value = b""  # asks for a delta: the name of the report that the sender has
     watcher: Annotated[str, f.text] = ""  # the sender, if its alerts have nothing to tell (ALERT-7)
     counters: f.Flag = False  # the counters of requests are enough
+    check_links: f.Flag = False  # from 0.29 on: check them first, and answer with "unreached" alone
 
 
 class KeysOk(Record, code=OK):

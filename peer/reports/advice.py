@@ -21,6 +21,7 @@ Action = Literal[
     "restart",
     "connect",
     "check_line",
+    "check_mtu",
     "mount",
     "remount",
     "revive",
@@ -85,6 +86,7 @@ _SENTENCES: Final[dict[Action, str]] = {
     "restart": "restart `atoll serve` on {machine}",
     "connect": "check the network cable, address and firewall of {machine}",
     "check_line": "check the internet line and the VPN of {machine}, then its cable, address and firewall",
+    "check_mtu": "compare the MTU of {machine} (`ip link`) with what its switch port or VPN carries",
     "mount": "mount {disk}",
     "remount": "unmount {disk}, check it (`dmesg`, `fsck`), and mount it again",
     "revive": "stop `atoll serve` on {machine}, unmount {path}, check it (`dmesg`, `fsck`),"

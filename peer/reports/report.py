@@ -132,6 +132,8 @@ class StanceReport(TypedDict):
     sending: bool
     seasoned: bool
     failures: int
+    cut_off: NotRequired[bool]
+    """In place of `seasoned`, so that older versions, too, let such a peer send last."""
 
 
 class AlertReport(StanceReport):
@@ -246,7 +248,9 @@ class Report(TypedDict, total=False):
     called_at: dict[str, tuple[str, int] | None]
     """Host and peer port where it calls these members."""
     unreached: dict[str, float]
-    """By living member, for how many seconds it has failed to connect to it."""
+    """By living member, for how many seconds its probes have failed; 0 if the link is only in doubt."""
+    narrow: list[str]
+    """The unreached members with which only packets of full size are lost."""
     lossy: dict[str, float]
     """By living member, the part of that member's packets that do not arrive, if it is large."""
     round_trips_s: dict[str, float]

@@ -20,6 +20,10 @@ from peer.rpc.hello import Hello, Keys, Session
 from peer.rpc.noise import TAG_BYTES
 from peer.rpc.sockets import Measured, connect, receive_exactly, tell_round_trip, unreachable
 from peer.rpc.stats import Stats
+from peer.rpc.tcpinfo import tcp_info
+
+Payload = bytes | Callable[[int], bytes]
+"""A function is called once the connection is open, with the number of bytes that fill one of its packets."""
 
 MAX_EXCHANGE_BYTES: Final = 4 << 20  # the state of some ten thousand members
 SERVE_TIMEOUT_S: Final = 10.0
@@ -49,10 +53,10 @@ class Exchange:
         self._serving: set[asyncio.Task[None]] = set()
         self._closing = False
 
-    async def __call__(self, address: tuple[str, int], payload: bytes, deadline_s: float) -> bytes:
+    async def __call__(self, address: tuple[str, int], payload: Payload, deadline_s: float) -> bytes:
         """Send `payload` to whichever peer is at `address`, and return its answer within `deadline_s` seconds from now.
         Raises Refused, ProtocolError or Unavailable, and Invalid for a payload that is too large."""
-        if len(payload) > MAX_EXCHANGE_BYTES:
+        if not callable(payload) and len(payload) > MAX_EXCHANGE_BYTES:
             raise Invalid(f"an exchange of {len(payload)} bytes; the limit is {MAX_EXCHANGE_BYTES}")
         self.stats.exchanges += 1
         where = address_text(*address)
@@ -67,7 +71,8 @@ class Exchange:
                     timeout_s=deadline_s,
                 )
                 with sock:
-                    await _write(sock, session, payload)
+                    request = payload(tcp_info(sock).segment_bytes) if callable(payload) else payload
+                    await _write(sock, session, request)
                     answer = await _read(sock, session)
                     tell_round_trip(sock, session, self._measured)
                     return answer

@@ -44,6 +44,10 @@ class Stats:
     exchanges: int = 0
     exchanges_served: int = 0
 
+    def failures(self) -> int:
+        """Grows with each call or transfer that the network may have failed."""
+        return self.calls_timed_out + self.calls_lost + self.bulk_timed_out + self.bulk_failed
+
     def refuse(self, code: str) -> None:
         """Count an inbound hello that was refused with this code."""
         self.refused[code] = self.refused.get(code, 0) + 1

@@ -1,4 +1,4 @@
-"""Asks the kernel for the round trips of a TCP connection, and for the bytes that have moved over it."""
+"""Asks the kernel for the round trips and packet size of a TCP connection, and for the bytes that have moved over it."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import socket
 import struct
 from typing import Final, NamedTuple
 
-_FIELDS: Final = struct.Struct("=68x2I44x2Q12xI")
-"""tcpi_rtt, tcpi_rttvar, tcpi_bytes_acked, tcpi_bytes_received and tcpi_min_rtt of Linux' `struct tcp_info`."""
+_FIELDS: Final = struct.Struct("=16xI48x2I8xI32x2Q12xI")
+"""tcpi_snd_mss, tcpi_rtt, tcpi_rttvar, tcpi_advmss, tcpi_bytes_acked, tcpi_bytes_received and tcpi_min_rtt of Linux'
+`struct tcp_info`."""
 _NOT_MEASURED: Final = 0xFFFF_FFFF
 
 
@@ -21,6 +22,8 @@ class TcpInfo(NamedTuple):
     """The shortest round trip so far."""
     acknowledged: int = 0
     received: int = 0
+    segment_bytes: int = 0
+    """So many bytes fill a packet in either direction: the larger of the MSS in use and the one offered to the other end."""
 
 
 def tcp_info(sock: socket.socket) -> TcpInfo:
@@ -29,8 +32,10 @@ def tcp_info(sock: socket.socket) -> TcpInfo:
         raw = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _FIELDS.size)
     except OSError:
         return TcpInfo()
-    present_us, deviation_us, acknowledged, received, least_us = _FIELDS.unpack(
+    mss, present_us, deviation_us, offered_mss, acknowledged, received, least_us = _FIELDS.unpack(
         raw.ljust(_FIELDS.size, b"\0")
     )
     least_s = 0.0 if least_us == _NOT_MEASURED else least_us / 1e6
-    return TcpInfo(present_us / 1e6, deviation_us / 1e6, least_s, acknowledged, received)
+    return TcpInfo(
+        present_us / 1e6, deviation_us / 1e6, least_s, acknowledged, received, max(mss, offered_mss)
+    )

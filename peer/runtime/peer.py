@@ -238,7 +238,7 @@ class Peer:
         )  # fmt: skip
         await membership.start()
         parts.env.spawn(membership.join(parts.book.seeds), "gossip join")
-        parts.env.spawn_loop(partial(membership.watch_links, self._zones), "links")
+        parts.env.spawn_loop(partial(membership.watch_links, self._zones, parts.stats.failures), "links")
 
     def _zones(self) -> dict[str, str]:
         return {member.id: member.zone for member in self._replica.epoch.everybody}

@@ -30,6 +30,7 @@ from peer.status.overview import Overview
 from peer.status.placement.ringview import RingView
 from peer.status.poller import ReportPoller
 from peer.status.tolerance.after_change import describe_tolerance
+from peer.status.tolerance.reach import cut_from
 from peer.status.tolerance.zones import RealZonesEpoch, find_strays
 from peer.status.verdict import opinions
 from peer.status.verdict.assessment import Partitions
@@ -62,7 +63,7 @@ class ClusterView:
         self._replica = replica
         self._gossip = members
         self._own_report = info
-        self.polls = ReportPoller(replica, info, self.is_living)
+        self.polls = ReportPoller(replica, info, self.is_living, self._check_links)
         self._partitions = Partitions(replica.owners_of)  # counts the shares of the ring that are available
         self._ring = RingView()  # renders the ring for the API
         self._real_zones: RealZonesEpoch | None = None
@@ -100,6 +101,22 @@ class ClusterView:
     async def refresh(self, force: bool = False) -> None:
         """Poll the living peers. Without `force`, a poll that has just run or is under way is reused."""
         await self.polls.refresh(force)
+
+    async def _check_links(self) -> dict[str, float]:
+        if (gossip := self._gossip()) is None:
+            return {}
+        await gossip.links.check_now()
+        return gossip.links.unreached()
+
+    def behind_cut_links(self) -> set[str]:
+        """The living members that this peer has failed to reach for some time. It needs no poll."""
+        gossip = self._gossip()
+        return cut_from({"unreached": gossip.links.unreached()}) if gossip is not None else set()
+
+    def is_cut_off(self) -> bool:
+        """Whether links are cut, and this peer reaches no majority."""
+        cut = self.behind_cut_links()
+        return bool(cut and readiness.minority_reasons(self._replica.epoch, self.is_living, cut))
 
     async def poll_counters(self) -> dict[str, Report]:
         """Return each answering member's counts of client requests, by id."""
@@ -252,7 +269,8 @@ class ClusterView:
         return self._next_verdict_s - time.monotonic()
 
     def safe_without(self, name: str) -> bool:
-        """Whether the member or machine `name` (see `find_all`) can be stopped now without harm."""
+        """Whether the member or machine `name` (see `find_all`) can be stopped now without harm. Call
+        `polls.check_and_refresh` first."""
         stopped = tuple(member.id for member in self.find_all(name))
         return stopping.is_safe(self.snapshot(), self._partitions, stopped)
 
@@ -262,7 +280,7 @@ class ClusterView:
         Unlike `safe_without`, this can be true while data is being converted to another erasure code. Waiting would not
         help, because the damaged peer may be what blocks the conversion.
         """
-        await self.polls.refresh()
+        await self.polls.check_and_refresh()
         return stopping.keeps_data_available(
             self.snapshot(), self._partitions, (self._replica.me,), even_while_recoding=True
         )
@@ -274,7 +292,7 @@ class ClusterView:
     # --- the documents of the API
 
     async def overview(self, *, named: bool = False) -> records.Cluster:
-        await self.polls.refresh()
+        await self.polls.check_and_refresh()
         return self.overview_of(self.snapshot(), named=named)
 
     def overview_of(self, snapshot: Snapshot, *, named: bool = False) -> records.Cluster:

@@ -153,6 +153,17 @@ def link_down(
     return LINK_DOWN(message, **advice(*steps))
 
 
+def link_narrow(first: str, second: str, *, with_steps: bool) -> Reason:
+    """`first` and `second` name two machines or peers, of which the first is more likely at fault."""
+    message = "large packets are lost between {} and {}".format(*sorted((first, second)))
+    steps = [step("check_mtu", machine=first, purpose="small packets pass, so it is probably too large")]
+    if second != first:
+        steps.append(step("check_mtu", machine=second, otherwise="that does not help"))
+    if not with_steps:
+        return LINK_DOWN(message, remedy=advice(*steps)["remedy"])
+    return LINK_DOWN(message, **advice(*steps))
+
+
 CUT_OFF = _code("cut_off", "Until the network is repaired, send clients to machines that reach the others.")
 
 

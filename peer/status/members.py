@@ -31,6 +31,8 @@ from ring.members import Member
 
 TLS = "tls"
 """The gossip flag that a peer sets if its S3 and API ports use TLS. Older versions pass it on without knowing it."""
+ALERTING = "alerting"
+"""The gossip flag of a peer that takes care of alerts while links are cut (ALERT-12)."""
 
 
 class Snapshot(MemberStates):
@@ -83,6 +85,11 @@ class Snapshot(MemberStates):
     def reach(self) -> Reach:
         """Which members reach each other over the network."""
         return self.reach_after(CUT_S)
+
+    @cached_property
+    def reach_with_doubts(self) -> Reach:
+        """Like `reach`, but one failed probe or a mere doubt cuts a link. This decides what may be stopped."""
+        return self.reach_after(0)
 
     def reach_after(self, cut_after_s: float) -> Reach:
         """Like `reach`, but a link counts as cut once its probes have failed for `cut_after_s`."""
@@ -247,8 +254,8 @@ class Snapshot(MemberStates):
 
 
 def flags_of(view: MemberView) -> list[str]:
-    """A member's gossip flags for display, sorted. Left out are TLS, which its URLs show, and IDLE, which is normal."""
-    return sorted(view.flags - {TLS, IDLE})
+    """A member's gossip flags for display, sorted. Left out are TLS, which its URLs show, and those that are no faults."""
+    return sorted(view.flags - {TLS, IDLE, ALERTING})
 
 
 def in_order(members: Iterable[Member]) -> list[Member]:

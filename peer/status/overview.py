@@ -21,6 +21,7 @@ from peer.status.placement.ringview import epoch_of
 from peer.status.reasons import hanging
 from peer.status.summary.facts import Refused, removable
 from peer.status.timeline import growth
+from peer.status.tolerance.links import doubted_link
 from peer.status.tolerance.refused_writes import refused_writes
 from peer.status.tolerance.spread import permanent_loss_remark
 from peer.status.verdict import answers, machines, peer_remedies
@@ -142,6 +143,8 @@ class Overview:
         )
         if overdue := self._overdue_and_needed():  # the summary must then not promise that clients can work
             cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
+        if ends := doubted_link(snapshot):
+            cluster = answers.with_doubted_link(cluster, ends)
         if snapshot.is_drill:  # the cluster only rehearses a restore from a backup, and the summary says so
             return answers.as_drill(cluster, snapshot.paused_workers)
         return cluster

@@ -9,11 +9,12 @@ The request is `Info(0)`. Other messages have the version of the ring in place o
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from peer.errors import ProtocolError, Unavailable
-from peer.replication.env import Done, Reply
+from peer.membership.links import MAX_WAIT_S
+from peer.replication.env import Done, Reply, answer_later
 from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
 from peer.replication.quorum import Poll, Send, ask, call
 from peer.replication.replica import Replica
@@ -34,14 +35,20 @@ class ReportPoller:
 
     `own_report()` builds this peer's report.
     `is_living(member)` is true while gossip believes a member alive or only suspects it.
+    `check_links()` checks this peer's links, and returns the "unreached" of its report.
     """
 
     def __init__(
-        self, replica: Replica, own_report: Callable[[], Report], is_living: Callable[[str], bool]
+        self,
+        replica: Replica,
+        own_report: Callable[[], Report],
+        is_living: Callable[[str], bool],
+        check_links: Callable[[], Awaitable[dict[str, float]]],
     ) -> None:
         self._replica = replica
         self._own_report = own_report
         self._is_living = is_living
+        self._check_links = check_links
         self._reports: dict[str, Report] = {}
         # Each member's last report, packed. The member sends the next one as a delta against it.
         self._bases: dict[str, bytes] = {}
@@ -79,9 +86,14 @@ class ReportPoller:
                 answer = refusal_in((*status_and_code, message.about))
             reply(InfoOk(answer.report, message.about) if isinstance(answer, InfoOk) else answer)
 
+        async def check(reply: Reply[InfoOk]) -> None:
+            reply(InfoOk({"unreached": await self._check_links()}))
+
         if message.watcher:
             self.on_watcher(message.watcher)
-        if message.known:  # the sender wants a delta; this is the digest of the report that it has, if any
+        if message.check_links:
+            answer_later(self._replica.env, check, reply, "check of links")
+        elif message.known:  # the sender wants a delta; this is the digest of the report that it has, if any
             reply(InfoOk({}, delta=self._encoder.encode(self._own_report(), message.known)))
         elif not message.about:
             reply(InfoOk(self.counters() if message.counters else self._own_report()))
@@ -135,6 +147,19 @@ class ReportPoller:
             self._running_poll = None
             running.set_result(None)
         return None
+
+    async def check_and_refresh(self) -> None:
+        """Have all members check their links, and then `refresh`. At rest they do so rarely (MTU-2)."""
+        replica = self._replica
+        others = [m.id for m in replica.epoch.members if m.id != replica.me and self._is_living(m.id)]
+        request = Info(0, counters=True, check_links=True)  # older versions answer with their counters
+        # Silent members are asked, too, but not waited for: the poll will do that.
+        for member in self.silent.intersection(others):
+            call(replica.send, member, request, DEADLINE_S, lambda answer: None)
+        prompt = [member for member in others if member not in self.silent]
+        poll = Poll(replica.env, replica.send, request, prompt, MAX_WAIT_S + DEADLINE_S / 2)
+        unreached, *_ = await asyncio.gather(self._check_links(), *([poll.run()] if prompt else ()))
+        await self.refresh(force=bool(unreached) or any(ok.report.get("unreached") for _, ok in poll.oks))
 
     async def poll_counters(self) -> dict[str, Report]:
         """Return the request counters of this peer and of the living members that answer, by member id."""

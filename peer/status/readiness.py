@@ -21,9 +21,7 @@ def unready_reasons(
     """All reasons; [] if this peer is ready. With `for_reads`, a disk that only refuses writes is no reason."""
     reasons = inactive_reasons(replica)
     if (epoch := replica.epochs.current) is not None:
-        behind_cut_links = cut_from(own_report)  # they may be alive, but this peer cannot connect to them
-        unreachable = {m.id for m in epoch.members if not is_living(m.id) or m.id in behind_cut_links}
-        reasons += _minority_reasons(epoch, unreachable)
+        reasons += minority_reasons(epoch, is_living, cut_from(own_report))
     if own_report.get("full") and not for_reads:
         reasons.append("the disk is below its free-space floor")
     if read_only(own_report) and not for_reads:
@@ -50,8 +48,9 @@ def inactive_reasons(replica: Replica) -> list[str]:
     return []
 
 
-def _minority_reasons(epoch: Epoch, unreachable: set[str]) -> list[str]:
+def minority_reasons(epoch: Epoch, is_living: Callable[[str], bool], behind_cut_links: set[str]) -> list[str]:
     """Return a reason, unless this peer reaches a majority of the peers or of the machines."""
+    unreachable = {m.id for m in epoch.members if not is_living(m.id) or m.id in behind_cut_links}
     reached = len(epoch.members) - len(unreachable)
     reaches_most_peers = 2 * reached > len(epoch.members)
     # With three machines or more, `sees_majority` counts machines, because one of them may have most of the peers.

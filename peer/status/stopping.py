@@ -61,7 +61,7 @@ def _blocks_more_writes(snapshot: Snapshot, partitions: Partitions, stopped: Col
 
 def _unreachable_after(snapshot: Snapshot, stopped: Collection[str]) -> set[frozenset[str]]:
     """Return, for each viewpoint in the network, the members that are out of reach after the stop."""
-    return snapshot.reach_after(cut_after_s=0).views(stopped)
+    return snapshot.reach_with_doubts.views(stopped)
 
 
 def _count_without_majority(snapshot: Snapshot, partitions: Partitions, gone: Collection[str]) -> int:

@@ -134,6 +134,7 @@ def test_formats_md_lists_every_gossip_flag() -> None:
         vitals.IDLE,
         vitals.WAKING,
         members.TLS,
+        members.ALERTING,
     }
 
 

@@ -74,6 +74,7 @@ def about(sources: Sources) -> Report:
         # The addresses at which this peer tries to reach them.
         "called_at": {member: sources.address_of(member) for member in suspected_or_dead},
         "unreached": running.membership.links.unreached() if running.membership is not None else {},
+        "narrow": running.membership.links.narrow() if running.membership is not None else [],
         "lossy": running.membership.links.lossy() if running.membership is not None else {},
         "round_trips_s": distances.to_report(
             replica.epoch.members, replica.preference.round_trip_s, suspected_or_dead

@@ -27,6 +27,7 @@ from typing import cast
 
 from peer.errors import AtollError, Unavailable
 from peer.jobs.loops import supervised
+from peer.membership.links import RECHECK_S
 from peer.membership.service import MemberView
 from peer.reports import records
 from peer.status.cluster import ClusterView
@@ -132,6 +133,7 @@ class Events:
         self._last_sent: dict[str, tuple[float, object, bytes]] = {}
         """For each type of state: when it was last sent, its summary, and the encoded event."""
         self._rates = Rates()
+        self._next_link_check_s = 0.0
         self._poll_task: asyncio.Task[None] | None = None
         self._is_closed = False
 
@@ -227,7 +229,11 @@ class Events:
 
     async def check(self) -> None:
         """Refresh the peers' reports, and send the states that are due and the new log entries."""
-        await self._cluster.refresh()
+        if (now_s := asyncio.get_running_loop().time()) >= self._next_link_check_s:
+            self._next_link_check_s = now_s + RECHECK_S
+            await self._cluster.polls.check_and_refresh()
+        else:
+            await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
         infos = {member.id: snapshot.info(member.id) for member in snapshot.answering}
         overview = self._cluster.overview_of(snapshot)

@@ -5,6 +5,7 @@ Where status groups the peers by machine, all links between two machines are rep
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable
 from statistics import mean
 from typing import Final
@@ -24,10 +25,16 @@ Link = tuple[str, str]
 def cut_links(snapshot: Snapshot) -> list[Reason]:
     """One health reason for each pair of machines or peers of which at least one cannot reach the other."""
     groups, reasons = _group_by_names(snapshot, snapshot.reach.cuts), list[Reason]()
+    narrow_counts = Counter(source for source, _ in _group_by_names(snapshot, snapshot.reach.narrow))
     for (source, target), links in groups.items():
         reverse_links = groups.get((target, source), [])
         if reverse_links and target < source:
             continue  # the opposite direction has reported this pair
+        if not snapshot.reach.narrow.isdisjoint(links):
+            # The end with more such links is more likely at fault.
+            first, second = sorted((target, source), key=lambda name: -narrow_counts[name])
+            reasons.append(texts.link_narrow(first, second, with_steps=snapshot.by_machine))
+            continue
         unreached = {member for _, member in (*links, *reverse_links)}
         members = (member for member in snapshot.epoch.members if member.id in unreached)
         addresses = names(sorted(snapshot.addresses(member)["peer_address"] for member in members))
@@ -43,6 +50,16 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
             )
         )
     return reasons[:MAX_TOLD]
+
+
+def doubted_link(snapshot: Snapshot) -> tuple[str, str] | None:
+    """The ends of a link that holds back stops, although it does not count as cut. A silent member is a fault already."""
+    doubted = [
+        (source, target)
+        for source, target in snapshot.reach_with_doubts.cuts - snapshot.reach.cuts
+        if target not in snapshot.silent
+    ]
+    return next(iter(_group_by_names(snapshot, doubted)), None)
 
 
 def lossy_links(snapshot: Snapshot) -> list[Reason]:

@@ -9,6 +9,7 @@ REACH-1  A peer contacts the members that store the data directly; no request is
 REACH-2  Missing information is read pessimistically. A member of an older version reports no links, so it is assumed
     not to reach the members that cannot reach it. A member behind a cut link whose report does not arrive is assumed
     to reach nobody.
+REACH-3  A link that loses packets of full size is cut in both directions, because requests and replies can both be large.
 """
 
 from __future__ import annotations
@@ -52,6 +53,12 @@ class Reach:
             for target in cut_from(report, least_s) & places.keys()
         }
         """The cut links that members have reported, as (source, target)."""
+        narrow = {
+            (source, target) for source, target in self.cuts if target in reports[source].get("narrow", ())
+        }
+        self.narrow = narrow | {(target, source) for source, target in narrow}
+        """Those of them that carry only small packets (REACH-3)."""
+        self.cuts |= self.narrow
         self._unreported = {target for _, target in self.cuts} - reports.keys()
         """Members behind a cut link whose own reports did not arrive (REACH-2)."""
         assumed_for_older_versions = {

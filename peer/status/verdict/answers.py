@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
-from peer.base.words import counted, with_verb
+from peer.base.words import counted, names, with_verb
 from peer.status import health_texts, node_status
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts as queries
@@ -137,6 +137,22 @@ def with_doubt(cluster: Cluster, overdue: Sequence[str]) -> Cluster:
         **cluster,
         "summary": {**summary, "title": "Requests may fail", "told": subtitle, "answers": [doubt, *others]},
     }
+
+
+def with_doubted_link(cluster: Cluster, ends: tuple[str, str]) -> Cluster:
+    """Withdraw an answer that lets something fail, while the link between these two machines or peers is in doubt."""
+    summary = cluster["summary"]
+    allows_failure = cluster["tolerates"] or (is_by_machine(cluster) and queries.stoppable_machines(cluster))
+    if not summary["answers"] or not allows_failure:
+        return cluster
+    can_work, is_lost, may_fail, *others = summary["answers"]
+    doubt: Answer = {
+        "question": may_fail["question"],
+        "answer": "Not known",
+        "because": f"Atoll is checking the link between {names(sorted(ends))}",
+        "look": CAUTION,
+    }
+    return {**cluster, "summary": {**summary, "answers": [can_work, is_lost, doubt, *others]}}
 
 
 def tolerance(failures: int | None) -> str:

@@ -170,10 +170,9 @@ def _count_with_cut_links(
     reach = snapshot.reach
     by_view = {view: partitions.count(snapshot, gone=view, coded=coded) for view in reach.views()}
     unavailable_at = {}
-    for member in snapshot.answering:
-        if host := reach.places.get(member.id):
-            own_counts, _ = by_view[frozenset(reach.unreached.get(host, ()))]  # the view from that host
-            unavailable_at[member.id] = own_counts["unavailable"]
+    for member, host in reach.places.items():  # also those whose reports do not get through (REACH-2)
+        own_counts, _ = by_view[frozenset(reach.unreached.get(host, ()))]  # the view from that host
+        unavailable_at[member] = own_counts["unavailable"]
     cut_off = [member for member, unavailable in unavailable_at.items() if unavailable]
     spare_in_worst_view = min(spare for _, spare in by_view.values())
 
@@ -181,7 +180,8 @@ def _count_with_cut_links(
     # the best view, which clients can use. The rest is degraded.
     unreached_by_some = {target for _, target in reach.cuts}
     counts, _ = partitions.count(snapshot, gone=unreached_by_some, coded=coded)
-    counts["unavailable"] = min(unavailable_at.values())
+    answering = {member.id for member in snapshot.answering}
+    counts["unavailable"] = min(count for member, count in unavailable_at.items() if member in answering)
     counts["full"] = min(counts["full"], counts["total"] - counts["unavailable"])
     counts["degraded"] = counts["total"] - counts["full"] - counts["unavailable"]
     return counts, spare_in_worst_view, cut_off

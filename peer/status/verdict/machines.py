@@ -35,7 +35,7 @@ def machine_states(
     # Members that are down, behind or still fetching chunks count as failed already, and so do cut links. Full members
     # count too, because writes could not go on with them.
     unreliable_members = snapshot.lacking_or_spreading | snapshot.full
-    tolerance = snapshot.reach.margin(spread, unreliable_members)
+    tolerance = snapshot.reach_with_doubts.margin(spread, unreliable_members)
     if coded:
         tolerance = coded.margin(tolerance)
     needed_for_data = tolerance.needed  # each of these machines is needed by some partition

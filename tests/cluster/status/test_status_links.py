@@ -1,33 +1,42 @@
-"""Three machines in network namespaces, whose firewalls drop packets of one link."""
+"""Three machines in network namespaces, whose firewalls or switch ports drop some packets."""
 
 from __future__ import annotations
 
+import os
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from peer.membership.links import FRESH_S
 from peer.runtime.settings import DEFAULT_PORT
 from tests.support.cli.advised import BODY, Operator
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.cluster.world import FEW
+from tests.support.network.half_broken import JUMBO, LARGE, USUAL, HalfBroken
 from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 from tools.container import may_stop
 from tools.lab.chaos.ailments import NotAllowed, run_program
-from tools.lab.chaos.network import Network
 
 pytestmark = pytest.mark.slow
 
 BEFORE_LINKS = "8821981941ff9c3fa172ec4750408ee457b80b7f"
 """Version 0.17.0."""
+BEFORE_PADDING = "6f509e6ea382f4350b50dec27f57247dafcde22a"
+"""Version 0.28.1."""
 
 
 class Wired(Operator):
-    def start(self, disks: int = 1, third_code: Path | None = None) -> list[Machine]:
+    def start(
+        self, disks: int = 1, third_code: Path | None = None, mtus: tuple[int, ...] = ()
+    ) -> list[Machine]:
         try:
-            self.network = self.enter_context(Network(3))
+            self.network = self.enter_context(HalfBroken(3))
+            for number, mtu in enumerate(mtus):
+                self.network.set_mtu(number, mtu)
             self.repair()
         except NotAllowed as error:
             pytest.skip(f"no network namespaces with a firewall here: {error}")
@@ -137,4 +146,56 @@ def test_a_cut_link_to_an_older_version_is_judged_by_its_other_end(you: Wired) -
     for machine in (first, second):
         wait_for_judgement(machine, "m1 cannot reach m3")
     you.repair()
+    you.world.wait_healthy()
+
+
+def stop_status(machine: Machine, name: str) -> int:
+    return machine.call("GET", f"/health/cluster?maintenance={name}").status
+
+
+def put_status(machine: Machine) -> int:
+    return machine.call("PUT", "/v1/buckets/kept/objects/b", os.urandom(100_000)).status
+
+
+@pytest.mark.parametrize("disks", [1, 2])
+def test_a_wrong_mtu_holds_back_the_first_stop_that_is_asked_for(
+    you: Wired, monkeypatch: pytest.MonkeyPatch, disks: int
+) -> None:
+    first, second, third = you.start(disks, mtus=(JUMBO,) * 3)
+    you.network.set_mtu(2, JUMBO, port_mtu=USUAL)
+    time.sleep(FRESH_S)  # until then the last check counts
+    monkeypatch.setenv("ATOLL_ENDPOINT", second.url)
+    assert stop_status(second, "m2") == 412 and may_stop.is_needed("m2")
+    assert not first.json_of("/v1/cluster")["summary"]["answers"][2]["answer"].startswith("Yes")
+
+    wait_until(lambda: not third.is_ready(), "m3 turns clients away")
+    you.advice("link_down", "MTU of m3")
+    links = {f"large packets are lost between m{number} and m3" for number in (1, 2)}
+    you.sees(lambda told: links <= {why["message"] for why in told["reasons"]}, "both links are named")
+    wait_until(
+        lambda: [stop_status(first, f"m{n}") for n in (1, 2, 3)] == [412, 412, 200], "only m3 may stop"
+    )
+    assert first.is_ready() and second.is_ready()
+    assert put_status(first) == 200 and put_status(third) == 503  # so large messages are stuck
+
+    you.network.set_mtu(2, JUMBO)
+    wait_until(lambda: stop_status(second, "m2") == 200, "m2 may stop")
+    assert second.stop() == 0
+    assert put_status(first) == put_status(third) == 200
+
+
+def test_failing_requests_reveal_a_wrong_mtu_without_anybody_asking(you: Wired) -> None:
+    *_, third = you.start(mtus=(JUMBO,) * 3)
+    you.network.set_mtu(2, JUMBO, port_mtu=USUAL)
+    wait_until(lambda: put_status(third) == 503 and not third.is_ready(), "m3 turns clients away")
+
+
+def test_different_mtus_and_an_older_version_raise_no_alarm_until_packets_are_lost(you: Wired) -> None:
+    old = earlier_code(you.home / "code", BEFORE_PADDING)
+    first, second, _ = you.start(third_code=old, mtus=(JUMBO, 1280, USUAL))
+    wait_until(lambda: [stop_status(first, f"m{n}") for n in (1, 2, 3)] == [200] * 3, "any may stop")
+    you.network.lose(2, LARGE, "in", other=0)
+    for machine in (first, second):
+        wait_for_judgement(machine, "large packets are lost between m1 and m3")
+    you.network.repair(2)
     you.world.wait_healthy()

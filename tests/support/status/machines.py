@@ -72,6 +72,9 @@ class Machines:
         self.cuts: set[tuple[str, str]] = set()
         """The first machine or member cannot reach the second, since `cut_s`."""
         self.cut_s = 60.0
+        self.narrow: set[tuple[str, str]] = set()
+        """Large packets between two machines are lost. The first reports that; the second may not have noticed."""
+        self.links = SimpleNamespace(unreached=lambda: self._unreached(self.me), check_now=self.check_links)
         self.older: set[str] = set()
         """Machines whose version reports no links."""
         self.more: dict[str, dict[str, Any]] = {}
@@ -113,17 +116,30 @@ class Machines:
         ends = ((one.name, one.zone) for one in map(self.member, (source, target)))
         return self.cuts.isdisjoint(product(*ends))
 
+    def carries_data(self, source: str, target: str) -> bool:
+        zones = self.member(source).zone, self.member(target).zone
+        return self.reaches(source, target) and self.narrow.isdisjoint((zones, zones[::-1]))
+
+    async def check_links(self) -> None:
+        pass
+
+    def _narrow(self, member: str) -> list[str]:
+        zone = self.member(member).zone
+        return [to.id for to in self.epoch.members if (zone, to.zone) in self.narrow]
+
+    def _unreached(self, member: str) -> dict[str, float]:
+        cut = [to.id for to in self.epoch.members if self.cuts and not self.reaches(member, to.id)]
+        return dict.fromkeys(cut + self._narrow(member), self.cut_s)
+
     def _report(self, member: str) -> Any:
         one = self.member(member)
         outlook = {self.member(name).id: self.outlook for name in self.dead if self.outlook}
         healing = {"behind": one.name in self.behind, "outlook": outlook, "compared_s": 1.0}
         if self.epoch.has_fragments:
             healing["coding"] = SETTLED
-        unreached = {
-            to.id: self.cut_s for to in self.epoch.members if self.cuts and not self.reaches(member, to.id)
-        }
+        links = {"unreached": self._unreached(member), "narrow": self._narrow(member)}
         return {
-            **({} if one.zone in self.older else {"unreached": unreached}),
+            **({} if one.zone in self.older else links),
             **self.more.get(one.name, {}),
             "healing": healing | self.healing.get(one.name, {}),
             "replication": {"epoch_tag": tag_of(self.epoch)},

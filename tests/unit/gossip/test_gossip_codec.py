@@ -137,3 +137,10 @@ def test_an_invalid_exchange_raises_only_gossip_errors(noise: bytes, content: ob
             pass
     with pytest.raises(GossipError):
         exchange.decode(CLUSTER, noise)
+
+
+@pytest.mark.parametrize(("echo", "reply_padding"), [(False, 0), (True, 9000)])
+def test_a_padded_probe_says_how_to_pad_its_reply(echo: bool, reply_padding: int) -> None:
+    member = "ab" * 8
+    probe = exchange.encode_probe(CLUSTER, member, exchange.PROBE, member, 9000, echo=echo)
+    assert len(probe) > 9000 and exchange.decode(CLUSTER, probe).reply_padding == reply_padding

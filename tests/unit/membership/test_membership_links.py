@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from types import SimpleNamespace
 
 import pytest
 
 from peer.membership import links
-from peer.membership.links import WINDOW, Links
+from peer.membership.links import WINDOW, Links, ProbeResult
+from peer.rpc.sockets import UNACKED_MS
+from tools.lab.sim.machine.loop import VirtualLoop
 
 
 @pytest.fixture(autouse=True)
@@ -27,7 +30,7 @@ async def until(holds: Callable[[], object]) -> None:
 
 def loss_of(numbers: Iterable[int]) -> float | None:
     measured = Links(None, None, random.Random(1))
-    measured._next({"a": 1})
+    measured._next({"a": (1, ("a", ""))})
     for number in numbers:
         measured.received("a", number)
     return measured.lossy().get("a")
@@ -58,7 +61,7 @@ def test_one_datagram_a_turn_is_enough_to_notice_loss_and_its_end(seed: int) -> 
     def turns_until(holds: Callable[[], object]) -> int:
         for turn in range(WINDOW):
             for links_of, member in ((a, "b"), (b, "a")):
-                links_of._send_turn(links_of._next({member: 1}), links_of._links[member])
+                links_of._send_turn(links_of._next({member: (1, (member, ""))}), links_of._links[member])
             if holds():
                 return turn
         return WINDOW
@@ -76,12 +79,12 @@ def test_one_datagram_a_turn_is_enough_to_notice_loss_and_its_end(seed: int) -> 
 def test_a_member_is_unreached_until_it_answers_or_starts_anew() -> None:
     cut = {"b", "c"}
 
-    async def probe(member: str, _deadline_s: float) -> bool:
-        return member not in cut
+    async def probe(member: str, _deadline_s: float, _padded: str) -> ProbeResult:
+        return ProbeResult(member not in cut)
 
     async def play() -> None:
         measured = Links(probe, lambda *_: None, random.Random(1))
-        watching = asyncio.create_task(measured.watch(lambda: dict.fromkeys("abc", 1)))
+        watching = asyncio.create_task(measured.watch(lambda: {name: (1, (name, "")) for name in "abc"}, int))
         await until(lambda: measured.unreached().keys() == cut)
         measured.changed("b", 1, lives=True)
         measured.changed("c", 2, lives=True)
@@ -91,3 +94,90 @@ def test_a_member_is_unreached_until_it_answers_or_starts_anew() -> None:
         watching.cancel()
 
     asyncio.run(play())
+
+
+class Wire:
+    """The links of a peer to two machines with two members each, in virtual time. Packets hold 9,000 bytes."""
+
+    def __init__(self) -> None:
+        self.narrow, self.took_s, self.padding, self.failures = "", 0.01, 0, 0
+        self.links = Links(self.probe, self.links_received, random.Random(1))
+
+    def links_received(self, member: str, number: int | None) -> None:
+        self.links.received(member, number)
+
+    async def probe(self, member: str, deadline_s: float, padded: str) -> ProbeResult:
+        padding = 0 if padded == "nothing" else 9000
+        self.padding += padding * (2 if padded == "both" else 1)
+        is_lost = bool(padding) and member[0] == self.narrow
+        await asyncio.sleep(deadline_s if is_lost else self.took_s)
+        return ProbeResult(not is_lost, padding)
+
+
+@pytest.fixture
+def play(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[Wire], Awaitable[None]]], None]:
+    loop = VirtualLoop()
+    monkeypatch.setattr(links, "EVERY_S", 1.0)
+    monkeypatch.setattr(links, "time", SimpleNamespace(monotonic=loop.time))
+    monkeypatch.setattr(links, "sleep_until_tick", asyncio.sleep)
+
+    async def main(scenario: Callable[[Wire], Awaitable[None]]) -> None:
+        wire, members = Wire(), {name: (1, (name[0], "")) for name in ("a1", "a2", "b1", "b2")}
+        watching = asyncio.create_task(wire.links.watch(lambda: members, lambda: wire.failures))
+        try:
+            await asyncio.sleep(30)
+            await scenario(wire)
+        finally:
+            watching.cancel()
+            await asyncio.wait([watching])
+
+    return lambda scenario: loop.run_until_complete(main(scenario))
+
+
+@pytest.mark.parametrize("host", "ab")
+def test_checks_at_rest_keep_their_budget_and_reach_every_host(play, host: str) -> None:
+    """Goal (MTU-1, MTU-2)."""
+    pause_s = 9000 / links.PADDING_BYTES_PER_S
+
+    async def scenario(wire: Wire) -> None:
+        wire.padding = 0
+        await asyncio.sleep(10 * pause_s)
+        assert 9 <= wire.padding / 9000 <= 11 and not wire.links.unreached()
+        wire.narrow = host
+        await asyncio.sleep(2 * pause_s + 40)
+        for _ in range(30):  # small probes would pass
+            assert wire.links.narrow() == list(wire.links.unreached()) == [f"{host}1", f"{host}2"]
+            await asyncio.sleep(1)
+        wire.narrow = ""
+        await asyncio.sleep(links.PROBE_S + 1)
+        assert wire.links.unreached() == {f"{host}1": 0, f"{host}2": 0} and not wire.links.narrow()
+        await asyncio.sleep(UNACKED_MS / 1000 - links.PROBE_S - 1)
+        assert wire.links.unreached(), "a connection may still be stuck"
+        await asyncio.sleep(links.PROBE_S + 1)
+        assert not wire.links.unreached()
+
+    play(scenario)
+
+
+def test_a_failed_request_causes_a_check(play) -> None:
+    async def scenario(wire: Wire) -> None:
+        await wire.links.check_now()
+        await asyncio.sleep(links.RECHECK_S + 1)
+        wire.narrow, wire.failures = "a", 1
+        await asyncio.sleep(15)
+        assert wire.links.narrow() == ["a1", "a2"]
+
+    play(scenario)
+
+
+def test_a_check_on_request_doubts_a_whole_host_at_once_but_not_a_slow_one(play) -> None:
+    async def scenario(wire: Wire) -> None:
+        wire.narrow = "a"
+        await wire.links.check_now()
+        assert wire.links.unreached() == {"a1": 0, "a2": 0}
+        wire.narrow, wire.took_s = "", 2.5
+        await asyncio.sleep(60)
+        await wire.links.check_now()
+        assert not wire.links.unreached()
+
+    play(scenario)

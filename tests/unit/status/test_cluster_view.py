@@ -11,6 +11,7 @@ import pytest
 
 from peer.api.operators.cluster import overview
 from peer.errors import NotFound, Unavailable
+from peer.membership.links import Links
 from peer.metrics.cluster import families
 from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
@@ -54,6 +55,7 @@ class Peers:
             send=self._send, env=self, preference=Preference(self, "", bool),
         )  # fmt: skip
         self.replica = replica
+        self.links = Links(None, None, None)  # type: ignore[arg-type]
         self.view = ClusterView(
             replica, lambda: self, lambda: self.infos["one"], "1"  # type: ignore[arg-type]
         )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Status judges by who reaches whom (REACH-1, REACH-2)."""
+"""Status judges by who reaches whom (REACH-1 to REACH-3)."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def all_serve(world: Machines, stopped: Collection[str]) -> bool:
     needs = {(frozenset(row), len(row) // 2 + 1) for table in tables for row in table.all_owners}
     if epoch.seats:
         needs |= {(frozenset(row), epoch.seats.code.k) for row in epoch.seats.rows}
-    reached = [{target for target in left if world.reaches(source, target)} for source in left]
+    reached = [{target for target in left if world.carries_data(source, target)} for source in left]
     return bool(left) and all(len(row & some) >= least for some in reached for row, least in needs)
 
 
@@ -70,6 +70,8 @@ def test_a_machine_may_stop_only_if_all_that_remain_can_serve(ring: Any, data: s
     if data.draw(st.booleans()):
         world.cuts = {ends for a, b in world.cuts for ends in permutations((a, b.partition("-")[0]))}
         world.older = data.draw(st.sets(st.sampled_from(zones), max_size=1)) - {me.zone}
+    narrow = data.draw(st.sets(st.sampled_from(list(permutations(zones, 2))), max_size=2))
+    world.narrow = {ends for ends in narrow if ends[0] not in world.older and not world.dead}
     told = world.told()
     msgspec.convert(told, Cluster)
 
@@ -80,7 +82,7 @@ def test_a_machine_may_stop_only_if_all_that_remain_can_serve(ring: Any, data: s
         assert may == truth if knows_all else may <= truth, name
     for units, tolerated in ((zones, told["machines"]["tolerates"]), (peers, told["tolerates"])):
         assert not tolerated or all(all_serve(world, some) for some in combinations(units, tolerated))
-    assert told["verdict"] != "healthy" or not world.cuts
+    assert told["verdict"] != "healthy" or not (world.cuts or world.narrow)
     if knows_all:
         assert (told["summary"]["answers"][0]["answer"] == "Yes") == all_serve(world, [])
 
@@ -123,6 +125,33 @@ def test_one_failed_probe_holds_back_a_stop_but_is_no_fault() -> None:
     world = cut(BOTH_WAYS)
     world.cut_s = 3.0
     assert world.told()["summary"]["title"] == "All is well" and not world.view.safe_without("m2")
+
+
+@pytest.mark.parametrize("cut_s", [0.0, 3.0])
+def test_status_allows_no_stop_that_a_doubt_holds_back(cut_s: float) -> None:
+    world = cut(set())
+    world.narrow, world.cut_s = {("m1", "m3")}, cut_s
+    told = world.told()
+    may_fail = told["summary"]["answers"][2]
+    assert (may_fail["answer"], may_fail["because"]) == (
+        "Not known",
+        "Atoll is checking the link between m1 and m3",
+    )
+    allowed = [world.view.safe_without(name) for name in ("m1", "m2", "m3")]
+    assert [one["may_fail"] for one in told["machines"]["each"]] == allowed == [True, False, True]
+    assert not current_faults(told, world.view.snapshot(), ())
+
+
+def test_lost_large_packets_point_to_the_mtu_of_the_machine_that_all_such_links_share() -> None:
+    world = cut(set())
+    world.narrow = {("m1", "m3"), ("m2", "m3")}
+    for world.silent in (set(), {"m3-1", "m3-2"}):  # its reports get through while they are small
+        told = world.told()
+        assert said(told, "link_down") == [f"large packets are lost between m{n} and m3" for n in (1, 2)]
+        assert said(told, "cut_off") == [
+            "requests that are sent to m3 fail: too few peers are in reach there"
+        ]
+        assert all(line.startswith("Compare the MTU of m3") for line in told["summary"]["advice"][:2])
 
 
 def test_a_machine_that_only_gossip_reaches_is_not_ready() -> None:
