@@ -53,6 +53,8 @@ class Channel:
         others: Sequence[Mapping[str, NotifierState]],
         now_s: float,
         wall_us: int,
+        *,
+        is_cut_off: bool = False,
     ) -> list[tuple[Notifier, Notification]]:
         """Return the messages that this peer must send now, each with the notifier that awaits the outcome."""
         original, extended = self.notifiers
@@ -61,10 +63,17 @@ class Channel:
         remind = is_due and not self.reported_faults.isdisjoint(faults)
         # The extended notifier reminds, because the original one may leave sending to an old peer, which never reminds.
         results = [
-            (original, original.evaluate(original_faults, others[0], now_s, wall_us)),
+            (original, original.evaluate(original_faults, others[0], now_s, wall_us, is_cut_off=is_cut_off)),
             (
                 extended,
-                extended.evaluate(set(faults) - original_faults, others[1], now_s, wall_us, remind=remind),
+                extended.evaluate(
+                    set(faults) - original_faults,
+                    others[1],
+                    now_s,
+                    wall_us,
+                    remind=remind,
+                    is_cut_off=is_cut_off,
+                ),
             ),
         ]
         return [(notifier, notification) for notifier, notification in results if notification]

@@ -14,6 +14,8 @@ ALERT-2  Once a reported fault has been absent for a delay, a message reports al
 ALERT-3  Among peers that reach each other, one sends, and the others adopt its record of the message. A message is repeated
     only if its sender dies before another peer has polled it, or does not get the receiver's answer.
 ALERT-4  After a failed send the turn passes to the next peer, and the pause grows with the failures of all peers.
+ALERT-11  No peer waits for one whose state it has not fetched lately. A peer that is cut off from the majority sends only
+    after the others have failed: its view is the least accurate, and its own network is the most likely to be broken.
 """
 
 from __future__ import annotations
@@ -69,6 +71,7 @@ class NotifierState(NamedTuple):
     """Whether it has polled for `alert_after_s`. A peer that keeps restarting never warms up, and so blocks no other."""
     failures: int = 0
     """Its failed attempts to send what is due now."""
+    is_cut_off: bool = False
 
 
 class Notification(NamedTuple):
@@ -104,17 +107,18 @@ class Notifier:
         wall_us: int,
         *,
         remind: bool = False,
+        is_cut_off: bool = False,
     ) -> Notification | None:
         """Return the message that this peer must send now, if any.
 
-        `others` has the states of the other living peers with this receiver, by member id, from a poll just now; `adopt`
+        `others` has the states of the other peers with this receiver that answer polls, by member id; `adopt`
         their records first. With `remind`, a reminder of the open faults becomes due even if none has changed.
         """
         if now_s - self._last_poll_s > self._times.max_poll_gap_s:
             self._polling_since_s, self._changed_since_s = now_s, {}
         self._last_poll_s = now_s
         is_warmed_up = now_s - self._polling_since_s >= self._times.alert_after_s
-        self.state = self.state._replace(is_warmed_up=is_warmed_up)
+        self.state = self.state._replace(is_warmed_up=is_warmed_up, is_cut_off=is_cut_off)
         changed = set(faults).symmetric_difference(self.state.last_sent.faults)
         if remind:
             # A reminder waits `alert_after_s` like a new fault. Other peers skip their polls while this one has nothing
@@ -162,16 +166,19 @@ class Notifier:
     def _update_turn(self, others: Mapping[str, NotifierState], now_s: float) -> bool:
         """Return whether this peer may send now.
 
-        Warmed-up peers come first, then those with the fewest failures, then the lowest id. A peer must be first in two
-        polls in a row. By then the peer that had the turn before has polled, too: either it knows that it has lost the
-        turn, or its state shows that it is sending. So the two never both send (ALERT-3).
+        Warmed-up peers come first, then those with the fewest failures, then those that are not cut off, then the lowest
+        id. A peer must be first in two polls in a row. By then the peer that had the turn before has polled, too: either it
+        knows that it has lost the turn, or its state shows that it is sending. So the two never both send (ALERT-3).
         """
         states = {**others, self._me: self.state}
         failures = sum(state.failures for state in states.values())
         if failures > self._total_failures:
             self._last_failure_s = now_s
         self._total_failures = failures
-        first = min(states, key=lambda id: (not states[id].is_warmed_up, states[id].failures, id))
+        first = min(
+            states,
+            key=lambda id: (not states[id].is_warmed_up, states[id].failures, states[id].is_cut_off, id),
+        )
         was_first = self._is_first
         self._is_first = first == self._me and self.state.is_warmed_up
         may_retry = not failures or now_s - self._last_failure_s >= self._times.retry.pause_s(failures - 1)

@@ -9,12 +9,15 @@ fault that Atoll 0.27 knows. The **extended** one handles newer kinds, and hides
 them and would announce them as resolved.
 
 Polls are expensive, so a peer leaves them to its **predecessors**: the peers with a lower id that have all its receivers,
-and so would send before it. The first rule below saves polls in a quiet cluster, and the second during an incident.
+and so would send before it, unless a cut link is in the way. The first rule below saves polls in a quiet cluster, and the
+second during an incident.
 
 ALERT-7  A peer that polls and has nothing to send is a **watcher**, and says so in its poll requests. A peer skips its
     polls while a predecessor is a watcher, unless it has something to send or knows of a change to the cluster's members.
 ALERT-8  A peer skips its polls while it has `max_pollers` living predecessors whose sends do not fail. Without a watcher,
     it still polls every `spare_poll_interval_s`, to check on those predecessors.
+ALERT-12  Gossip often passes where polls do not. So while links are cut, a peer that is ready to send and has not failed to
+    says so with the flag ALERTING, which stands in for its state.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NoReturn
@@ -42,7 +45,7 @@ from peer.replication.meta import Notes
 from peer.reports.records import Cluster
 from peer.reports.report import AlertReport, StanceReport
 from peer.status.cluster import ClusterView
-from peer.status.members import Snapshot
+from peer.status.members import ALERTING, Snapshot
 from peer.status.timeline.journal import ADMIN, INFO, WARNING, Journal
 
 log = logging.getLogger("atoll.alerts")
@@ -82,6 +85,10 @@ class Alerts:
         # Member id -> its boot number, because a restart may change a member's receivers.
         self._predecessors: dict[str, int | None] = {}
         self._working_predecessors: set[str] = set()  # those without a failed send
+        self.set_flags: Callable[[Iterable[tuple[str, bool]]], None] = lambda flags: None
+        """Raises or clears gossip flags. Start-up sets it."""
+        # Member id -> when its state was last known, and whether only from its flag.
+        self._heard: dict[str, tuple[float, bool]] = {}
         self._watcher_seen_s = -math.inf
         self._last_poll_s = -math.inf
         self._must_poll = True  # until a poll finds nothing to send
@@ -145,26 +152,33 @@ class Alerts:
 
     async def _poll_or_skip(self) -> None:
         now_s, times = self._env.now(), self._times
-        enough_others_poll = sum(map(self._is_predecessor, self._working_predecessors)) >= times.max_pollers
+        behind_cut_links = self._cluster.behind_cut_links()
+        reachable = self._working_predecessors - behind_cut_links
+        enough_others_poll = sum(map(self._is_predecessor, reachable)) >= times.max_pollers
         last_news_s = max(self._last_poll_s, self._watcher_seen_s)
         must_check_on_them = now_s - last_news_s >= times.spare_poll_interval_s
         has_watcher = now_s - self._watcher_seen_s < WATCHER_TIMEOUT_POLLS * self._poll_interval_s
-        is_watcher = False
+        is_watcher = is_alerting = False
         try:
             if enough_others_poll and not must_check_on_them:  # ALERT-8
                 # This peer may now miss faults, so the others must not wait for it to send.
                 for notifier in self._notifiers.values():
                     notifier.give_up_turn()
                 self._must_poll = True  # once ALERT-8 no longer applies, poll even if there is a watcher
-            elif has_watcher and not self._must_poll:  # ALERT-7
+            elif has_watcher and not (self._must_poll or behind_cut_links):  # ALERT-7
                 # The watcher shows that no fault is being missed, so this peer stays warmed up: ready to send at once.
                 for notifier in self._notifiers.values():
                     notifier.stay_warmed_up(now_s)
             else:
                 await self._poll()
                 is_watcher = self._is_idle
+                is_alerting = bool(behind_cut_links) and all(
+                    state.is_warmed_up and not (state.failures or state.is_cut_off)
+                    for state in (notifier.state for notifier in self._notifiers.values())
+                )
         finally:
             self._polls.is_watcher = is_watcher
+            self.set_flags([(ALERTING, is_alerting)])
 
     async def _poll(self) -> None:
         self._must_poll = True  # stays set if the poll fails
@@ -174,6 +188,7 @@ class Alerts:
         cluster = self._cluster.overview_of(snapshot)  # what `atoll status` shows
         self._member_count = len(snapshot.epoch.members)
         is_repair_moving = self._repair_progress.advances(snapshot, now_s)  # only a stalled repair is a fault
+        self._update_heard(snapshot, now_s)
         for receiver in self.receivers:
             self._send_due_alerts(receiver, cluster, snapshot, now_s, is_repair_moving=is_repair_moving)
         if self._board is not None:
@@ -182,6 +197,26 @@ class Alerts:
         self._update_predecessors(snapshot)
         self._last_poll_s, self._must_poll = now_s, not self._is_idle
         self._store_records()
+
+    def _update_heard(self, snapshot: Snapshot, now_s: float) -> None:
+        """Forget the members that are dead, or have been silent for some time (ALERT-11).
+
+        That time lets a busy sender miss some polls without causing a second message, and ends before an alert is due.
+        """
+        self._heard |= {id: (now_s, True) for id, view in snapshot.views.items() if ALERTING in view.flags}
+        self._heard |= {member.id: (now_s, False) for member in snapshot.answering}
+        self._heard = {
+            member: (heard_s, by_flag)
+            for member, (heard_s, by_flag) in self._heard.items()
+            if snapshot.is_living(member) and now_s - heard_s < self._times.alert_after_s / 2
+        }
+
+    def _current(self, states: dict[str, NotifierState]) -> dict[str, NotifierState]:
+        return {
+            member: NotifierState(is_warmed_up=True) if by_flag else states[member]
+            for member, (_, by_flag) in self._heard.items()
+            if member in states
+        }
 
     def _send_due_alerts(
         self,
@@ -194,9 +229,10 @@ class Alerts:
     ) -> None:
         channel, others = self._channels[receiver.id], _states_of_others(snapshot, receiver)
         channel.adopt(others, now_s)  # learn what the others have sent, even those that have died since
-        living = [{id: state for id, state in states.items() if snapshot.is_living(id)} for states in others]
+        current = list(map(self._current, others))
         faults = current_faults(cluster, snapshot, channel.reported_faults, advances=is_repair_moving)
-        for notifier, due in channel.evaluate(faults, living, now_s, self._env.wall_us()):
+        wall_us, is_cut_off = self._env.wall_us(), self._cluster.is_cut_off()
+        for notifier, due in channel.evaluate(faults, current, now_s, wall_us, is_cut_off=is_cut_off):
             is_reminder = not (due.begun or due.resolved)
             still = sorted(faults & channel.reported_faults) if is_reminder else []
             compose = partial(compose_message, cluster, snapshot, due.begun, due.resolved, still)
@@ -308,13 +344,18 @@ def _record_keys(receiver_id: str) -> tuple[str, str]:
 
 def _encode_state(notifier: Notifier) -> StanceReport:
     """Return the state in its wire format, whose older names are fixed by the protocol between peers."""
-    last_sent, is_sending, is_warmed_up, failures = notifier.state
-    return StanceReport(told=last_sent, sending=is_sending, seasoned=is_warmed_up, failures=failures)
+    last_sent, is_sending, is_warmed_up, failures, is_cut_off = notifier.state
+    report = StanceReport(told=last_sent, sending=is_sending, seasoned=is_warmed_up, failures=failures)
+    if is_warmed_up and is_cut_off:
+        report["seasoned"], report["cut_off"] = False, True
+    return report
 
 
 def _decode_state(report: StanceReport) -> NotifierState:
+    is_cut_off = report.get("cut_off", False)
+    is_warmed_up = report["seasoned"] or is_cut_off
     return NotifierState(
-        _decode_record(*report["told"]), report["sending"], report["seasoned"], report["failures"]
+        _decode_record(*report["told"]), report["sending"], is_warmed_up, report["failures"], is_cut_off
     )
 
 

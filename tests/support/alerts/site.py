@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections import Counter
 from dataclasses import replace
 from types import SimpleNamespace
+from typing import NamedTuple
 
 import msgpack
 
@@ -23,6 +25,17 @@ DUE_S = TIMES.alert_after_s + 2 * TIMES.poll_interval_s
 SLOW = {"condition": {"slow": {"operation": "fsync", "took_s": 3}}}
 
 
+class Fault(NamedTuple):
+    """Packets from one member to another are lost. Gossip goes on."""
+
+    source: str
+    target: str
+    packets: str
+    """One of "tcp", "connecting" and "large"."""
+    noticed_s: float
+    """When the probes begin to fail."""
+
+
 class Peer(Machines):
     """One member's view of `site`, with real polls and alerts."""
 
@@ -38,18 +51,40 @@ class Peer(Machines):
         self.alerts = alerts(
             self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None, TIMES
         )
+        self.flags: dict[str, bool] = {}
+        self.alerts.set_flags = self.flags.update
         self.task = asyncio.create_task(self.alerts.watch())
 
     def get(self, member):
-        return replace(super().get(member), boot=1 + self.site.boots[member])
+        view, flags = super().get(member), self.site.peers[member].flags
+        return replace(
+            view, boot=1 + self.site.boots[member], flags=view.flags.union(filter(flags.get, flags))
+        )
+
+    def _failing(self, member: str) -> list[tuple[str, Fault]]:
+        """The other ends with which the member's probes fail."""
+        return [
+            (other, fault)
+            for fault in self.site.faults
+            for end, other in (fault[:2], fault[1::-1])[: 1 if fault.packets == "connecting" else 2]
+            if end == member and self.now() > fault.noticed_s
+        ]
+
+    def _unreached(self, member: str) -> dict[str, float]:
+        return {other: self.now() - fault.noticed_s for other, fault in self._failing(member)}
+
+    def _narrow(self, member: str) -> list[str]:
+        return [other for other, fault in self._failing(member) if fault.packets == "large"]
 
     def report(self):
         return {**self._report(self.me), "alerts": self.alerts.report()}
 
-    def send(self, member, message, _deadline_s, done) -> None:
+    def send(self, member, message, deadline_s, done) -> None:
         self.site.polls[self.me] += 1
         if self.member(member).name in self.dead:
             return done(Unavailable("no answer"))
+        if not self.site.is_answered(self.me, member):
+            return asyncio.get_running_loop().call_later(deadline_s, done, Unavailable("no answer"))
         asked = decode(msgpack.unpackb(msgpack.packb(message)))
         asyncio.get_running_loop().call_later(0.001, self.site.peers[member].view.polls.on_info, asked, done)
         return None
@@ -72,17 +107,32 @@ class Peer(Machines):
 class Site:
     def __init__(self, hooks: str) -> None:
         self.boots, self.more, self.titles = Counter(), {}, []
+        self.faults: list[Fault] = []
+        self.messages, self.rng = [], random.Random(1)
+        self.small_part = 0.0
+        """The part of the polls that need no large packet."""
         self.counts = (1,) * len(hooks)
         self.dead, self.full, self.polls, self.told, self.refused = set(), set(), Counter(), [], set()
         ids = sorted(one.id for one in Machines(*self.counts).epoch.members)
         self.peers = {member: Peer(self, member, hook) for member, hook in zip(ids, hooks, strict=True)}
         self.first, *_, self.last = self.peers.values()
 
+    def is_answered(self, asker: str, member: str) -> bool:
+        """A connection serves both ends, whichever has opened it. A large message holds up all that follow it."""
+        there, back = (
+            {fault.packets for fault in self.faults if fault[:2] == ends}
+            for ends in ((asker, member), (member, asker))
+        )
+        if "tcp" in there | back or "connecting" in there & back:
+            return False
+        return "large" not in there | back or self.rng.random() < self.small_part
+
     async def receive(self, sender: Peer, hook: str, message) -> str:
         if sender in self.refused:
             return "refused"
         self.told.append((hook, bool(message.begun)))
         self.titles.append(message.title)
+        self.messages.append(message)
         return ""
 
     async def lookers(self) -> set[str]:
