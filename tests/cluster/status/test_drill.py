@@ -41,6 +41,14 @@ OUTSIDE = (
     "trio-moved-obeys",
     "trio-unplugged-restarts",
     "trio-burnt-obeys",
+    "trio-wrong_mtu-obeys",
+    "trio-no_large_in-obeys",
+    "trio-no_large_out-obeys",
+    "trio-no_tcp-obeys",
+    "trio-no_udp-obeys",
+    "trio-no_connecting_out-obeys",
+    "trio-no_large_from_one-obeys",
+    "six-no_large_from_one-obeys",
     "six-dead-obeys",
 )
 

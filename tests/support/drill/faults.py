@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -12,6 +13,7 @@ from copy import copy
 from tests.support.drill.rig import DISK_BYTES
 from tests.support.drill.trials import fill
 from tests.support.faults.loop_disks import cut_off
+from tests.support.network.half_broken import CONNECTING, JUMBO, LARGE, TCP, UDP, USUAL
 from tests.support.waiting import wait_until
 from tools.lab.chaos.ailments import run_program
 
@@ -138,6 +140,46 @@ def expired(rig, host, path):
     host.is_expired = True
 
 
+# --- a link. These faults strike the machine that watches for faults, whichever they are given.
+
+
+def _watcher(rig, remedy):
+    nodes = json.loads(rig.call(rig.hosts[0], "GET", "/v1/cluster").body)["nodes"]
+    host = rig.named(min(nodes, key=lambda node: node["id"])["zone"])
+    host.link_fault = remedy
+    rig.say(f"it strikes {host.name}")
+    return host.index
+
+
+def wrong_mtu(rig, host, path):
+    rig.network.set_mtu(_watcher(rig, "check_mtu"), JUMBO, port_mtu=USUAL)
+
+
+def no_large_in(rig, host, path):
+    rig.network.lose(_watcher(rig, "check_mtu"), LARGE, "in")
+
+
+def no_large_out(rig, host, path):
+    rig.network.lose(_watcher(rig, "check_mtu"), LARGE, "out")
+
+
+def no_large_from_one(rig, host, path):
+    index = _watcher(rig, "check_mtu")
+    rig.network.lose(index, LARGE, "in", other=(index + 1) % len(rig.hosts))
+
+
+def no_tcp(rig, host, path):
+    rig.network.lose(_watcher(rig, "connect"), TCP, "in", "out")
+
+
+def no_udp(rig, host, path):
+    rig.network.lose(_watcher(rig, "connect"), UDP, "in", "out")
+
+
+def no_connecting_out(rig, host, path):
+    rig.network.lose(_watcher(rig, "connect"), CONNECTING, "out")
+
+
 # --- the backup's target
 
 
@@ -156,7 +198,10 @@ def target_unmounted(rig, host, path):
 OF_DISKS = (dead, read_only, worn_out, full, hanging, unmounted, smaller, moved)
 OF_MACHINES = (new_address, misnamed, new_name, reinstalled, no_key, unplugged, off, burnt)
 OF_TARGETS = (target_full, target_read_only, target_unmounted)
-FAULTS = {fault.__name__: fault for fault in (filled, expired, *OF_TARGETS, *OF_DISKS, *OF_MACHINES)}
+OF_LINKS = (wrong_mtu, no_large_in, no_large_out, no_large_from_one, no_tcp, no_udp, no_connecting_out)
+FAULTS = {
+    fault.__name__: fault for fault in (*OF_LINKS, filled, expired, *OF_TARGETS, *OF_DISKS, *OF_MACHINES)
+}
 """In an order in which any two can be caused."""
 
 

@@ -40,7 +40,7 @@ if __name__ == "__main__":
         module, _, name = timer.rpartition(".")
         assert getattr(import_module(module), name) > seconds
         setattr(import_module(module), name, seconds)
-    alerts = AlertTimes(alert_after_s=6.0, resolve_after_s=(6.0,))
+    alerts = AlertTimes(alert_after_s=float(os.environ["DRILL_ALERT_S"]), resolve_after_s=(6.0,))
     assembly.Alerts = partial(assembly.Alerts, times=alerts)
     supervisor.Outage = partial(supervisor.Outage, times=alerts)
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

@@ -114,11 +114,18 @@ class Operator:
         self.rig.restart(self._host(step))
 
     def connect(self, step) -> None:
-        need(not (host := self._host(step)).is_connected)
+        if (host := self._host(step)).link_fault == "connect":
+            self.rig.repair_link(host)
+            return
+        need(not host.is_connected)
         self.rig.network.restore(host.index)
         host.is_connected = True
 
     check_line = connect
+
+    def check_mtu(self, step) -> None:
+        need((host := self._host(step)).link_fault == "check_mtu")
+        self.rig.repair_link(host)
 
     def give_key(self, step) -> None:
         need(not (host := self._host(step)).has_key)

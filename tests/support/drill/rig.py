@@ -14,7 +14,7 @@ import threading
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
@@ -27,11 +27,11 @@ from tests.support.cluster.world import FEW, Answer
 from tests.support.drill import hasty
 from tests.support.faults.loop_disks import Shelf, cut_off, frozen
 from tests.support.network.certificates import new_authority, put_pair
+from tests.support.network.half_broken import JUMBO, HalfBroken
 from tests.support.waiting import wait_until
 from tools.dev.cluster import LAUNCHER
 from tools.dev.layout import peer_environment
 from tools.lab.chaos.ailments import NotAllowed
-from tools.lab.chaos.network import Network
 
 DISK_BYTES = 360 << 20
 MAX_MACHINES = 5
@@ -77,17 +77,21 @@ class Host(Machine):
         self.join: list[str] = []
         self.has_key = self.is_connected = True
         self.is_lost = self.is_expired = False
+        self.link_fault = ""
+        """What status should advise to check, if its network is half broken: "connect" or "check_mtu"."""
 
 
 class Rig(ExitStack):
     """Within its `with` block, the calling thread is on the machines' network, and on no other."""
 
-    def __init__(self, home: Path, shape: Shape, *, own_certificates: bool) -> None:
+    def __init__(self, home: Path, shape: Shape, *, own_certificates: bool, is_jumbo: bool = False) -> None:
         super().__init__()
         self.home, self.shape, self.target = home, shape, home / "usb"
+        self.is_jumbo = is_jumbo
         self.authority = new_authority() if own_certificates else None
         self.hosts: list[Host] = []
         self.disks: dict[Path, Disk] = {}
+        self.alerts: list[dict] = []
         self.is_meddled = False
         """Whether more has happened than one fault."""
         self.destroyed = 0
@@ -95,6 +99,7 @@ class Rig(ExitStack):
         self.environment = peer_environment() | {
             "ATOLL_ROOT_ACCESS_KEY": ACCESS,
             "ATOLL_ROOT_SECRET_KEY": SECRET,
+            "DRILL_ALERT_S": "6",
             "PYTHON_DRILL": "1",  # so that `forked` starts no other test's process on this network
         }
         self._began_s = self.changed_s = time.monotonic()
@@ -109,9 +114,11 @@ class Rig(ExitStack):
             pytest.skip("a network namespace needs root")
         self.callback(hasty.libc.setns, own.fileno(), hasty.CLONE_NEWNET)
         try:
-            self.network = self.enter_context(Network(MAX_MACHINES))
+            self.network = self.enter_context(HalfBroken(MAX_MACHINES))
         except NotAllowed as why:
             pytest.skip(f"no network namespaces here: {why}")
+        for index in range(MAX_MACHINES if self.is_jumbo else 0):
+            self.network.set_mtu(index, JUMBO)
         self.shelf = self.enter_context(Shelf(self.home))
         self._receive_alerts()
         self.callback(self.switch_off)
@@ -136,15 +143,16 @@ class Rig(ExitStack):
         (self.home / "ca.pem").write_bytes(pem)
 
     def _receive_alerts(self) -> None:
-        say = self.say
+        say, alerts = self.say, self.alerts
 
         class Receiver(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                say(f"alert: {json.loads(self.rfile.read(int(self.headers['Content-Length'])))['text']!r}")
+                alerts.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                say(f"alert: {alerts[-1]['text']!r}")
                 self.send_response_only(204)
                 self.end_headers()
 
-        server = self.enter_context(HTTPServer((self.network.address(253), 8000), Receiver))
+        server = self.enter_context(ThreadingHTTPServer((self.network.address(253), 8000), Receiver))
         threading.Thread(target=server.serve_forever).start()
         self.callback(server.shutdown)
 
@@ -163,7 +171,15 @@ class Rig(ExitStack):
 
     @property
     def reachable(self) -> list[Host]:
-        return [host for host in self.hosts if host.running and host.is_connected]
+        """Those with a sound network come first."""
+        hosts = (host for host in self.hosts if host.running and host.is_connected)
+        return sorted(hosts, key=lambda host: bool(host.link_fault))
+
+    def repair_link(self, host: Host) -> None:
+        self.network.repair(host.index)
+        if self.is_jumbo:
+            self.network.set_mtu(host.index, JUMBO)
+        host.link_fault, self.changed_s = "", time.monotonic()
 
     def certify(self, host: Host, days: float = 90) -> None:
         if self.authority:

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from peer.status.verdict.answers import MOVING
-from tests.support.drill.faults import FAULTS, FIRST, OF_DISKS, OF_TARGETS
+from tests.support.drill.faults import FAULTS, FIRST, OF_DISKS, OF_LINKS, OF_TARGETS
 from tests.support.drill.operator import Operator
 from tests.support.drill.rig import SHAPES, Rig
 from tests.support.drill.trials import LARGE, PATIENCE_S, SMALL, Trials, answers, insist
@@ -30,11 +30,12 @@ NEED_OTHERS = {"moved", "off", "burnt", "unplugged"}
 
 
 def drawn(seed: int) -> str:
-    """The name of a case with two faults."""
+    """The name of a case with two faults, neither of a link."""
     draw = random.Random(seed)
+    others = [name for name, fault in FAULTS.items() if fault not in OF_LINKS]
     while True:
         name, shape = draw.choice(list(SHAPES.items()))
-        faults = sorted(draw.sample(list(FAULTS), 2), key=list(FAULTS).index)
+        faults = sorted(draw.sample(others, 2), key=list(FAULTS).index)
         disks = [draw.randrange(shape.machines * shape.disks) for _ in faults]
         both = {FAULTS[fault] for fault in faults}
         collide = both <= set(OF_TARGETS) or (both <= set(OF_DISKS) and disks[0] == disks[1])
@@ -44,7 +45,10 @@ def drawn(seed: int) -> str:
 
 def play(home: Path, case: str) -> None:
     shape, faults, first = case.split("-")
-    with Rig(home, SHAPES[shape], own_certificates="expired" in faults or "misnamed" in faults) as rig:
+    own_certificates = "expired" in faults or "misnamed" in faults
+    with Rig(home, SHAPES[shape], own_certificates=own_certificates, is_jumbo="wrong_mtu" in faults) as rig:
+        if FAULTS.get(faults) in OF_LINKS:  # the peers need time to find out who is cut off
+            rig.environment["DRILL_ALERT_S"] = "40"
         rig.build()
         drill = Drill(rig)
         try:
@@ -79,11 +83,16 @@ class Drill:
         self._check()
         if len(faults) == 1 and FAULTS[fault] in OF_DISKS:
             insist(trials.ring_goes_on)
+        if is_of_link := FAULTS[fault] in OF_LINKS:
+            insist(trials.ready_only_if_serving)
+            insist(trials.alerts_agree)
         if not self._is_well(self._settled()):
             trials.room()
             if undo := trials.may_fail():
                 undo()
         self._heal()
+        if is_of_link:
+            insist(trials.alerts_agree)
         if not self.operator.has_restored:
             insist(trials.can_people_work)
             insist(trials.unreadable)

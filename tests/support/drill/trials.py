@@ -168,6 +168,21 @@ class Trials:
         assert [key for key, body in self.files.items() if (copy / key).read_bytes() != body] == []
         self.backed_up = dict(self.files)
 
+    def ready_only_if_serving(self) -> str:
+        ready = [host for host in self.serving() if self.rig.call(host, "GET", "/ready").status == 200]
+        why = next(filter(None, (self.put(host, LARGE) for host in ready)), "")
+        return why and f"it is ready, but: {why}"
+
+    def alerts_agree(self) -> str:
+        """The receiver must know whether the cluster is degraded, and be told nothing twice."""
+        known: set[str] = set()
+        for alert in self.rig.alerts:
+            assert known.isdisjoint(alert["begun"]), f"told twice: {alert['begun']}"
+            known = known.union(alert["begun"]).difference(alert["over"])
+        verdict = self.status()["verdict"]
+        agrees = ("degraded" in known) == (verdict != "healthy")
+        return "" if agrees else f"status is {verdict}, but the alerts say {known}"
+
     def ring_goes_on(self) -> str:
         status = self.status()
         waits = answers(status)[0] == "Yes" and status["epoch"]["kind"] == "joint"
@@ -197,7 +212,7 @@ class Trials:
     def may_fail(self):
         """Stop the worst machine or disk that status allows, and work on. Returns what undoes that, or None."""
         rig, (work, _, said, _) = self.rig, answers(self.status())
-        if work != "Yes":
+        if work != "Yes" and not any(host.link_fault for host in rig.hosts):
             return None
 
         def sound(host: Host) -> list:
@@ -207,9 +222,11 @@ class Trials:
 
         def is_allowed(host: Host) -> bool:
             path = f"/health/cluster?maintenance={host.name}"
-            return said.startswith("Yes") or rig.call(host, "GET", path).status == 200
+            return said.startswith("Yes") or any(
+                rig.call(asked, "GET", path).status == 200 for asked in (host, rig.reachable[0])
+            )
 
-        hosts = sorted(self.serving(), key=lambda host: -len(sound(host)))
+        hosts = sorted(self.serving(), key=lambda host: (bool(host.link_fault), -len(sound(host))))
         if host := next(filter(is_allowed, hosts), None):
             victim, undo = host.name, lambda: rig.start(host)
             rig.stop(host, gently=False)
