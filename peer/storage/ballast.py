@@ -106,7 +106,9 @@ class Ballast:
         """Make the file take `size` bytes. Where preallocation is refused or reserves nothing, as on ZFS, write bytes that
         cannot be compressed."""
         try:
-            fallocate(fd, 0, 2 * self.size)  # a quota may leave less beside it than `measure` says
+            fallocate(fd, 0, self.size)
+            # A quota may leave less beside it than `measure` says. A call of its own, as btrfs frees only whole extents.
+            fallocate(fd, self.size, self.size)
         except OSError as error:
             if error.errno not in UNSUPPORTED_ERRNOS:
                 raise

@@ -16,7 +16,7 @@ import logging
 import os
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -122,6 +122,8 @@ class ChunkFiles:
         self._batching = False
         self._dying_since_s: float | None = None  # since when the open segment holds dying extents
         self._failed_punches: deque[tuple[float, Punch]] = deque()  # each with the time of its failure
+        self._coarse: set[int] = set()
+        self._punched_by_minute: Counter[int] = Counter()  # bytes, of the last two minutes
         self._closing = False
         self._counts = dict.fromkeys(_COUNTERS, 0)
         self._thread: threading.Thread | None = None
@@ -150,12 +152,14 @@ class ChunkFiles:
         try:
             self._files.probe()
             found = self._files.recover()
+            self._coarse = {segment for segment, _ in found if self._files.is_coarse(segment)}
         except OSError as error:
             raise StartupError(
                 f"cannot open the segments in {self._files.path}: {error}; check the disk, and that this user may read"
                 " and write there"
             ) from error
         machine = self._machine
+        machine.sparse = self._files.sparse
         for segment, end in found:
             machine.found(segment, end, adopting=adopting)
         if newest is not None:
@@ -229,8 +233,8 @@ class ChunkFiles:
 
         Raises Full if there is no room above the floor or within the capacity, or none for a new segment. Raises
         ReadOnly if the disk takes no writes, and Unavailable if the write or a segment's creation failed otherwise, or
-        the store is closing. Raises OSError if the free space cannot be measured. Nothing is stored then. A failed sync
-        ends the process (`fatal`).
+        the store is closing. Raises OSError if the free space cannot be measured. Nothing is stored then. A failed sync:
+        see `sync`.
         """
         with self.rhythm.writing(length, sync=sync):
             extent = self._write(buffer, length, name, leeway)
@@ -252,21 +256,30 @@ class ChunkFiles:
                 results.append(self._write(buffer, length, name))
             except AtollError as error:
                 results.append(error)
-        for result in results:
+        for at, result in enumerate(results):
             if isinstance(result, Extent):
-                self._sync(result)
+                try:
+                    self._sync(result)
+                except Full as error:
+                    self.abandon(result)
+                    results[at] = error
         return results
 
     def sync(self, extents: Sequence[Extent]) -> None:
         """Block until these written extents are synced, by at most one sync for each segment. A failed sync ends the
-        process (`fatal`)."""
+        process (`fatal`). But if a sparse segment finds no room, all of `extents` are abandoned, and Full is raised."""
         with self._lock:
             if all(map(self._machine.is_synced, extents)):
                 return
         self.rhythm.arrived()
         with self.rhythm.turn("sync"):
-            for extent in extents:
-                self._sync(extent)
+            try:
+                for extent in extents:
+                    self._sync(extent)
+            except Full:
+                for extent in extents:
+                    self.abandon(extent)
+                raise
 
     def _write(self, buffer: Buffer, length: int, name: bytes, leeway: float = 0) -> Extent:
         """Write one record, unsynced. Raises as `append`. If no segment can be created for lack of room, that is recorded
@@ -334,41 +347,57 @@ class ChunkFiles:
         if self._monitor.refused(error):
             return self._read_only()
         if error.errno in _FULL_ERRNOS:
-            return Full(f"the disk of {self._files.path} is full: {error}")
+            return self._no_room(error)
         return Unavailable(f"writing a chunk to {self._files.path} failed: {error}")
+
+    def _no_room(self, error: OSError) -> Full:
+        """The error for a write or sync that found no room. The free space need not show that, as under a quota, so it
+        is recorded for `full`."""
+        why = f"the disk of {self._files.path} is full: {error}"
+        with self._lock:
+            self._refusal = _Refusal(time.monotonic(), why, self._machine.stats.free_bytes)
+        return Full(why)
 
     def _read_only(self) -> ReadOnly:
         """The error for a chunk that cannot be stored because the disk is read-only."""
         return ReadOnly(f"the disk of {self._files.path} is read-only ({self._monitor.read_only})")
 
     def _sync(self, extent: Extent) -> None:
-        """Block until a sync, by this thread or another, covers the written extent (SEG-3)."""
+        """Block until a sync, by this thread or another, covers the written extent (SEG-3). Raises Full."""
         machine = self._machine
         with self._lock:
             while True:
                 if machine.is_synced(extent):
                     return
+                if machine.all[extent.segment].sync_failed:
+                    raise Full(f"the disk of {self._files.path} is full")
                 sync = machine.begin_sync(extent.segment)
                 if sync is not None:
                     break
                 self._synced.wait()
         # This write returned before begin_sync, so one sync of our own always suffices.
-        self._fdatasync(self._files.writable(extent.segment), extent.segment)
+        full = self._fdatasync(self._files.writable(extent.segment), extent.segment)
         with self._lock:
-            machine.synced(sync)
+            machine.synced(sync) if full is None else machine.sync_failed(sync)
             self._counts["syncs"] += 1
             self._synced.notify_all()
             if machine.has_urgent:
                 self._work.notify_all()
+        if full is not None:
+            raise full
 
-    def _fdatasync(self, fd: int, segment: int) -> None:
-        """Sync a segment. An error ends the process (`fatal`)."""
+    def _fdatasync(self, fd: int, segment: int) -> Full | None:
+        """Sync a segment. An error ends the process (`fatal`), unless a sparse segment has found no room."""
         try:
             with self._monitor.timed("fsync"):
                 os.fdatasync(fd)
         except OSError as error:
+            if self._files.sparse and error.errno in NO_ROOM_ERRNOS:
+                log.warning("syncing segment %d failed: %s", segment, error)
+                return self._no_room(error)
             self._fatal(f"fdatasync of segment {segment} failed: {error}")
             raise Unavailable(f"fdatasync failed: {error}") from error  # only in tests does `fatal` return
+        return None
 
     # --- the extent's later life: events of the machine in `segments` ---
 
@@ -573,14 +602,43 @@ class ChunkFiles:
             }
         return {segment: self._files.allocated(segment) - size for segment, size in known.items()}
 
-    def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
+    def scan(self, segment: int, buffer: Buffer, start: int = 0) -> Iterator[tuple[bytes, Extent]]:
         """Yield (name, extent) of every intact record in a sealed segment, found by the headers, without rows. The
         search continues after an intact record, or 4 KiB further if there is none. Reads with O_DIRECT where possible,
         into `buffer`, which the caller may use between two steps. Raises OSError.
         """
-        return self._files.scan(segment, buffer)
+        return self._files.scan(segment, buffer, start)
+
+    @property
+    def found_coarse(self) -> bool:
+        """Whether the start found a segment of which punching a part may free nothing (`segmentdir`)."""
+        return bool(self._coarse)
+
+    def coarse(self) -> dict[int, tuple[int, int]]:
+        """The live bytes and the size of each such segment. There are none until all are counted and adopted."""
+        with self._lock:
+            homes = [self._machine.all[segment] for segment in self._coarse & self._machine.all.keys()]
+            is_known = not self._machine.counting and all(home.adopted for home in homes)
+            return {home.id: (home.live_bytes, home.end) for home in homes if is_known}
+
+    def is_shared(self, segment: int) -> bool:
+        """Whether a snapshot would keep the segment's space. False if that cannot be found out."""
+        with suppress(OSError):
+            return self._files.is_shared(segment)
+        return False
 
     # --- room ---
+
+    def has_room_for(self, size: int) -> bool:
+        """Whether so many more bytes fit above the floor, without making the peer `full`."""
+        limits = self._machine.limits
+        return not self.full and self.stats["free_bytes"] >= limits.floor + 2 * limits.least + size
+
+    @property
+    def lately_punched_bytes(self) -> int:
+        """Of the last one to two minutes. The free space of a copy-on-write file system may not show them yet."""
+        minute = int(time.monotonic() // 60)
+        return self._punched_by_minute[minute - 1] + self._punched_by_minute[minute]
 
     @property
     def stats(self) -> dict[str, int | bool]:
@@ -594,7 +652,7 @@ class ChunkFiles:
         """Measure the free space, and return why this peer counts as full, or None. Gossip tells the others if it is.
 
         It is full if `Limits.least` more bytes would not fit above the floor or within the capacity, or if the free
-        space cannot be measured. After a segment could not be created, it stays full for `full_for_s`, or until
+        space cannot be measured. After a creation, write or sync found no room, it stays full for `full_for_s`, or until
         `Limits.least` more bytes are free.
         """
         try:
@@ -739,7 +797,10 @@ class ChunkFiles:
                 raise
             log.warning("cannot punch segment %d: %s", punch.segment, error)
             return lambda: self._failed_punches.append((time.monotonic(), punch))
-        self._counts["punched_bytes"] += sum(size for _, size in punch.ranges)
+        size, minute = sum(size for _, size in punch.ranges), int(time.monotonic() // 60)
+        self._counts["punched_bytes"] += size
+        earlier = self._punched_by_minute
+        self._punched_by_minute = Counter({minute - 1: earlier[minute - 1], minute: earlier[minute] + size})
         return lambda: self._machine.punched(punch)
 
 

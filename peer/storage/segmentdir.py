@@ -2,6 +2,10 @@
 
 `NNNNNNNN.open` is preallocated and being written; sealing cuts it to its end and renames it to
 `NNNNNNNN.seg`. A rename lost in a crash does no harm: the next start seals again.
+
+On a copy-on-write file system an open segment is sparse instead. btrfs frees an extent only when all of it is punched.
+Preallocation makes extents of up to 256 MiB there, whereas in a sparse file each record gets its own. No unprivileged
+call tells the two apart, so a sparse segment on btrfs has the extended attribute SPARSE_MARK. One without it is *coarse*.
 """
 
 from __future__ import annotations
@@ -23,16 +27,21 @@ from peer.errors import StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, extent_of, found_name, record_bytes
 from peer.storage.syscalls import (
+    COPY_ON_WRITE,
     NO_ROOM_ERRNOS,
     UNSUPPORTED_ERRNOS,
+    commit_btrfs,
     data_end,
     fallocate,
     file_system,
     is_blank,
+    is_shared,
     punch_hole,
 )
 
 log = logging.getLogger(__name__)
+
+SPARSE_MARK = "user.atoll.sparse"
 
 
 class SegmentDir:
@@ -42,6 +51,7 @@ class SegmentDir:
         """`direct`: use O_DIRECT for writes and scans if possible. `open_files`: descriptors kept open for reading."""
         self.path = path
         self.direct = direct
+        self._file_system = ""  # its name, from `probe` on
         self._open_files = open_files
         self._lock = threading.Lock()
         self._writable: dict[int, int] = {}  # of unsealed segments
@@ -58,6 +68,7 @@ class SegmentDir:
         logged and `direct` is cleared.
         """
         self.path.mkdir(mode=0o700, exist_ok=True)
+        self._file_system = file_system(self.path).name
         probe = self.path / "probe.tmp"
         try:
             fd = os.open(probe, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
@@ -74,9 +85,8 @@ class SegmentDir:
             punch_hole(fd, PAGE_BYTES, PAGE_BYTES)
         except OSError as error:
             if error.errno in UNSUPPORTED_ERRNOS:
-                name = file_system(self.path).name
                 raise StartupError(
-                    f"{self.path} is on {name}, which cannot punch holes in files;"
+                    f"{self.path} is on {self._file_system}, which cannot punch holes in files;"
                     " put the data directory on ext4, XFS or btrfs"
                 ) from error
             if error.errno not in NO_ROOM_ERRNOS:
@@ -86,6 +96,15 @@ class SegmentDir:
             probe_direct = self._takes_direct(probe) if self.direct else False
             probe.unlink()
         self.direct = probe_direct
+
+    @property
+    def sparse(self) -> bool:
+        """Whether new segments are not preallocated."""
+        return self._file_system in COPY_ON_WRITE
+
+    @property
+    def may_be_coarse(self) -> bool:
+        return self._file_system == "btrfs"
 
     def _takes_direct(self, probe: Path) -> bool:
         """Whether a write with O_DIRECT to the file `probe` works. Lack of space does not count against it."""
@@ -130,12 +149,20 @@ class SegmentDir:
     # --- operations ---
 
     def create(self, segment: int, size: int) -> None:
-        """Create a preallocated file of `size` bytes; its space and its name are durable on return. It stays open for
-        `writable`. After an error no file is left behind."""
+        """Create a file of `size` bytes, preallocated unless `sparse`; its space and its name are durable on return. It
+        stays open for `writable`. After an error no file is left behind."""
         path = self._open_path(segment)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | self._direct_flag, 0o600)
         try:
-            _preallocate(fd, size)
+            if self.sparse:
+                os.ftruncate(fd, size)
+            else:
+                _preallocate(fd, size)
+            if self.may_be_coarse:
+                os.setxattr(fd, SPARSE_MARK, b"")
+                # The free space shows writes only after a commit, up to 30 s late. That would be far below the floor.
+                with suppress(OSError):
+                    commit_btrfs(fd)
             os.fsync(fd)
             sync_directory(self.path)
         except BaseException:
@@ -147,7 +174,15 @@ class SegmentDir:
 
     def seal(self, segment: int, size: int) -> None:
         """Truncate the file to `size` durably, then give it the name of a sealed segment, not durably. Closes its
-        `writable` descriptor."""
+        `writable` descriptor. A full copy-on-write file system may have no room for that; then the next start does it."""
+        try:
+            self._seal(segment, size)
+        except OSError as error:
+            if not self.sparse or error.errno not in NO_ROOM_ERRNOS:
+                raise
+            log.warning("segment %d is sealed at the next start: %s", segment, error)
+
+    def _seal(self, segment: int, size: int) -> None:
         with self._lock:
             fd = self._writable.pop(segment, None)
         if fd is None:
@@ -167,6 +202,18 @@ class SegmentDir:
             return self._sealed_path(segment).stat().st_blocks * 512
         return 0
 
+    def is_coarse(self, segment: int) -> bool:
+        """Whether punching a part of the segment may free nothing."""
+        if not self.may_be_coarse:
+            return False
+        with self.readable(segment) as fd:
+            return SPARSE_MARK not in os.listxattr(fd)
+
+    def is_shared(self, segment: int) -> bool:
+        """Whether a snapshot would keep the segment's space."""
+        with self.readable(segment) as fd:
+            return is_shared(fd)
+
     def punch(self, segment: int, ranges: Sequence[tuple[int, int]]) -> None:
         """Return the ranges (offset, bytes) to the file system. Does nothing if the file is missing."""
         try:
@@ -181,12 +228,15 @@ class SegmentDir:
 
     def remove(self, segment: int) -> bool:
         """Remove a sealed segment's file, not durably. Return False, and keep it, if it still holds data. A missing
-        file counts as removed."""
-        with suppress(FileNotFoundError):
+        file counts as removed; so does a blank one that a full disk cannot remove, which is left to the next start."""
+        try:
             with self.readable(segment) as fd:
                 if not is_blank(fd):
                     return False
             self._sealed_path(segment).unlink()
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, *NO_ROOM_ERRNOS):
+                raise
         with self._lock:
             descriptor = self._readable.pop(segment, None)
             if descriptor is not None and descriptor.users:
@@ -259,11 +309,11 @@ class SegmentDir:
 
     # --- scanning ---
 
-    def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
-        """Yield (name, extent) of every intact record in the segment. Reads into `buffer`, with O_DIRECT if
-        possible."""
+    def scan(self, segment: int, buffer: Buffer, start: int = 0) -> Iterator[tuple[bytes, Extent]]:
+        """Yield (name, extent) of every intact record in the segment, from the offset `start` on. Reads into `buffer`,
+        with O_DIRECT if possible."""
         with self.readable(segment, direct=True) as fd:
-            yield from records_in(fd, segment, buffer)
+            yield from records_in(fd, segment, buffer, start=start)
 
     # --- names ---
 
@@ -317,14 +367,18 @@ def _written_end(fd: int, segment: int, size: int) -> int:
 
 
 def records_in(
-    fd: int, segment: int, buffer: Buffer, unreadable: Callable[[int, OSError], None] | None = None
+    fd: int,
+    segment: int,
+    buffer: Buffer,
+    unreadable: Callable[[int, OSError], None] | None = None,
+    start: int = 0,
 ) -> Iterator[tuple[bytes, Extent]]:
     """Yield (name, extent) of every intact record in a segment's file. Records are found by their headers,
     without rows; damaged bytes are skipped. A record that does not fit in `buffer` is skipped, too.
 
     `unreadable(offset, error)` is called where the disk fails, and the rest is still read. Without it, OSError is raised.
     """
-    size, offset = os.fstat(fd).st_size, 0
+    size, offset = os.fstat(fd).st_size, start
     while offset < size:
         found = None
         try:

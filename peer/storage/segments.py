@@ -17,9 +17,9 @@ unnamed extent is *dying* until its bytes are punched, which returns them to the
 Invariants, checked where they are cited:
 
  SEG-1  Records do not overlap: they start at a multiple of 4 KiB at their segment's end, which only grows,
-     and lie inside what was preallocated.
+     and lie inside the size with which it was created.
  SEG-2  Nothing is allocated in a segment before its creation (file, space and name) is durable.
- SEG-3  A sync covers the writes that had returned when it began, no others.
+ SEG-3  A sync covers the writes that had returned when it began, no others. None follows a failed one.
  SEG-4  Only what is synced becomes named. (The row may then be committed; the row decides existence.)
  SEG-5  A segment is sealed when each of its extents is synced, failed or abandoned, and is never written again.
  SEG-6  Only unnamed extents of sealed segments are punched: the removal of the row is durable by then.
@@ -160,6 +160,7 @@ class Segment:
     writes: int = 0  # writes that returned so far; their numbers are 1, 2, ...
     writing: int = 0  # writes under way: extents allocated, neither written nor failed
     syncing: bool = False
+    sync_failed: bool = False
     seal_wanted: bool = False
     pins: dict[int, int] = field(default_factory=dict)  # offset -> readers
     dying: dict[int, Extent] = field(default_factory=dict)  # unnamed, neither punched nor being punched
@@ -184,6 +185,7 @@ class Segments:
     def __init__(self, limits: Limits | None = None) -> None:
         """Begin without segments and without free space; `found` and `space` report them."""
         self.limits = limits or Limits()
+        self.sparse = False  # segments take space only as they are written
         self.all: dict[int, Segment] = {}
         self.newest = 0  # highest id ever seen (SEG-9)
         self._open: Segment | None = None
@@ -332,6 +334,7 @@ class Segments:
         """Return the `Sync` for the caller to execute, which covers the segment's writes that have returned; None while
         another sync of the segment runs."""
         home = self.all[segment]
+        _require(not home.sync_failed, "SEG-3: a sync after a failed one")
         if home.syncing:
             return None
         home.syncing = True
@@ -339,7 +342,7 @@ class Segments:
 
     def synced(self, sync: Sync) -> None:
         """Mark the writes that `sync` covers as synced. May queue the segment's `Seal`. Call it only after a sync
-        without an error; after an error the process ends instead."""
+        without an error; after an error the process ends instead, or calls `sync_failed`."""
         home = self.all[sync.segment]
         _require(home.syncing, "SEG-3: a sync that never began")
         home.syncing = False
@@ -348,6 +351,16 @@ class Segments:
             home.stages[offset] = Stage.SYNCED
             del home.unsynced[offset]
         self._seal_if_quiet(home)
+
+    def sync_failed(self, sync: Sync) -> None:
+        """Stop using a segment whose sync found no room. The kernel may have dropped any page that was not synced, so the
+        caller must abandon all extents that are not. Earlier records are safe: they share no page with those."""
+        home = self.all[sync.segment]
+        home.syncing, home.sync_failed = False, True
+        if home is self._open:
+            self.seal_open()
+        else:
+            self._seal_if_quiet(home)
 
     # --- naming ---
 
@@ -542,7 +555,7 @@ class Segments:
         """The present counts of segments, extents and bytes, summed over all segments."""
         homes = [self.all[segment] for segment in self._with_dying]
         live, dying = self._live_bytes + self._uncounted, sum(s.dying_bytes for s in homes)
-        preallocated = sum(s.size - s.end for s in self._unsealed.values())
+        preallocated = 0 if self.sparse else sum(s.size - s.end for s in self._unsealed.values())
         dying += self._punching_bytes
         return SegmentsStats(
             segments=len(self.all),

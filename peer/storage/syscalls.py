@@ -1,4 +1,4 @@
-"""fallocate(2) and statfs(2) by way of ctypes (Linux only).
+"""fallocate(2) and statfs(2) by way of ctypes, and a few ioctls (Linux only).
 
 Not `os.posix_fallocate`: where the file system cannot preallocate, it writes zeros instead, which takes seconds and
 wears the disk. Python has no function that punches holes.
@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import fcntl
 import os
+import struct
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,6 +23,11 @@ UNSUPPORTED_ERRNOS = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 """Errors of `fallocate` on a file system that cannot do what was asked."""
 FALLOC_FL_KEEP_SIZE = 0x01
 FALLOC_FL_PUNCH_HOLE = 0x02
+COPY_ON_WRITE = ("btrfs", "ZFS")
+_BTRFS_IOC_START_SYNC, _BTRFS_IOC_WAIT_SYNC = 0x80089418, 0x40089416
+_FS_IOC_FIEMAP, _FIEMAP_EXTENT_SHARED = 0xC020660B, 0x2000
+_FIEMAP = struct.Struct("=QQIII4x40xI12x")
+"""struct fiemap with one extent, of which only the flags are read."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _fallocate = _libc.fallocate64 if hasattr(_libc, "fallocate64") else _libc.fallocate
@@ -40,6 +47,18 @@ def fallocate(fd: int, offset: int, size: int, mode: int = 0) -> None:
 def punch_hole(fd: int, offset: int, size: int) -> None:
     """Return the range to the file system; it reads as zeros from then on. Raises OSError."""
     fallocate(fd, offset, size, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)
+
+
+def commit_btrfs(fd: int) -> None:
+    """Commit the file system's transaction. Unlike syncfs, this flushes nobody's dirty pages. Raises OSError."""
+    fcntl.ioctl(fd, _BTRFS_IOC_WAIT_SYNC, fcntl.ioctl(fd, _BTRFS_IOC_START_SYNC, bytes(8)))
+
+
+def is_shared(fd: int) -> bool:
+    """Whether a snapshot or a reflink also has the file's first extent. Raises OSError."""
+    request = _FIEMAP.pack(0, os.fstat(fd).st_size or 1, 0, 0, 1, 0)
+    *_, flags = _FIEMAP.unpack(fcntl.ioctl(fd, _FS_IOC_FIEMAP, request))
+    return bool(flags & _FIEMAP_EXTENT_SHARED)
 
 
 def is_blank(fd: int) -> bool:
