@@ -38,6 +38,7 @@ from peer.storage.monitor import DiskMonitor
 from peer.storage.rowcache import PageCache
 from peer.storage.rows import Done, Write
 from peer.storage.sqlite_connections import SqliteOptions
+from peer.storage.sqlite_erasing import Eraser
 from peer.storage.sqlite_padding import LogPadding
 from peer.storage.sqlite_readers import DAMAGE, KEY_TYPE, Readers, code_of
 from peer.storage.sqlite_shrinking import Shrinker
@@ -117,6 +118,7 @@ class SqliteRows:
         self._dead = False
         self._completed: deque[tuple[list[_Batch], int, AtollError | None]] = deque()
         self._counts = dict.fromkeys(COUNTED, 0)
+        self._eraser = Eraser(path, self._options.erase_after_s)
         self._writer = _open_writer(path, self._options, self._space, self._monitor)
         self._space.reusable_bytes = self._writer.unused_bytes
         self._shrinker = Shrinker(self._writer, self._options)
@@ -255,6 +257,7 @@ class SqliteRows:
         self._readers.close()
         self.cache.close()  # after the readers, so that fetches end at their next query
         self._writer.close()
+        self._eraser.close()
 
     def _enqueue(self, batch: _Batch, size: int) -> None:
         """Add a batch to the queue. The caller holds the lock. Raises Unavailable if the store is closing or `dead`."""
@@ -310,6 +313,7 @@ class SqliteRows:
                     else:
                         self._readers.renew()  # shows what another process has changed
                     self._shrink()
+                    self._erase()
                     self._bound_log()
         except Exception as error:  # noqa: BLE001 (without its writer a peer must not look alive)
             self._end_process(f"the writer of {self._path} failed: {error!r}")
@@ -321,7 +325,8 @@ class SqliteRows:
             while self._stalled or not (
                 self._queue or self._refused or self._copied or self._tidy or self._closing
             ):
-                due_in_s = None if self._stalled else self._shrinker.due_in_s()
+                dues_in_s = () if self._stalled else (self._shrinker.due_in_s(), self._eraser.due_in_s())
+                due_in_s = min((in_s for in_s in dues_in_s if in_s is not None), default=None)
                 if due_in_s == 0:
                     break
                 self._work.wait(due_in_s)
@@ -360,6 +365,7 @@ class SqliteRows:
             self._readers.renew()
             self._readers.absent = connections.absent_tables(self.format)
             self._monitor.wrote()
+            self._eraser.committed(self._writer.has_deleted_side)
             self._counts["groups"] += 1
             self._counts["batches"] += len(group)
         else:
@@ -438,6 +444,7 @@ class SqliteRows:
         idle = self._checkpointer.idle
         with self._monitor.timed("commit"):
             self._uncopied |= self._shrinker.step(self._space.measure()) and idle
+        self._eraser.pages_moved()
         self._readers.renew()
         if not self._shrinker.running and self._can_copy_log(self._space.measure()):
             self._finish_after_readers()
@@ -456,6 +463,42 @@ class SqliteRows:
             self._shrinker.postpone()
         elif not self._monitor.read_only:
             self._restart_log()  # for the next try
+
+    def _erase(self) -> None:
+        """Take a step of the `Eraser` if one is due. It waits while the log cannot be copied."""
+        if self._dead or self._closing or self._eraser.due_in_s() != 0:
+            return
+        try:
+            if self._monitor.read_only or not self._erase_step():
+                self._eraser.postpone()
+        except sqlite3.Error as error:
+            self._eraser.postpone()
+            self._checkpoint_failed(error)
+        except OSError as error:
+            self._eraser.postpone()
+            log.warning("erasing deleted objects in %s is postponed: %s", self._path, error)
+
+    def _erase_step(self) -> bool:
+        if not self._can_copy_log(self._space.measure()):
+            return False
+        self._finish_after_readers()  # ERASE-2
+        if self._dead or self._writer.wal_bytes:
+            return False
+        try:
+            is_last = self._eraser.step()
+        finally:
+            self._writer.drop_cache()
+        if not is_last:
+            return True
+        self._sync_copied()
+        log_bytes = self._writer.spare_log_bytes()
+        self._writer.release_log(truncate=True)
+        if self._writer.wal_bytes:
+            return False
+        if self._scarce:  # on a full disk, deletions need the log's file
+            self._padding.reserve(log_bytes)
+        self._eraser.finished()
+        return True
 
     def _restart_log(self) -> bool:
         """If there is room, copy all of the log into the database, so that the next commit reuses the log's file from

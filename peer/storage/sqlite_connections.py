@@ -20,6 +20,7 @@ from peer.base.system import exists
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, LATER_TABLES, TABLES, Key, Write
+from peer.storage.syscalls import COPY_ON_WRITE, file_system
 from ring.levels import NEEDS
 
 FORMATS = tuple(needed.database for needed in NEEDS.values())
@@ -32,6 +33,9 @@ APPLICATION_ID = 0x41544F4C  # "ATOL", in the file's header
 PAGE_BYTES = 4096
 BUSY_MS = 5000
 """How long a statement waits for a lock: the default of `sqlite3`."""
+
+ZEROED_BYTES = 4 * PAGE_BYTES
+"""An estimate of the overflow pages that the deletion of a small object writes to the log."""
 
 MULTI_ROWS = 64
 """Most rows that one statement writes. The statement for each number of rows is prepared once, when first needed."""
@@ -56,6 +60,7 @@ class SqliteOptions:
     wal_hard_bytes: int = 256 << 20  # the bound of the log: the writer waits for the checkpoint
     readers_wait_s: float = 10.0  # ... and so long for the reads that still use the log
     rebuild_bytes: int = 64 << 20  # a database that holds more is not rebuilt
+    erase_after_s: float = 21_600.0  # by then the files hold nothing of a deleted small object
 
 
 GET = {t: f"select v from {t} where k = ?" for t in TABLES}
@@ -97,8 +102,17 @@ _DELETE = {t: [_delete_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TAB
 def connect(path: Path, cache_bytes: int, statements: int) -> sqlite3.Connection:
     """A connection without implicit transactions that any thread may use, one at a time. `statements` is the number of
     prepared statements that it caches. It creates a missing file, and returns text as bytes."""
+    # The log's index is a mapped file. On a full copy-on-write file system, even a read could die of SIGBUS by changing
+    # it. `unix-excl` keeps the index in memory, and so locks other processes out.
+    vfs = ""
+    with suppress(OSError):  # SQLite reports it
+        vfs = "?vfs=unix-excl" if file_system(path.parent).name in COPY_ON_WRITE else ""
     connection = sqlite3.connect(
-        path, isolation_level=None, check_same_thread=False, cached_statements=statements
+        path.absolute().as_uri() + vfs,
+        uri=True,
+        isolation_level=None,
+        check_same_thread=False,
+        cached_statements=statements,
     )
     # A flipped bit can turn a blob into text. Its checksum must find that, not a UTF-8 decoder.
     connection.text_factory = bytes
@@ -171,6 +185,7 @@ class Writer:
         self._path = path
         self.wal_bytes = 0  # estimated size of the log's part in use; each finished checkpoint corrects it
         self.file_bytes = 0
+        self.has_deleted_side = False  # in the last `write`
         created = not exists(path)
         self._db = connect(path, options.cache_bytes, 2 * MULTI_ROWS * len(TABLES) + 16)
         try:
@@ -201,8 +216,7 @@ class Writer:
         db.execute(f"pragma synchronous = {options.synchronous}")
         db.execute("pragma wal_autocheckpoint = 0")  # the checkpointer's work
         db.execute(f"pragma journal_size_limit = {options.wal_hard_bytes}")
-        # Some distributions overwrite freed space with zeros by default: 15 % more time per row here.
-        db.execute("pragma secure_delete = off")
+        db.execute("pragma secure_delete = on")  # `sqlite_erasing` does the rest
         db.execute("pragma temp_store = memory")
         version = db.execute("pragma user_version").fetchone()[0]
         if version == 0 and db.execute("select count(*) from sqlite_master").fetchone()[0] == 0:
@@ -265,9 +279,10 @@ class Writer:
             least_format = max([least_format, *(LATER_TABLES[table] for table in absent if table in folded)])
             self._add_tables(table for table in absent if LATER_TABLES[table] <= least_format)
         rows = written = 0
+        self.has_deleted_side = None in folded.get("side", {}).values()
         for table, writes in folded.items():
             if EVERY_KEY in writes:
-                execute(f"delete from {table}")
+                self._empty(table)
             puts: list[Key | bytes] = []
             deletes: list[Key] = []
             for item in writes.items():
@@ -282,6 +297,7 @@ class Writer:
             for i in range(0, len(deletes), MULTI_ROWS):
                 gone = deletes[i : i + MULTI_ROWS]
                 execute(_DELETE[table][len(gone) - 1], gone)
+            written += len(deletes) * ZEROED_BYTES if table == "side" else 0
             rows += len(writes)
         sequence = self.sequence + 1
         execute("update commits set sequence = ?, crc = ? where id = 0", (sequence, _crc(sequence)))
@@ -293,6 +309,17 @@ class Writer:
         self.sequence += 1
         self.wal_bytes += written + (rows + 2) * PAGE_BYTES
         return rows
+
+    def _empty(self, table: str) -> None:
+        """Delete all rows, without writing zeros for the whole table to the log."""
+        self._db.execute("pragma secure_delete = fast")
+        try:
+            self._db.execute(f"delete from {table}")
+        finally:
+            self._db.execute("pragma secure_delete = on")
+
+    def drop_cache(self) -> None:
+        self._db.execute("pragma shrink_memory")
 
     def roll_back(self) -> None:
         """End the transaction of a failed `write`, unless SQLite has rolled it back itself."""

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.storage.sqlite_connections import PAGE_BYTES
-from peer.storage.syscalls import file_system
+from peer.storage.syscalls import fallocate, file_system
 
 LOG_HEADER_BYTES = 32
 FRAME_BYTES = 24 + PAGE_BYTES
@@ -29,6 +29,11 @@ class LogPadding:
         """The log is extended to at most `usual_bytes`, in STEPS steps."""
         self._usual_bytes = usual_bytes
         self._log = log
+
+    def reserve(self, size: int) -> None:
+        """Give an empty log this size, so that nobody else takes the space. A failure is ignored."""
+        with suppress(OSError), self._log.open("r+b") as file:
+            fallocate(file.fileno(), 0, size)
 
     def extend(self) -> None:
         """Append zeros if commits have used up the last ones. Call it between commits. A failure only costs speed."""

@@ -6,8 +6,8 @@ register:
     row key      table SYSTEM, space KEYS, shard of the bucket's id | bucket id 8 | number of the key u16
     payload      [1, attempt, name of the chunk, map of more fields or nil]
 
-Chunks are the only data whose bytes are erased from the disk when they are garbage. A database keeps deleted rows in free
-pages and in its log, so a key that was ever in a row might still be there after its deletion.
+Only chunks and the bytes of small objects are erased from the disk when they are garbage. A database can keep copies of
+other deleted rows, so a key that was ever in a row might still be there after its deletion.
 
 One more row, which belongs to no bucket, holds the cluster's **policy**: [1, whether new buckets are encrypted, fingerprint
 of the master that seals, map of more fields or nil].

@@ -1,0 +1,174 @@
+"""The database's files keep nothing of deleted small objects."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+import shutil
+import sqlite3
+import subprocess
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from peer.storage import sqlite_erasing
+from peer.storage.ballast import Ballast
+from peer.storage.sqlite import SqliteRows
+from peer.storage.sqlite_connections import SqliteOptions
+from tests.support.storage.spindles import Work, spindles, work_of
+from tests.support.storage.tools import committed, run, small_tmpfs
+from tests.support.waiting import until
+
+SOON = SqliteOptions(synchronous="OFF", erase_after_s=0.05)
+NEVER = SqliteOptions(synchronous="OFF", erase_after_s=1e6)
+
+
+def body_of(number: int, size: int = 20_000) -> bytes:
+    return b"<%07d>" % number * (size // 9)
+
+
+def in_files(directory: Path) -> set[int]:
+    """The bodies of which the files hold a piece. Another process reads, or this one would lose SQLite's locks."""
+    data = subprocess.run(["cat", *directory.glob("atoll.db*")], capture_output=True).stdout
+    return {int(number) for number in set(re.findall(rb"<(\d{7})>", data))}
+
+
+async def churn(rows: SqliteRows) -> dict[int, bytes]:
+    """Store and delete bodies so that SQLite rebalances many pages. Return those that stay."""
+    chance = random.Random(35)
+    live = {number: body_of(number, chance.randrange(30, 1500)) for number in range(1, 1001)}
+    assert await committed(rows, [("side", *row) for row in live.items()]) is None
+    for _ in range(8):
+        gone = sorted(chance.sample(list(live), 100))
+        assert await committed(rows, [("side", number, None) for number in gone]) is None
+        live = {number: body for number, body in live.items() if number not in gone}
+    return live
+
+
+def test_the_copies_that_rebalancing_leaves_are_erased_after_a_stop(tmp_path: Path) -> None:
+    """Goal (ERASE-1, ERASE-3): `secure_delete` alone leaves some, and the pass harms no row."""
+    live: dict[int, bytes] = {}
+
+    async def before(rows: SqliteRows) -> None:
+        live.update(await churn(rows))
+
+    async def after(rows: SqliteRows) -> None:
+        await until(lambda: not (tmp_path / sqlite_erasing.PENDING_FILE).exists())
+        assert in_files(tmp_path) == live.keys()
+
+    run(tmp_path, before, options=NEVER)
+    assert in_files(tmp_path) > live.keys()
+    run(tmp_path, after, options=SOON)
+    with closing(sqlite3.connect(tmp_path / "atoll.db")) as database:
+        assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+        assert dict(database.execute("select k, v from side")) == live
+
+
+def test_commits_do_not_bring_erased_bytes_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (ERASE-2): the writer has the pages in its cache, and changes each again. An idle writer erases early."""
+    monkeypatch.setattr(sqlite_erasing, "STEP_BYTES", 1 << 16)
+
+    async def body(rows: SqliteRows) -> None:
+        live = await churn(rows)
+        monkeypatch.setattr(sqlite_erasing, "IDLE_S", 0.0)
+        await committed(rows, [])
+        await until(lambda: (tmp_path / "atoll.db-wal").stat().st_size == 0)
+        await committed(rows, [("side", number, body[:-1] + b".") for number, body in live.items()])
+        assert in_files(tmp_path) == live.keys()
+
+    run(tmp_path, body, options=NEVER)
+
+
+def test_a_busy_writer_erases_in_time(tmp_path: Path) -> None:
+    async def body(rows: SqliteRows) -> None:
+        await committed(rows, [("side", 1, body_of(1)), ("side", 2, body_of(2))])
+        await committed(rows, [("side", 1, None)])
+        async with asyncio.timeout(sqlite_erasing.IDLE_S * 6):
+            while in_files(tmp_path) != {2}:
+                await committed(rows, [("rows", b"busy", b"value")])
+
+    run(tmp_path, body, options=SOON)
+
+
+def test_a_crash_does_not_cancel_the_erasing(tmp_path: Path) -> None:
+    (crashed := tmp_path / "crashed").mkdir()
+
+    async def before(rows: SqliteRows) -> None:
+        await committed(rows, [("side", 1, body_of(1))])
+        await committed(rows, [("side", 1, None)])
+        await asyncio.to_thread(
+            subprocess.run, ["cp", tmp_path / "atoll.db", tmp_path / "atoll.db-wal", crashed]
+        )
+
+    run(tmp_path, before, options=NEVER)
+    assert in_files(crashed) == {1}
+    run(crashed, lambda rows: until(lambda: not in_files(crashed)), options=SOON)
+
+
+def test_other_commits_cause_no_pass(tmp_path: Path) -> None:
+    async def body(rows: SqliteRows) -> None:
+        await committed(rows, [("side", 1, body_of(1)), ("rows", b"key", None)])
+
+    run(tmp_path, body, options=NEVER)
+    assert [path.name for path in tmp_path.iterdir()] == ["atoll.db"]
+
+
+def test_on_a_scarce_disk_the_log_keeps_its_space(tmp_path: Path) -> None:
+    with small_tmpfs(tmp_path, "8m") as mount:
+
+        async def body(rows: SqliteRows) -> None:
+            await committed(rows, [("side", number, body_of(number)) for number in range(10)])
+            size = (mount / "atoll.db-wal").stat().st_size
+            await committed(rows, [("side", number, None) for number in range(10)])
+            await until(lambda: not in_files(mount) and (mount / "atoll.db-wal").stat().st_size >= size)
+            (mount / "filler").write_bytes(bytes(shutil.disk_usage(mount).free))
+            assert await committed(rows, [("rows", b"key", b"deleted")]) is None
+
+        run(mount, body, options=SOON, space=Ballast(mount / "ballast", 1 << 20))
+
+
+@pytest.mark.parametrize(
+    ("header", "expected"),
+    [
+        ("0d 0000 0001 0f00 00 0f00", slice(10, 0xF00)),
+        ("0a 0000 0001 0f00 00 0f00", None),  # a leaf of an index
+        ("0d 0000 0001 0f00 00 0e00", None),  # a cell lies in the region
+        ("0d 0000 0001 1f00 00 1f00", None),
+        ("0d 0000 8001 0f00 00 0f00", None),
+    ],
+)
+def test_a_damaged_page_is_left_alone(header: str, expected: slice | None) -> None:
+    assert sqlite_erasing.unallocated(bytes.fromhex(header).ljust(4096, b"x")) == expected
+
+
+@pytest.mark.outside
+def test_the_cost_on_a_hard_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: zeroing adds no flush to a deletion, and a pass reads in sequence. `-s` prints the figures."""
+    monkeypatch.setattr(sqlite_erasing, "IDLE_S", 1e6)
+    path, work = tmp_path / "disk", dict[str, Work]()
+
+    async def store(rows: SqliteRows) -> None:
+        for first in range(0, 2000, 100):
+            await committed(rows, [("side", n, body_of(n)) for n in range(first, first + 100)])
+
+    async def delete(rows: SqliteRows, first: int, setting: str) -> None:
+        rows._writer._db.execute(f"pragma secure_delete = {setting}")
+        for number in range(first, 2000, 20):
+            await committed(rows, [("side", number, None), ("rows", b"%d" % number, b"deleted")])
+
+    async def erase(rows: SqliteRows) -> None:
+        await until(lambda: not (path / sqlite_erasing.PENDING_FILE).exists())
+
+    with spindles(tmp_path / "spindles", [path]) as disks:
+        run(path, store)
+        for first, setting in ((0, "off"), (10, "on")):
+            body = partial(delete, first=first, setting=setting)
+            work[setting] = work_of(disks, partial(run, path, body))
+        disks[0].drop_cache()
+        work["pass"] = work_of(disks, partial(run, path, erase, options=SqliteOptions(erase_after_s=0.1)))
+    print(*work.items(), sep="\n")
+    assert work["on"].flushes < 1.2 * work["off"].flushes
+    assert work["pass"].read_bytes > 2000 * 19_000 and work["pass"].flushes < 20 and work["pass"].seeks < 500
