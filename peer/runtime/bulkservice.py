@@ -201,6 +201,8 @@ class BulkService:
                 except NotFound:
                     continue  # its bytes were moved after its row was read
                 except Corrupt as error:
+                    if store.find(name) not in (None, extent):
+                        continue  # moved, and punched already
                     self._loop.call_soon_threadsafe(store.damage.quarantine, name, extent)
                     return Failed("Corrupt", str(error)), None
                 if part is not None:

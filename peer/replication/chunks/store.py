@@ -613,14 +613,14 @@ class ChunkStore(ChunkIndex):
         def read(lease: Lease, result: int | AtollError) -> None:
             """Pass the result to `done`, after quarantining damaged bytes. If the chunk has moved, read it again
             instead."""
-            if isinstance(result, NotFound):
+            if isinstance(result, NotFound | Corrupt):  # a record that is punched already reads as damaged
                 try:
                     moved = self.find(name) not in (None, extent)
                 except (Corrupt, Unavailable) as error:
-                    return done(lease, error)
+                    return done(lease, error if isinstance(result, NotFound) else result)
                 if moved:  # after its row was read
                     return self.read(name, lease, done, verify=verify, wanted=wanted)
-            elif isinstance(result, Corrupt):
+            if isinstance(result, Corrupt):
                 with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
                     self.damage.quarantine(name, extent)
             return done(lease, result)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -635,7 +636,8 @@ def test_only_the_late_owner_is_remembered_as_late() -> None:
     simulate_stores(scenario)
 
 
-def test_a_read_follows_an_extent_that_moved() -> None:
+@pytest.mark.parametrize("is_punched", [False, True])
+def test_a_read_follows_an_extent_that_moved(is_punched: bool) -> None:
     """Goal: if a chunk moves to another extent after its row was read, the read follows it and succeeds."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -646,7 +648,9 @@ def test_a_read_follows_an_extent_that_moved() -> None:
         new = Extent(9, 0, len(SMALL))
         read = asyncio.ensure_future(a.get(name))
         await asyncio.sleep(0)
-        a.files.records[new] = a.files.records.pop(old)
+        a.files.records[new] = record = a.files.records.pop(old)
+        if is_punched:
+            a.files.records[old] = replace(record, data=bytearray(len(SMALL)))
         key = chunk_key(name, POWER)
         a.peer.disk.tables["chunks"][key] = encode_chunk_row(key, 1, new)
         world.isolate(a.peer)
