@@ -9,6 +9,7 @@ import ctypes
 import os
 import re
 from collections.abc import Iterable
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -131,6 +132,38 @@ def mount_at(real: Path) -> Mount:
 def devices_of(mount: Mount) -> list[str]:
     """Return the block devices of a file system. If they are unknown, as for ZFS, a name for its pool stands in."""
     return (hardware.btrfs_devices(mount.source) if mount.kind == "btrfs" else []) or [_pool(mount)]
+
+
+def shared_pool(path: Path) -> str:
+    """A name for the btrfs or the ZFS pool of a path, whose subvolumes or datasets have device numbers of their own but
+    share their free space. "" on other file systems."""
+    mount = _first_mount(path)
+    return _pool(mount) if mount is not None and mount.kind in ("btrfs", "zfs") else ""
+
+
+def is_alone(path: Path) -> bool:
+    """Whether a directory is all that its file system holds, as far as names tell. Reads only folders that have changed."""
+    mount, real = _first_mount(path), Path(os.path.realpath(path))
+    if mount is None or mount.root != Path("/"):  # a bind mount or a subvolume shows only a part
+        return False
+    below = (folder for folder in (real, *real.parents) if mount.point in folder.parents)
+    try:
+        return all(_has_no_siblings(folder, folder.parent.stat().st_mtime_ns) for folder in below)
+    except OSError:
+        return False
+
+
+@lru_cache(64)
+def _has_no_siblings(folder: Path, _parent_mtime_ns: int) -> bool:
+    return not set(os.listdir(folder.parent)) - HARMLESS - {folder.name}
+
+
+@cache
+def _first_mount(path: Path) -> Mount | None:
+    try:
+        return mount_at(Path(os.path.realpath(path)))
+    except OSError:
+        return None
 
 
 def _pool(mount: Mount) -> str:

@@ -647,8 +647,8 @@ class ClusterFacts(Health):
     add_machine: NotRequired[str]
     """How to add a machine, as a remedy."""
     notes: NotRequired[list[Reason]]
-    """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert and
-    stale_uploads."""
+    """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
+    stale_uploads and space_unexplained."""
 
 
 class Cluster(ClusterFacts):

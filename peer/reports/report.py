@@ -207,6 +207,25 @@ class FileSystemReport(TypedDict):
     """Neither used nor available."""
 
 
+class CompactionReport(TypedDict):
+    """About the segments that wait to be rewritten (`peer.runtime.compaction`)."""
+
+    punched: int
+    """The bytes of deleted records that they may still take."""
+    obstacle: str
+    """"room", "snapshots", or "" if the work goes on."""
+
+
+class UnexplainedReport(TypedDict):
+    """Used space of a peer's file system that holds none of its data."""
+
+    bytes: int
+    path: str
+    """The directory of its segments."""
+    cause: str
+    """An `obstacle` of compaction, "compacting", or "" if it is unknown."""
+
+
 class SpaceReport(TypedDict):
     """What takes the space on the peer's disks, in bytes. `storage` has the figures of its segments."""
 
@@ -224,6 +243,8 @@ class SpaceReport(TypedDict):
     database: int
     ballast: int
     floor: int
+    unexplained: NotRequired[UnexplainedReport]
+    """Present if it is much."""
 
 
 class Report(TypedDict, total=False):

@@ -33,6 +33,7 @@ realenv         the real clock, random source, tasks and disk threads
 dispatch        decodes messages from other peers
 bulkservice     receives chunks from other peers, and sends them
 housekeeping    watches the free space, and returns unused memory to the system
+compaction      empties the segments that earlier versions preallocated on btrfs
 twin            lets one of a machine's two disks go on when the other fails
 resignation     ends a peer whose disk is read-only or hangs, if it is not needed
 advertise       changes the advertised address when that of the machine has changed

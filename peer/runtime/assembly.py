@@ -37,7 +37,7 @@ from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
 from peer.http.sharing import Seat, SharedPort
 from peer.jobs.workers import Worker
-from peer.machine.mounts import shares_disk
+from peer.machine.mounts import is_alone, shared_pool, shares_disk
 from peer.metrics.page import Metrics
 from peer.moves.service import Mover
 from peer.notifications.sender import Sender
@@ -71,6 +71,7 @@ from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
 from peer.runtime.changes import Changes
 from peer.runtime.cluster_file import address_book
+from peer.runtime.compaction import Compaction
 from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
 from peer.runtime.identity_files import cluster_keys
@@ -147,7 +148,10 @@ class Assembly:
         self.rows = SqliteRows(
             directory.rows_path,
             loop,
-            options=SqliteOptions(cache_bytes=self._budget.scaled(SqliteOptions().cache_bytes)),
+            options=SqliteOptions(
+                cache_bytes=self._budget.scaled(SqliteOptions().cache_bytes),
+                erase_after_s=config.erase_after_s,
+            ),
             space=directory.ballast,
             damaged=damaged,
             monitor=self.vitals.rows,
@@ -285,6 +289,16 @@ class Assembly:
             self.replica, self.chunks, storage, NAMING, self.network.is_known_alive, self._end, options
         )
         self.healing.eviction.host_of = lambda member: (address_of(member) or ("",))[0]
+        self.compaction = Compaction(
+            self.env,
+            self.files,
+            self.disk,
+            self.store,
+            self.client_pool,
+            replica.throttle,
+            self.healing.garbage.check,
+        )
+        self.running.compaction = lambda: self.compaction.report
 
     def _on_epoch(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)
@@ -344,7 +358,7 @@ class Assembly:
             replica=self.replica, chunks=self.chunks,
             healing=self.healing, address_of=self.network.address_of, journal=self.journal,
             requests=AllPorts((self.requests, self.s3_requests)), running=self.running,
-            board=None if self._shared is None else self._shared.board,
+            board=None if self._shared is None else self._shared.board, shared_pool=shared_pool, is_alone=is_alone,
         )  # fmt: skip
         self.about = partial(about, self.sources)
         self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)

@@ -303,6 +303,8 @@ class Peer:
         with as_system():  # their tasks inherit it
             for worker in parts.system_workers:
                 workers.add(worker)
+        if parts.files.found_coarse:
+            workers.add(parts.compaction)
         workers.add(parts.backups.worker)
         parts.backups.begin()
         env.spawn_loop(parts.mover.watch, "moves")

@@ -96,6 +96,9 @@ class DataDir:
         rows = self.rows_path.parent
         place = path if _same_disk(path, rows) else rows
         self.ballast = Ballast(place / "ballast", min(64 * MIB, floor_bytes(_total_bytes(rows)) // 4))
+        segments = path / "segments"
+        self.segments_home = path if not is_dir(segments) or _same_disk(path, segments) else segments
+        """The topmost of this peer's directories on the file system of the segments."""
         home = rows.resolve().parent if rows.is_symlink() else rows
         self.rows_apart = None if place == path or exists(home / MIRRORED_FILE) else home
         """Where the rows lie, if that is a further disk whose loss this peer would not survive."""

@@ -6,6 +6,8 @@ unknown.
 
 from __future__ import annotations
 
+import shlex
+
 from peer.base.words import binary_size_text, counted, with_verb
 from peer.reports.records import Reason, Space, SpaceRow
 from peer.status.capacity.space import Breakdown, WhyUnknown, break_down
@@ -50,6 +52,16 @@ UNKNOWN = {
     WhyUnknown.COUNTING: "Not known yet: a peer is still counting. If this lasts, see `atoll status`.",
     WhyUnknown.UNSETTLED: "Not known while the peers disagree about their members. If this lasts, see `atoll status`.",
 }
+UNEXPLAINED = {
+    "compacting": "Atoll is freeing them: see the worker compaction in `atoll repair status`.",
+    "room": "Atoll needs room to free them. Enlarge the file system, or stop Atoll on that machine and run"
+    ' `sudo sh -c \'cd "$0" && for f in $(ls -Sr *.seg); do cp -p --reflink=never $f copy && sync copy && mv copy $f; done;'
+    " rm -f copy' {path}`.",
+    "snapshots": "Atoll can free them when no snapshot has {path}: delete those snapshots, and take none meanwhile.",
+    "": "Look for snapshots and other files on the file system of {path}."
+    " `atoll repair start scrub` frees what a crash left.",
+}
+"""What to do, by `UnexplainedReport.cause`."""
 NOTABLE_FOR_ROOT = 0.04
 """If more than this fraction of the disks is reserved for root, a hint explains how to free it.
 
@@ -58,17 +70,17 @@ ext4 reserves 5 % for root by default. It also keeps up to 2 % for itself, which
 
 
 def describe_space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
-    """Return the table, and a note about unfinished uploads older than a week if there are any."""
+    """Return the table, and notes about unfinished uploads older than a week and about unexplained space."""
     reports = {member.id: snapshot.info(member.id) for member in snapshot.answering}
     breakdown = break_down(snapshot.epoch, reports)
     if isinstance(breakdown, WhyUnknown):
-        return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[breakdown]}, []
+        return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[breakdown]}, _unexplained_notes(snapshot)
     extra_hints, rows = _extra_hints(breakdown, snapshot.epoch), list[SpaceRow]()
     for code, size in breakdown.rows._asdict().items():
         title, hint = ROWS[code]
         rows.append({"code": code, "title": title, "bytes": size, "hint": hint + extra_hints.get(code, "")})
     table: Space = {"total_bytes": sum(breakdown.rows), "rows": rows, "caveat": _caveat(breakdown, snapshot)}
-    return table, _stale_upload_notes(breakdown)
+    return table, _stale_upload_notes(breakdown) + _unexplained_notes(snapshot)
 
 
 def _extra_hints(breakdown: Breakdown, epoch: Epoch) -> dict[str, str]:
@@ -100,6 +112,17 @@ def _caveat(breakdown: Breakdown, snapshot: Snapshot) -> str:
     if snapshot.lacking_copies or moves(snapshot) or is_recoding or is_counting:
         return "Approximate while data is repaired, moved or recoded."
     return "" if breakdown.counted else "Approximate: some deleted data may not be counted as such yet."
+
+
+def _unexplained_notes(snapshot: Snapshot) -> list[Reason]:
+    notes: list[Reason] = []
+    for member in snapshot.answering:
+        space = snapshot.info(member.id).get("space")
+        if found := space and space.get("unexplained"):
+            remedy = UNEXPLAINED.get(found["cause"], UNEXPLAINED[""]).format(path=shlex.quote(found["path"]))
+            message = f"{binary_size_text(found['bytes'])} on the disk of {member.name} are used, but hold none of its data."
+            notes.append({"code": "space_unexplained", "message": f"{message} {remedy}"})
+    return notes
 
 
 def _stale_upload_notes(breakdown: Breakdown) -> list[Reason]:

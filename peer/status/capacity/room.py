@@ -30,10 +30,10 @@ SAMPLED_PARTITIONS = 64
 
 
 @cache
-def file_system(path: Path) -> str:
-    """An id of the file system that holds `path`, unique across machines; "" if it cannot be determined."""
+def file_system(path: Path, pool: str = "") -> str:
+    """An id of the file system that holds `path`, or of its `pool`, unique across machines; "" if it is unknown."""
     try:
-        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{path.stat().st_dev}"
+        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{pool or path.stat().st_dev}"
     except OSError:
         return ""
 

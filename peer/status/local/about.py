@@ -22,12 +22,11 @@ from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Certificate, Doubt, Pool, Process
 from peer.reports.report import DiskReport, MachineReport, Report
 from peer.status import distances
-from peer.status.capacity.room import file_system
 from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.installation import start_problem
 from peer.status.local.interface import interface_of
 from peer.status.local.sources import Sources
-from peer.status.local.space import space_report
+from peer.status.local.space import pool_id, space_report
 from peer.status.placement.ringview import bitmap
 from peer.status.reasons import is_left_behind
 from peer.status.verdict.service import UPLOAD_POOL
@@ -106,8 +105,10 @@ def about(sources: Sources) -> Report:
         "space": space_report(sources, suspected_or_dead),
         "used_bytes": chunk_stats.get("live_bytes", 0) + database_bytes,
         "disk_bytes": sources.directory.total_bytes,
-        "file_system": file_system(sources.directory.segments_path),
-        "rows_apart": None if database_path is None else (file_system(database_path), str(database_path)),
+        "file_system": pool_id(sources, sources.directory.segments_path),
+        "rows_apart": None
+        if database_path is None
+        else (pool_id(sources, database_path), str(database_path)),
         "full": full_disk(why_full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),

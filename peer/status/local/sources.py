@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Protocol
 
 from peer.base.buffers import BufferPool
@@ -20,7 +21,7 @@ from peer.replication.healing.service import Healing
 from peer.replication.registers.sums import Sums
 from peer.replication.replica import Replica
 from peer.reports.backups import BackupReport, RestoreReport
-from peer.reports.report import AlertReport, Backlog, LossReport, Sample
+from peer.reports.report import AlertReport, Backlog, CompactionReport, LossReport, Sample
 from peer.status.local.vitals import Vitals
 from peer.status.timeline.journal import Journal
 from peer.status.verdict.service import Service
@@ -81,6 +82,8 @@ class Running:
     """Daily samples of the bytes in the cluster, from which status forecasts when the disks will be full."""
     sums: Callable[[], Sums | None] = lambda: None
     """The running totals of object sizes in this peer's database."""
+    compaction: Callable[[], CompactionReport | None] = lambda: None
+    """The segments that wait to be rewritten."""
     old_seals: Callable[[], bool] = bool
     """Whether some stored secret is still encrypted ("sealed") with a former cluster key."""
 
@@ -136,3 +139,7 @@ class Sources:
     running: Running
     board: Board | None = None
     """Memory shared with this machine's supervisor and other peers; None unless this peer runs under `atoll serve`."""
+    shared_pool: Callable[[Path], str] = lambda path: ""
+    """Names the btrfs or the ZFS pool of a path; "" on other file systems."""
+    is_alone: Callable[[Path], bool] = lambda path: False
+    """Whether a directory is all that its file system holds."""

@@ -12,30 +12,35 @@ from pathlib import Path
 from peer.base.times import DAY_US
 from peer.objects import weights
 from peer.replication.registers.sums import Sums
-from peer.reports.report import ContentReport, FileSystemReport, SpaceReport
+from peer.reports.report import CompactionReport, ContentReport, FileSystemReport, SpaceReport
 from peer.status.capacity.room import file_system
 from peer.status.local.sources import Sources
 
 STALE_DAYS = 7
 """An unfinished multipart upload counts as stale after this many days."""
+NOTABLE_FRACTION, NOTABLE_BYTES = 0.05, 128 << 20
+"""Unexplained space is reported above the sum of these. The file system's own data takes up to 3 %."""
+
+
+def pool_id(sources: Sources, path: Path) -> str:
+    """An id that is equal for directories that share their free space."""
+    return file_system(path, sources.shared_pool(path))
 
 
 def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | None:
     """None if a file system does not report its size."""
     directory, replica = sources.directory, sources.replica
     store, garbage = sources.chunks.store, sources.healing.garbage
-    # The database and the chunks may be on one file system or on two. Peers that share one report it under the same id,
-    # so that it counts once. If its id is unknown, this peer's id serves as a unique one.
-    paths = {
-        file_system(path) or replica.me: path
-        for path in (directory.rows_path.parent, directory.segments_path)
-    }
     try:
-        file_systems = {name: _measure(path) for name, path in paths.items()}
+        of_chunks = _measure(directory.segments_path)
+        file_systems = {
+            **_by_id(sources, directory.rows_path.parent, _measure(directory.rows_path.parent)),
+            **_by_id(sources, directory.segments_path, of_chunks),
+        }
     except OSError:
         return None
     sums = sources.running.sums()
-    return {
+    report: SpaceReport = {
         "content": content(sums, replica.me, not_alive, replica.env.wall_us()) if sums else None,
         "file_systems": file_systems,
         "copies": store.held_bytes,
@@ -47,6 +52,42 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
         # The ballast is a file that reserves space for emergencies.
         "ballast": directory.ballast.size if directory.ballast.held else 0,
         "floor": directory.floor_bytes,  # the space that is kept free
+    }
+    stats = sources.files.stats
+    explained = sum(stats[name] for name in ("live_bytes", "dying_bytes", "preallocated_bytes"))
+    explained += sources.files.lately_punched_bytes + report["database"] + report["ballast"]
+    is_alone = sources.is_alone(directory.segments_home)
+    if found := unexplained(of_chunks, explained, sources.running.compaction(), is_alone=is_alone):
+        report["unexplained"] = {"bytes": found[0], "path": str(directory.segments_path), "cause": found[1]}
+    return report
+
+
+def unexplained(
+    disk: FileSystemReport, explained: int, compaction: CompactionReport | None, *, is_alone: bool
+) -> tuple[int, str] | None:
+    """The bytes and the cause of `UnexplainedReport`; None if they are few.
+
+    Unless the peer `is_alone` on its file system, other people's files are expected. Then only what compaction has to
+    free counts.
+    """
+    size = disk["size"] - disk["free"] - disk["for_root"] - explained
+    if not is_alone:
+        size = min(size, compaction["punched"] if compaction else 0)
+    if size < NOTABLE_FRACTION * disk["size"] + NOTABLE_BYTES:
+        return None
+    return size, (compaction["obstacle"] or "compacting") if compaction else ""
+
+
+def _by_id(sources: Sources, path: Path, disk: FileSystemReport) -> dict[str, FileSystemReport]:
+    """Peers that share a file system report it under the same id, so that it counts once. If its id is unknown, this
+    peer's id serves as a unique one."""
+    pool = pool_id(sources, path) or sources.replica.me
+    if not sources.shared_pool(path).startswith("zfs"):
+        return {pool: disk}
+    # The size of a dataset is what it uses itself, and the free space of its pool.
+    return {
+        pool: {"size": disk["free"], "free": disk["free"], "for_root": 0},
+        file_system(path): {**disk, "size": disk["size"] - disk["free"], "free": 0},
     }
 
 

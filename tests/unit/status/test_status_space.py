@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -17,7 +19,8 @@ from peer.replication.keys import PART, UPLOAD, Space, partition_in
 from peer.replication.registers.sums import Sums
 from peer.replication.value import wrap
 from peer.status.capacity.space import Breakdown, Rows, WhyUnknown, break_down
-from peer.status.local.space import content
+from peer.status.local import space as space_report
+from peer.status.local.space import content, unexplained
 from ring.epoch import Epoch
 from ring.levels import READS
 from tests.support.status import machines
@@ -173,3 +176,30 @@ def test_an_upload_is_stale_after_a_week(age_days: float, stale: int, hour: floa
     assert content(sums, "me", [], now_us) == NOTHING
     expected = {"unfinished": 5, "stale": 5 * stale, "stale_uploads": stale}
     assert content(sums, "me", ["dead"], now_us) == NOTHING | expected
+
+
+@given(
+    st.integers(0, 100), st.integers(0, 100), st.booleans(), st.sampled_from([None, "", "room", "snapshots"])
+)
+def test_unexplained_space_is_reported_if_it_is_much_and_not_other_peoples(
+    foreign: int, lost: int, is_alone: bool, obstacle: str | None
+) -> None:
+    unit = 1 << 30
+    disk: Any = {"size": 1000 * unit, "free": (450 - foreign - lost) * unit, "for_root": 50 * unit}
+    compaction: Any = None if obstacle is None else {"punched": lost * unit, "obstacle": obstacle}
+    expected = foreign + lost if is_alone else lost if compaction else 0
+    cause = {None: "", "": "compacting"}.get(obstacle, obstacle)
+    found = unexplained(disk, 500 * unit, compaction, is_alone=is_alone)
+    assert found == ((expected * unit, cause) if expected > 50 else None)
+
+
+def test_the_datasets_of_a_zfs_pool_count_its_free_space_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(space_report, "file_system", lambda path, pool="": pool or str(path))
+    sources = Mock(shared_pool=lambda path: "zfs tank")
+    ring = ring_of((2,), 2)
+    reports = reports_of(ring)
+    for used, (member, report) in zip((3, 5), reports.items(), strict=True):
+        dataset: Any = {"size": (used + 100) * MIB, "free": 100 * MIB, "for_root": 0}
+        report["space"]["file_systems"] = space_report._by_id(sources, Path(member), dataset)
+    rows = rows_of(ring, reports)
+    assert (sum(rows), rows.free) == (108 * MIB, 100 * MIB)

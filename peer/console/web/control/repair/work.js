@@ -41,6 +41,7 @@ export const WORK = {
     says: "A peer that lost its database reads its disk.",
     what: "segment",
   },
+  compaction: { title: "Freeing space on btrfs", says: "Rewrites data that earlier versions stored.", what: "chunk" },
   garbage: { title: "Deleting unused data", says: "Frees the bytes of deleted objects.", what: "chunk" },
   tombstones: {
     title: "Removing tombstones",
