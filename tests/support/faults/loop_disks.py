@@ -1,4 +1,4 @@
-"""Disks for tests: ext4 on loop devices, which can be moved, frozen and broken. Without root, the test is skipped."""
+"""Disks for tests: loop devices, which can be moved, frozen and broken. Without root, the test is skipped."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ import pytest
 from tests.support.waiting import wait_until
 
 DISK_BYTES = 1 << 30
+MKFS = {"ext4": ("-m", "0"), "xfs": (), "btrfs": ()}
+"""The file systems that Atoll supports, and their options for mkfs."""
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 THAWS_S = 300
 """A frozen disk thaws after so long, whatever became of the test."""
@@ -58,17 +60,17 @@ class Shelf:
         for image in self._images:
             image.unlink()
 
-    def new(self, point: Path, size: int = DISK_BYTES) -> None:
+    def new(self, point: Path, size: int = DISK_BYTES, file_system: str = "ext4") -> None:
         """Mount an empty disk."""
         image = self._directory / f"{len(self._images)}.img"
         with image.open("wb") as file:
             file.truncate(size)
         self._images.append(image)
         try:
-            _run("mkfs.ext4", "-q", "-m", "0", str(image))
+            _run(f"mkfs.{file_system}", "-q", *MKFS[file_system], str(image))
             self.mount(image, point)
         except (OSError, AssertionError) as why:
-            pytest.skip(f"cannot make a disk here: {why}; mkfs.ext4 comes with: make test-deps")
+            pytest.skip(f"cannot make a disk here: {why}; mkfs.{file_system} comes with: make test-deps")
 
     def mount(self, image: Path, point: Path) -> None:
         _run("mount", "-o", "loop", str(image), str(point))
@@ -88,6 +90,22 @@ class Shelf:
 
     def remount(self, point: Path) -> None:
         self.mount(self.unmount(point), point)
+
+
+@contextmanager
+def loop_disk(directory: Path, size: int, file_system: str) -> Iterator[Path]:
+    """Mount an empty disk in `directory`."""
+    (point := directory / "disk").mkdir()
+    with Shelf(directory) as shelf:
+        shelf.new(point, size, file_system)
+        yield point
+
+
+def used_bytes(point: Path) -> int:
+    """As `df` shows them once the file system has caught up."""
+    _run("sync", "--file-system", str(point))
+    space = os.statvfs(point)
+    return (space.f_blocks - space.f_bfree) * space.f_frsize
 
 
 @contextmanager

@@ -50,6 +50,8 @@ BEFORE_TAGS = "8d5a44475b79fb55fe253507a65fca122b9d4e10"
 """Version 0.22.0, of format level 14."""
 BEFORE_SNAPSHOTS = "4d62237c236b7a69a77c434a3badc2e5a08d5b56"
 """Version 0.24.0, whose restores note no snapshot of the target."""
+BEFORE_SPARSE = "6f509e6ea382f4350b50dec27f57247dafcde22a"
+"""Version 0.28.1, which preallocates segments on btrfs."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

@@ -15,6 +15,7 @@ import pytest
 
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.faults.loop_disks import loop_disk
 from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 from tools.dev.layout import DevError
@@ -98,11 +99,19 @@ def store_until_refused(world: ClusterWorld, stored: dict[str, bytes]) -> Answer
     raise AssertionError("a disk took twice its size")
 
 
-def test_a_full_disk_refuses_puts_serves_reads_and_recovers_when_space_is_freed(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "file_system", ["ext4", *(pytest.param(one, marks=pytest.mark.outside) for one in ("xfs", "btrfs"))]
+)
+def test_a_full_disk_refuses_puts_serves_reads_and_recovers_when_space_is_freed(
+    tmp_path: Path, file_system: str
+) -> None:
     """Goal: near the end of the disk large objects get 507, while small ones are still stored. On a full disk only reads and
     deletions work, also after a restart. Without any space, not even for its reserve, the peer does not start and says so;
     with a few MiB it serves reads. When space is freed, everything works as before."""
-    with disk_or_skip(tmp_path) as disk, ClusterWorld(disk, 1, replicas=1) as world:
+    with loop_disk(tmp_path, DISK, file_system) as disk, ClusterWorld(disk, 1, replicas=1) as world:
+        world.place(0).log.unlink()
+        world.place(0).log.symlink_to(tmp_path / "log")  # a full btrfs has no room for another line
+        world.restart(0)
         assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
         with (disk / "somebody-elses").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, 128 * MIB)

@@ -1,0 +1,358 @@
+"""The promises about space, with a real peer on ext4, XFS and btrfs: freeing, erasing, full disks, and the table of `du`."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from peer.storage.segmentdir import SPARSE_MARK
+from tests import ROOT
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import FEW, ClusterWorld
+from tests.support.faults.loop_disks import MKFS, loop_disk, used_bytes
+from tests.support.released.earlier import BEFORE_SPARSE, earlier_code, replace_code
+from tests.support.waiting import wait_until
+from tools.dev.rot import fill_disk
+
+pytestmark = pytest.mark.outside
+on_each_file_system = pytest.mark.parametrize("file_system", MKFS)
+DISK = 1024 * MIB
+FLOOR = 64 * MIB
+SOON = {"ATOLL_GARBAGE_AFTER": "1s", "ATOLL_ERASE_AFTER": "1s"}
+
+
+class OnePeer:
+    """A peer with one bucket, whose directory is all that its disk holds."""
+
+    def __init__(self, world: ClusterWorld, disk: Path) -> None:
+        self.world, self.disk = world, disk
+        self.directory = world.place(0).directory
+        self.stored: dict[int, int] = {}
+        """The size of each object."""
+        self._numbers = count()
+
+    def put(self, size: int) -> bool:
+        """Return False if there is no room."""
+        number = next(self._numbers)
+        answer = self.world.call("PUT", f"/v1/buckets/disk/objects/{number}", content(number, size))
+        assert answer.status in (200, 507), answer.body
+        if answer.status == 200:
+            self.stored[number] = size
+        return answer.status == 200
+
+    def put_many(self, size: int, total: int) -> None:
+        with ThreadPoolExecutor(8) as clients:
+            assert all(clients.map(self.put, [size] * (total // size)))
+
+    def fill(self) -> None:
+        while self.put(3 * MIB):
+            pass
+
+    def delete(self, numbers: Iterable[int]) -> None:
+        for number in list(numbers):
+            assert self.world.call("DELETE", f"/v1/buckets/disk/objects/{number}").status == 204
+            del self.stored[number]
+
+    def delete_nine_tenths(self) -> None:
+        self.delete(number for number in self.stored if number % 10)
+
+        def is_punched() -> bool:
+            storage = self.world.json_of("/v1/cluster/nodes/self")["storage"]
+            return not storage["dying_bytes"] and storage["live_count"] == len(self.stored)
+
+        wait_until(is_punched, "the garbage is punched")
+
+    def check(self) -> None:
+        for number, size in self.stored.items():
+            assert self.world.call("GET", f"/v1/buckets/disk/objects/{number}").body == content(number, size)
+
+    def answers(self) -> bool:
+        with suppress(ConnectionError):
+            return self.world.call("GET", "/v1/buckets/disk").status == 200
+        return False
+
+    def table(self) -> dict[str, int]:
+        wait_until(lambda: not self.world.json_of("/v1/cluster")["space"]["caveat"], "all is counted")
+        return {row["code"]: row["bytes"] for row in self.world.json_of("/v1/cluster")["space"]["rows"]}
+
+    def note(self) -> str:
+        notes = ()
+        with suppress(ConnectionError):  # it is starting
+            notes = self.world.json_of("/v1/cluster").get("notes", ())
+        return "".join(note["message"] for note in notes if note["code"] == "space_unexplained")
+
+    def lost_bytes(self, empty_bytes: int) -> int:
+        """What the disk uses beyond the objects, the database and the preallocation."""
+        rows = sum(path.stat().st_size for path in (self.directory / "rows").iterdir())
+        preallocated = self.world.json_of("/v1/cluster/nodes/self")["storage"]["preallocated_bytes"]
+        return used_bytes(self.disk) - empty_bytes - sum(self.stored.values()) - rows - preallocated
+
+    def holds(self, text: bytes) -> bool:
+        # In another process, because closing the database's files would drop this one's locks.
+        return subprocess.run(["grep", "-rqaF", text, self.directory]).returncode != 1
+
+
+@contextmanager
+def one_peer(tmp_path: Path, file_system: str, *, earlier: bool = False) -> Iterator[OnePeer]:
+    code = earlier_code(tmp_path / "old", BEFORE_SPARSE) if earlier else None
+    world = ClusterWorld(tmp_path / "cluster", 1, replicas=1, environment=SOON, code=code)
+    directory = world.place(0).directory
+    directory.parent.mkdir(parents=True)
+    with loop_disk(tmp_path, DISK, file_system) as disk:
+        (disk / "atoll").mkdir()
+        directory.symlink_to(disk / "atoll")
+        with world:
+            assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
+            yield OnePeer(world, disk)
+
+
+@on_each_file_system
+@pytest.mark.parametrize(("size", "total"), [(3 * MIB, 450 * MIB), (100_000, 150 * MIB)])
+def test_deleting_frees_space_and_du_explains_the_rest(
+    tmp_path: Path, file_system: str, size: int, total: int
+) -> None:
+    with one_peer(tmp_path, file_system) as peer:
+        empty_bytes = used_bytes(peer.disk)
+        peer.put_many(size, total)
+        peer.delete_nine_tenths()
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 16 * MIB, "the space is free")
+        table, space = peer.table(), shutil.disk_usage(peer.disk)
+        assert sum(table.values()) == space.total and abs(table["free"] - space.free) < 2 * MIB
+        assert table["current"] == sum(peer.stored.values())
+        assert -2 * MIB < table["other"] < empty_bytes + 16 * MIB
+        assert not peer.note()
+        peer.check()
+
+
+@on_each_file_system
+def test_restarts_leak_no_space(tmp_path: Path, file_system: str) -> None:
+    with one_peer(tmp_path, file_system) as peer:
+        empty_bytes = used_bytes(peer.disk)
+        for _ in range(4):
+            assert peer.put(MIB)
+            peer.world.restart(0)
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 2 * MIB, "only the objects take space")
+        assert peer.table()["other"] < 0.04 * DISK + 2 * MIB
+        peer.check()
+
+
+@on_each_file_system
+def test_a_full_disk_keeps_its_floor_and_takes_as_much_again_as_was_deleted(
+    tmp_path: Path, file_system: str
+) -> None:
+    with one_peer(tmp_path, file_system) as peer:
+        peer.fill()
+        used_bytes(peer.disk)
+        assert shutil.disk_usage(peer.disk).free > FLOOR * 0.7
+        fitted = len(peer.stored)
+        peer.delete_nine_tenths()
+        used_bytes(peer.disk)
+        wait_until(lambda: peer.put(3 * MIB), "there is room again")
+        peer.fill()
+        assert len(peer.stored) > 0.9 * fitted
+        peer.world.restart(0)
+        peer.check()
+
+
+@on_each_file_system
+def test_a_peer_reads_starts_and_deletes_when_another_program_has_taken_every_block(
+    tmp_path: Path, file_system: str
+) -> None:
+    with one_peer(tmp_path, file_system) as peer:
+        peer.put_many(MIB, 20 * MIB)
+        peer.put_many(1000, 50_000)
+        fillers = [peer.disk / "somebody-elses", peer.disk / "rest"]  # btrfs finds more after a commit
+        fillers[1].touch()
+        for filler in fillers:
+            fill_disk(filler)
+            used_bytes(peer.disk)
+        peer.check()
+        peer.world.kill(0)
+        peer.world.start(0)
+        wait_until(lambda: not peer.world.running(0) or peer.answers(), "it starts")
+        peer.check()
+        assert not peer.put(MIB)
+        peer.delete(list(peer.stored)[::2])
+        peer.check()
+
+
+READ_WHEN_FULL = """
+import subprocess, sys
+from pathlib import Path
+from peer.storage import sqlite_connections as connections
+from tools.dev.rot import fill_disk
+
+disk, options = Path(sys.argv[1]), connections.SqliteOptions()
+writer, reader = connections.Writer(disk / "atoll.db", options), connections.reader(disk / "atoll.db", options)
+reader.execute("select * from rows").fetchall()
+writer.write([[("rows", b"key", b"value")]])
+for attempt in range(4):
+    fill_disk(disk / str(attempt))
+    subprocess.run(["sync", "--file-system", disk], check=True)
+assert reader.execute("select * from rows").fetchall()
+"""
+
+
+def test_a_read_on_a_full_btrfs_does_not_die_of_sigbus(tmp_path: Path) -> None:
+    with loop_disk(tmp_path, 200 * MIB, "btrfs") as disk:
+        subprocess.run([sys.executable, "-c", READ_WHEN_FULL, disk], cwd=ROOT, check=True)
+
+
+@on_each_file_system
+@pytest.mark.parametrize("restart", [False, True], ids=["running", "killed"])
+def test_deleted_and_replaced_files_are_erased(tmp_path: Path, file_system: str, restart: bool) -> None:
+    with one_peer(tmp_path, file_system) as peer:
+        world, secret = peer.world, b"<confidential>"
+        assert peer.put(100_000)  # a peer without any chunk's row would adopt its segments
+        if restart:  # nothing is erased before the next start
+            world.stop(0)
+            world.start(0, "--erase-after", "1h")
+            world.wait_ready(0)
+        for size in (len(secret), 1000, 20_000, 26_000):
+            for key, body in ((f"deleted-{size}", None), (f"replaced-{size}", b"public")):
+                path = f"/v1/buckets/disk/objects/{key}"
+                assert world.call("PUT", path, key.encode() + secret * (size // len(secret))).status == 200
+                assert peer.holds(secret)
+                assert world.call("PUT" if body else "DELETE", path, body).status in (200, 204)
+        if restart:
+            wait_until(
+                lambda: world.json_of("/v1/cluster/nodes/self")["storage"]["dying_count"] == 2, "garbage"
+            )
+            world.kill(0)
+            world.start(0)
+        wait_until(lambda: not peer.holds(secret), "no file has the text")
+        world.wait_ready(0)
+        peer.check()
+
+
+# --- space that an earlier version has lost on btrfs
+
+
+def lose_space(peer: OnePeer) -> None:
+    peer.put_many(3 * MIB, 300 * MIB)
+    peer.put_many(100_000, 10 * MIB)
+    for _ in range(2):
+        peer.world.restart(0)
+        assert peer.put(MIB)
+    peer.delete_nine_tenths()
+
+
+def compaction(peer: OnePeer) -> dict[str, int]:
+    workers = peer.world.json_of("/v1/cluster/workers")["workers"]
+    return next((worker for worker in workers if worker["worker"] == "compaction"), {})
+
+
+def test_lost_space_comes_back_despite_crashes_and_deletions(tmp_path: Path) -> None:
+    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+        world, earlier, empty_bytes = peer.world, peer.world.code, used_bytes(peer.disk)
+        lose_space(peer)
+        assert peer.lost_bytes(empty_bytes) > 200 * MIB
+        replace_code(world, 0, None)
+        for moved in (2, 5):
+            wait_until(lambda moved=moved: compaction(peer).get("done", moved) >= moved, "it moves records")
+            world.kill(0)
+            world.start(0)
+            world.wait_ready(0)
+        peer.delete(list(peer.stored)[::3])
+        peer.check()
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 10 * MIB, "the space is back")
+        wait_until(lambda: not peer.note(), "status says nothing")
+        world.restart(0)
+        assert not compaction(peer)
+        replace_code(world, 0, earlier)  # the way back stays open
+        peer.check()
+
+
+def test_fragments_are_moved_too(tmp_path: Path) -> None:
+    with loop_disk(tmp_path, 2 * DISK, "btrfs") as disk, ClusterWorld(disk, 3) as world:
+        world.set_code("2+1")
+        assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
+        peer = OnePeer(world, disk)
+        peer.put_many(3 * MIB, 12 * MIB)
+        world.stop(0)
+        segments = [path.with_suffix(".seg") for path in (peer.directory / "segments").glob("*.open")]
+        for path in segments:
+            os.removexattr(path.with_suffix(".open"), SPARSE_MARK)
+        world.restart(0)
+        wait_until(lambda: segments and not any(map(Path.exists, segments)), "the segments are emptied")
+        assert not world.json_of("/v1/cluster/nodes/self")["storage"]["corrupt"]
+        world.kill(1)
+        peer.check()
+
+
+def test_nothing_is_rewritten_under_a_snapshot(tmp_path: Path) -> None:
+    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+        empty_bytes = used_bytes(peer.disk)
+        lose_space(peer)
+        peer.world.stop(0)
+        subprocess.run(["btrfs", "-q", "subvolume", "snapshot", peer.disk, peer.disk / "before"], check=True)
+        peer.world.code = None
+        peer.world.restart(0)
+        wait_until(lambda: "delete those snapshots" in peer.note(), "status names the remedy")
+        assert compaction(peer)["done"] == 0
+        subprocess.run(["btrfs", "-q", "subvolume", "delete", "-c", peer.disk / "before"], check=True)
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 10 * MIB, "the space is back")
+        peer.check()
+
+
+def test_without_room_above_the_floor_the_remedy_of_status_frees_the_space(tmp_path: Path) -> None:
+    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+        empty_bytes = used_bytes(peer.disk)
+        lose_space(peer)
+        peer.world.stop(0)
+        used_bytes(peer.disk)
+        with (peer.disk / "somebody-elses").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, taken := shutil.disk_usage(peer.disk).free - FLOOR)
+        used_bytes(peer.disk)
+        peer.world.code = None
+        peer.world.start(0)  # a full peer is not ready
+        wait_until(lambda: "needs room" in peer.note(), "status names the remedy")
+        (command,) = re.findall("`sudo (.*)`", peer.note())
+        assert compaction(peer)["done"] == 0
+        peer.world.stop(0)
+        subprocess.run(command, shell=True, check=True)
+        peer.world.restart(0)
+        wait_until(lambda: peer.lost_bytes(empty_bytes + taken) < 10 * MIB, "the space is back")
+        peer.check()
+
+
+# --- status
+
+
+@on_each_file_system
+def test_unexplained_space_is_noted_only_on_a_disk_of_the_peer_alone(
+    tmp_path: Path, file_system: str
+) -> None:
+    with one_peer(tmp_path, file_system) as peer:
+        assert not peer.note()
+        with (peer.directory / "forgotten").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, 300 * MIB)
+        used_bytes(peer.disk)
+        wait_until(lambda: "other files" in peer.note(), "status notices")
+        (peer.directory / "forgotten").rename(peer.disk / "somebody-elses")
+        wait_until(lambda: not peer.note(), "other people's files are expected on a shared disk")
+
+
+def test_subvolumes_of_one_btrfs_count_once(tmp_path: Path) -> None:
+    with loop_disk(tmp_path, DISK, "btrfs") as disk:
+        for name in ("data", "rows"):
+            subprocess.run(["btrfs", "-q", "subvolume", "create", disk / name], check=True)
+        options = (*FEW, "--replicas", "1", "--rows", str(disk / "rows"))
+        with MachineWorld(tmp_path / "cluster", options=options, start=False) as world:
+            (machine,) = world.machines
+            machine.disks = [disk / "data"]
+            machine.start()
+            world.wait_healthy()
+            wait_until(lambda: machine.json_of("/v1/cluster")["space"]["total_bytes"], "all is counted")
+            assert machine.json_of("/v1/cluster")["space"]["total_bytes"] == shutil.disk_usage(disk).total
