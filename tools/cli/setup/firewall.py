@@ -8,11 +8,11 @@ from __future__ import annotations
 import re
 import socket
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import suppress
 from ipaddress import ip_network
 
 from peer.base.addresses import is_loopback
 from peer.errors import AtollError
+from peer.rpc.resolver import resolve_blocking
 from peer.runtime.settings import PeerConfig
 from peer.status.local.interface import stable_addresses
 from tools.cli.setup import system
@@ -45,12 +45,11 @@ def warnings(
     machine's lowest ports. `other_hosts` are the names or addresses of those machines that are known."""
     if is_loopback(peer.host):
         return
-    status = _query("ufw", "status", "verbose")
-    if not status.startswith("Status: active") and not _query("firewall-cmd", "--list-all"):
-        return
+    if not _ufw_status() and not _query("firewall-cmd", "--list-all"):
+        return  # without a firewall, no names need to be looked up
     if peer.trusted_proxies in ("", "off"):  # otherwise the ports are for the proxy only, and may lack TLS
         ports = [Ports(port, port, "tcp") for port in (peer.s3_port, peer.api_port)]
-        if command := _command_to_open(ports, 1, _link_of(host.lan_address(peer)), status):
+        if command := _command_to_open(ports, 1, _link_of(host.lan_address(peer))):
             yield f"the firewall has no rule that lets browsers and S3 clients in; add one: {command}"
     if has_other_machines:
         link = _link_of(peer.advertised_host)
@@ -61,13 +60,11 @@ def warnings(
             for senders in peer_senders(link, [ip_network(address) for address in addresses if address])
             for protocol in ("tcp", "udp")
         ]
-        if command := _command_to_open(ports, len(host.disks), link, status, for_peers=True):
+        if command := _command_to_open(ports, len(host.disks), link, for_peers=True):
             yield f"the firewall of {host.zone} has no rule that lets the other machines in; add one there: {command}"
 
 
-def _command_to_open(
-    wanted: Sequence[Ports], used_count: int, link: Link, ufw_status: str, *, for_peers: bool = False
-) -> str:
+def _command_to_open(wanted: Sequence[Ports], used_count: int, link: Link, *, for_peers: bool = False) -> str:
     """Return the shell command that opens the `wanted` ports on `link`, or "" if they are open already. Only the
     first `used_count` ports of each range must be open; the rest are for disks that are added later."""
 
@@ -76,8 +73,8 @@ def _command_to_open(
         return widened(blocked_ports(wanted, used_count, counted), link)
 
     commands = []
-    if ufw_status.startswith("Status: active") and not _bypasses_ufw(link):
-        closed = missing(allowed_by_ufw(ufw_status, link.interface))
+    if (status := _ufw_status()) and not _bypasses_ufw(link):
+        closed = missing(allowed_by_ufw(status, link.interface))
         commands += [f"sudo ufw allow {_ufw_rule(ports, for_peers)}" for ports in closed]
     zone = (
         _query("firewall-cmd", f"--get-zone-of-interface={link.interface}").split() if link.interface else []
@@ -93,14 +90,14 @@ def _command_to_open(
 def _ufw_rule(ports: Ports, for_peers: bool) -> str:
     if not for_peers:
         return ports.text(":")
-    return f"from {ports.senders or UNKNOWN_SENDER} to any port {ports.text(':').replace('/', ' proto ')}"
+    return f"from {ports.senders or UNKNOWN_SENDER} to any port {ports.numbers(':')} proto {ports.protocol}"
 
 
 def _firewalld_flag(ports: Ports, link: Link, for_peers: bool) -> str:
     if not for_peers:
         return f"--add-port={ports.text('-')}"
     source = f"family=ipv{6 if link.is_ipv6 else 4} source address={ports.senders or UNKNOWN_SENDER}"
-    return f"--add-rich-rule='rule {source} port port={ports.text('-').replace('/', ' protocol=')} accept'"
+    return f"--add-rich-rule='rule {source} port port={ports.numbers('-')} protocol={ports.protocol} accept'"
 
 
 def _link_of(host: str) -> Link:
@@ -116,10 +113,18 @@ def _link_of(host: str) -> Link:
 
 
 def _address_of(host: str, is_ipv6: bool) -> str:
-    with suppress(OSError, UnicodeError):
-        answers = socket.getaddrinfo(host, None, socket.AF_INET6 if is_ipv6 else socket.AF_INET)
-        return next((str(answer[4][0]) for answer in answers if not is_loopback(str(answer[4][0]))), "")
-    return ""
+    """The first address of `host` in that family, apart from loopback; "" if it has none."""
+    try:
+        addresses = [str(answer[4][0]) for answer in resolve_blocking(host, 0, socket.SOCK_STREAM)]
+    except OSError:
+        return ""
+    return next((one for one in addresses if (":" in one) == is_ipv6 and not is_loopback(one)), "")
+
+
+def _ufw_status() -> str:
+    """The rules of ufw; "" if it is not active."""
+    status = _query("ufw", "status", "verbose")
+    return status if status.startswith("Status: active") else ""
 
 
 def _bypasses_ufw(link: Link) -> bool:

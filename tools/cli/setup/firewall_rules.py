@@ -23,9 +23,11 @@ class Ports(NamedTuple):
     senders: Network | None = None
     """None for anybody."""
 
+    def numbers(self, separator: str) -> str:
+        return f"{self.first}{separator}{self.last}" if self.last > self.first else str(self.first)
+
     def text(self, separator: str) -> str:
-        numbers = f"{self.first}{separator}{self.last}" if self.last > self.first else str(self.first)
-        return f"{numbers}/{self.protocol}"
+        return f"{self.numbers(separator)}/{self.protocol}"
 
 
 EVERY_PORT = Ports(1, 65535)
@@ -41,7 +43,7 @@ class Link(NamedTuple):
 
 def peer_senders(link: Link, known: Sequence[Network]) -> Sequence[Network | None]:
     """Whom the firewall must let in: the `known` machines, or else somebody on the link's network."""
-    if link.network and is_virtual(link.interface):  # the others have yet to move to the VPN
+    if link.network and is_virtual(link.interface):  # those outside of the VPN have yet to move to it
         known = [address for address in known if address.overlaps(link.network)]
     return known or [link.network]
 
