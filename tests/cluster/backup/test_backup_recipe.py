@@ -12,6 +12,7 @@ from tests.support.backup.recipe import fetch_by_the_manual
 
 STORIES = {
     "overwritten": ("put put", b"1"),
+    "emptied": ("put empty", b""),
     "removed-newest": ("put put remove", b"0"),
     "removed-and-put": ("put put remove put", b"3"),
     "removed-all": ("put remove", None),
@@ -45,6 +46,8 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
             match action:
                 case "put" | "plain":
                     versions[key].append(s3.put_object(**place, Body=body).get("VersionId", "null"))
+                case "empty":
+                    perform("put", key, b"")
                 case "delete" | "unlink":
                     versions[key].append(s3.delete_object(**place).get("VersionId", "null"))
                 case "remove":
@@ -70,7 +73,8 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
                             perform(action, key, b"%d" % number)
             backed_up(world)
         current = {entry.key: client.get("photos", entry.key).read() for entry in client.list("photos")}
-    assert current == {"elsewhere": b"0"} | {key: left for key, (_, left) in STORIES.items() if left}
+    expected = {key: left for key, (_, left) in STORIES.items() if left is not None}
+    assert current == {"elsewhere": b"0"} | expected
     for key in STORIES:
         Path(target.address, "photos", f"{key}@", ".DS_Store").touch()
     return target
@@ -78,9 +82,15 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
 
 @pytest.mark.parametrize("key", STORIES)
 def test_the_recipe_gives_the_current_version_or_says_that_there_is_none(target: Target, key: str) -> None:
-    if left := STORIES[key][1]:
+    if (left := STORIES[key][1]) is not None:
         assert fetch_by_the_manual(target, f"photos/{key}") == left
         return
     with pytest.raises(subprocess.CalledProcessError) as failed:
         fetch_by_the_manual(target, f"photos/{key}")
     assert b"deleted" in failed.value.stderr and not (target.home / "a.jpg").exists()
+
+
+def test_the_recipe_does_not_claim_that_a_mistyped_key_was_deleted(target: Target) -> None:
+    with pytest.raises(subprocess.CalledProcessError) as failed:
+        fetch_by_the_manual(target, "photos/mistyped")
+    assert b"wrong folder" in failed.value.stderr and not (target.home / "a.jpg").exists()
