@@ -66,9 +66,7 @@ def _label(disk: str) -> str:
     block = _sysfs_path(disk)
     model = _udev(disk).get("E:ID_MODEL", "").replace("_", " ") or _read(block / "device/model")
     taken = {serial for other in _other_disks(disk) for serial in _serials(other)}
-    serials = filter(
-        None, _serials(disk) or [_read(block / "serial")]
-    )  # virtio, where reading asks the device
+    serials = _serials(disk) or [_read(block / "serial")]  # virtio, where reading asks the device
     serial = next((one for one in serials if one not in taken and not _PLACEHOLDER.fullmatch(one)), "")
     words = ", ".join(filter(None, (model, serial and f"serial {serial}")))
     return "".join(filter(str.isprintable, " ".join(words.split())))
@@ -86,7 +84,7 @@ def _serials(disk: str) -> list[str]:
 
 
 def _other_disks(disk: str) -> list[str]:
-    """The namespaces of an NVMe disk share their `device`, and count as one disk."""
+    """The machine's other disks. The namespaces of an NVMe disk share their `device`, and count as one."""
     own = os.path.realpath(_sysfs_path(disk) / "device")
     links = (link for link in SYS.glob("block/*/device") if os.path.realpath(link) != own)
     return [other for link in links if (other := _read(link.with_name("dev"))) != disk]

@@ -148,17 +148,16 @@ class Leader:
     @property
     def pruning_refused(self) -> str:
         """Explains to the user why some old files at the target were not deleted, or is empty."""
-        uncovered = ""
-        if self._claim_task.has_loaded_cover:
-            oldest, failure = self.backlog.oldest_order(), self.failures.current()
-            uncovered = explain_uncovered(
-                self._target.backup,
-                self._coverage.cover.covered_us,
-                self._env.wall_us(),
-                waiting_key=display_name(oldest) if oldest else "",
-                is_full=failure is not None and failure.cause == "full",
-            )
-        return self._comparison_tasks.pruning_refused or uncovered
+        if self._comparison_tasks.pruning_refused or not self._claim_task.has_loaded_cover:
+            return self._comparison_tasks.pruning_refused
+        oldest, failure = self.backlog.oldest_order(), self.failures.current()
+        return explain_uncovered(
+            self._target.backup,
+            self._coverage.cover.covered_us,
+            self._env.wall_us(),
+            waiting_key=display_name(oldest) if oldest else "",
+            is_full=failure is not None and failure.cause == "full",
+        )
 
     def want_claim(self) -> None:
         """Have the next round's claim written to the target without delay, because a user is waiting for it."""

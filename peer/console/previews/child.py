@@ -48,8 +48,10 @@ def main(spare_bytes: int = MEMORY_BYTES) -> None:
     os.closerange(3, 1 << 16)
     warnings.simplefilter("ignore")
     if sys.version_info >= (3, 15):
-        # A worker cannot open files, so decoders must not defer their imports. The standard library may rely on it.
-        sys.set_lazy_imports_filter(lambda module, *_: module.partition(".")[0] in sys.stdlib_module_names)
+        # A worker cannot open files, so decoders must import at once. Only the standard library may defer imports.
+        sys.set_lazy_imports_filter(
+            lambda importer, *_: importer.partition(".")[0] in sys.stdlib_module_names
+        )
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")  # if memory runs out, the kernel kills a worker and not the peer
     with contextlib.suppress(EOFError, ConnectionError), socket.socket(fileno=0) as peer:
