@@ -15,10 +15,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Mapping
 
-from peer.base.addresses import is_address, is_loopback
+from peer.base.addresses import is_address, is_loopback, is_own
 from peer.machine.disk_scan import DiskScan
 from peer.machine.network_identity import source_towards
-from peer.runtime.advertise import is_own
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.status.local.interface import is_virtual, stable_addresses
 

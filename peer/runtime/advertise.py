@@ -18,8 +18,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, NoReturn
 
-from peer.base.addresses import family_of
-from peer.base.addresses import is_own as is_own
+from peer.base.addresses import family_of, is_own
 from peer.errors import AtollError
 from peer.rpc.resolver import resolve
 from peer.runtime.settings import PeerConfig, is_wildcard

@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
+from peer.base.addresses import is_own
 from peer.runtime import advertise
-from peer.runtime.advertise import OWN, Moved, is_own, own_address_entry, watch, with_present_address
+from peer.runtime.advertise import OWN, Moved, own_address_entry, watch, with_present_address
 from peer.runtime.settings import PeerConfig
 
 GONE = "192.0.2.7"  # of a network for examples: no machine has it

@@ -25,11 +25,11 @@ import pyrage
 from peer.backup.guarded_stores import guarded_store
 from peer.backup.target.marks import Marks
 from peer.backup.target.store import Address, Credentials
+from peer.base.addresses import is_own
 from peer.base.rootkey import new_root_key
 from peer.errors import AtollError, Invalid
 from peer.machine.mounts import location_of, shares_disk
 from peer.machine.network_identity import source_towards
-from peer.runtime.advertise import is_own
 from peer.runtime.settings import parse_address
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from peer.alerts.receivers import addresses_in
-from peer.base.addresses import address_text
+from peer.base.addresses import address_text, is_own
 from peer.base.rootkey import ROOT_OFF
 from peer.client.sync import Client
 from peer.errors import AtollError
@@ -28,7 +28,6 @@ from peer.machine.settings import MachineConfig
 from peer.machine.supervisor import SCAN_TIMEOUT_S
 from peer.objects.encryption.masters import masters_in
 from peer.runtime import settings
-from peer.runtime.advertise import is_own
 from peer.status.local.vpn import lan_addresses, vpn_of
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_keys
 from ring.epoch import Epoch
