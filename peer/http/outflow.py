@@ -87,9 +87,9 @@ class Outflow:
         if self._is_direct and not self._transport.get_write_buffer_size():
             with suppress(OSError):  # the socket is full, or the transport gets the same error below
                 taken = os.write(self._socket.fileno(), view)
-        if rest := view[taken : taken + (WAKING_BYTES if self._is_direct else tls_bytes)]:
-            # TLS encrypts at once, into memory of its own: it would wait only for a renegotiation, which is switched off.
-            self._transport.write(rest if self._is_encrypted else bytes(rest))
+        # TLS needs a copy, too: it keeps what it is given for as long as OpenSSL waits for a message of the client.
+        if rest := bytes(view[taken : taken + (WAKING_BYTES if self._is_direct else tls_bytes)]):
+            self._transport.write(rest)
             taken += len(rest)
         if self._offered_bytes < PROVEN_BYTES <= self._offered_bytes + taken:
             self._set(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, 0)  # the system's default

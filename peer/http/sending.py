@@ -1,6 +1,6 @@
 """Sends an object to a client, and keeps slow clients from holding buffers that other requests wait for.
 
-SEND-1  A buffer is given back only when the socket has taken all bytes that were written from it: a transport keeps only
+SEND-1  A buffer is given back only when the socket has taken all bytes that were written from it: a transport gets only
     copies. So a client never gets bytes of a buffer that is already used for something else (P5).
 SEND-2  A client that stalls keeps no buffer, read-ahead included. A download gives all back once it has waited STALL_S for
     room, or HOLD_S on one chunk while requests wait for buffers. It fetches the rest when there is room again.
