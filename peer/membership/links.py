@@ -10,6 +10,8 @@ so it passes wherever data does, as through a VPN that lowers the MSS. It counts
 MTU-1  A link that has failed counts again only after a check in both directions.
 MTU-2  Checks at rest keep within PADDING_BYTES_PER_S, so they are rare. Others are made when a member is new, a request or
     a probe fails at either end, or somebody asks what may be stopped.
+MTU-3  A link is *in doubt* while a check that was asked for is overdue. A slow link gets more time only if it has passed
+    a check within RECENT_S. So its first check holds back a stop until it has passed, and the next ones do not.
 LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
     outage or an overflowing socket makes one gap, however long it is.
 LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much is lost, and when that has ended.
@@ -51,8 +53,11 @@ RECHECK_S: Final = 10.0
 FRESH_S: Final = 1.0
 """`check_now` relies on a check for this long."""
 OVERDUE_S: Final = 1.0
-"""The least that `check_now` allows. On a busy machine or a full line it allows twice the duration of the last probe."""
+"""The time that `check_now` gives a check. A slow link may get twice the duration of its last probe (MTU-3)."""
+RECENT_S: Final = 30.0
+"""Long enough for a person to ask again."""
 MAX_WAIT_S: Final = 1.5
+"""Longer than OVERDUE_S, and short enough for the clients that wait for the answer."""
 STUCK_S: Final = 15.0
 """For so long after a repair, a connection may still wait to resend what was lost (`rpc.sockets.UNACKED_MS`)."""
 
@@ -169,7 +174,9 @@ class Links:
         for member, link in stale.values():
             self.check_soon(member)
             if link.probe is not None:
-                link.overdue_s = min(link.overdue_s, now_s + max(OVERDUE_S, 2 * link.took_s))
+                is_recent = link.checked_s >= now_s - RECENT_S
+                allowed_s = max(OVERDUE_S, 2 * link.took_s) if is_recent else OVERDUE_S
+                link.overdue_s = min(link.overdue_s, now_s + allowed_s)
         if probes := [link.probe for _, link in stale.values() if link.probe is not None]:
             await asyncio.wait(probes, timeout=MAX_WAIT_S)
 

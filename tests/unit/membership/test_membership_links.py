@@ -178,6 +178,26 @@ def test_a_check_on_request_doubts_a_whole_host_at_once_but_not_a_slow_one(play)
         wire.narrow, wire.took_s = "", 2.5
         await asyncio.sleep(60)
         await wire.links.check_now()
+        await asyncio.sleep(wire.took_s + links.FRESH_S)
+        await wire.links.check_now()
         assert not wire.links.unreached()
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("took_s", [0.8, 2.0, 2.9])
+@pytest.mark.parametrize("pause_s", [1.0, 20.0])
+def test_a_slow_link_is_in_doubt_until_a_recent_check_has_passed(play, took_s: float, pause_s: float) -> None:
+    """Goal (MTU-3): whoever asks again and again is never told that a broken link works, and soon that a sound one does."""
+
+    async def scenario(wire: Wire) -> None:
+        wire.took_s = took_s
+        await asyncio.sleep(links.RECENT_S + 10)
+        wire.narrow = "a"
+        for attempt in range(5):
+            await wire.links.check_now()
+            assert wire.links.unreached().keys() >= {"a1", "a2"}
+            assert not attempt or wire.links.unreached().keys().isdisjoint({"b1", "b2"})
+            await asyncio.sleep(pause_s + took_s)
 
     play(scenario)
