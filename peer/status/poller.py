@@ -149,17 +149,19 @@ class ReportPoller:
         return None
 
     async def check_and_refresh(self) -> None:
-        """Have all members check their links, and then `refresh`. At rest they do so rarely (MTU-2)."""
+        """Have all members check their links, which by themselves they do rarely (MTU-2), and then `refresh`."""
         replica = self._replica
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._is_living(m.id)]
         request = Info(0, counters=True, check_links=True)  # older versions answer with their counters
-        # Silent members are asked, too, but not waited for: the poll will do that.
+        # Silent members are asked, too, but not waited for. The others check the links to them in both directions.
         for member in self.silent.intersection(others):
             call(replica.send, member, request, DEADLINE_S, lambda answer: None)
         prompt = [member for member in others if member not in self.silent]
         poll = Poll(replica.env, replica.send, request, prompt, MAX_WAIT_S + DEADLINE_S / 2)
         unreached, *_ = await asyncio.gather(self._check_links(), *([poll.run()] if prompt else ()))
-        await self.refresh(force=bool(unreached) or any(ok.report.get("unreached") for _, ok in poll.oks))
+        passed = [member for member, reply in poll.oks if not reply.report.get("unreached")]
+        # A poll that began before the checks ended will do only if all are known to have passed.
+        await self.refresh(force=bool(unreached) or len(passed) < len(prompt))
 
     async def poll_counters(self) -> dict[str, Report]:
         """Return the request counters of this peer and of the living members that answer, by member id."""

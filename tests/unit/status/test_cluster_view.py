@@ -111,6 +111,21 @@ def test_three_sound_peers_are_healthy_and_tolerate_one_failure() -> None:
     assert (told["verdict"], codes(told), told["tolerates"]) == ("healthy", [], 1)
 
 
+def test_no_report_from_before_a_check_of_links_is_reused_if_its_result_is_late() -> None:
+    peers = Peers()
+    peers.now = lambda: 0.0  # type: ignore[method-assign]
+    peers.told()
+    peers.infos["three"] = peers.infos["three"] | {"unreached": {"two": 0}}
+
+    def send(member: str, message: Any, deadline_s: float, done: Any) -> None:
+        is_late = member == "three" and getattr(message, "check_links", False)
+        done(Unavailable("no answer in time") if is_late else (OK, peers.infos[member]))
+
+    peers.replica.send = send
+    asyncio.run(peers.view.polls.check_and_refresh())
+    assert peers.view.polls.last_report("three")["unreached"] == {"two": 0}
+
+
 def test_a_removed_peer_refuses_views_and_is_not_ready() -> None:
     """Goal: a peer that was just removed answers views with 503, so that clients ask another peer."""
     peers = Peers()
