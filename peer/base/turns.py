@@ -36,7 +36,7 @@ class Turns:
         self._lent = 0
         self._held: dict[Hashable, int] = {}
         self._queues: dict[Hashable, deque[_Request]] = {}  # in the order of the rotation
-        self._wasted_s: dict[Hashable, float] = {}  # only of users who wait
+        self._wasted_s: dict[Hashable, float] = {}  # when a user who waits last wasted a turn
         self._progress_s = 0.0
         self._advances = self._refusals = 0
 

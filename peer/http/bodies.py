@@ -46,7 +46,7 @@ class Transfers:
         """`objects` tells whether requests wait for buffers. `requests` counts received bytes and stalled clients."""
         self.moving: dict[Transfer, None] = {}
         self.outflows: Collection[Outflow] = ()
-        """Those of all connections of the port, so that every kind of answer is watched."""
+        """The sending sides of all the port's connections, so that every kind of answer is watched."""
         self.copied_bytes = 0
         """What downloads hold in copies of buffers (SEND-3)."""
         self.requests = requests
@@ -83,7 +83,7 @@ class Transfers:
     def cut_if_stalled(self, outflow: Outflow) -> bool:
         """Abort a download whose memory another request needs, if it has stalled for `pressed_body_s`."""
         if stalls := outflow.stalled_s(time.monotonic()) > self.limits.pressed_body_s:
-            self._cut(outflow, "")
+            self._cut(outflow)
         return stalls
 
     def _waiting(self) -> Iterator[tuple[float, Body | Outflow]]:
@@ -91,7 +91,8 @@ class Transfers:
         yield from ((body.waited_s(), body) for body in self.moving if isinstance(body, Body))
         yield from ((outflow.stalled_s(now_s), outflow) for outflow in self.outflows if outflow.waits)
 
-    def _cut(self, client: Body | Outflow, why: str) -> None:
+    def _cut(self, client: Body | Outflow, why: str = "") -> None:
+        """`why` is for the code that reads a Body."""
         if isinstance(client, Outflow) and client.is_delivered:
             client.abort(reset=False)
             return
@@ -181,11 +182,9 @@ class Body(Transfer):
     @property
     def queued_bytes(self) -> int:
         """About how much memory outside the pool it keeps while the peer waits for the client."""
-        return (
-            min(self._collected_bytes or 0, self._transfers.limits.json_bytes)
-            if self._since_s < math.inf
-            else 0
-        )
+        if self._collected_bytes is None or self._since_s == math.inf:
+            return 0
+        return min(self._collected_bytes, self._transfers.limits.json_bytes)
 
     def waits(self) -> None:
         """Note that the peer begins to wait for the client."""

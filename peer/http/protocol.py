@@ -63,7 +63,7 @@ class HttpServer(web.Server):
         self.open = 0
         """The number of connections."""
         self.outflows: set[Outflow] = set()
-        """Those of the open connections."""
+        """The sending sides of the open connections."""
         self.on_closed: Callable[[], None] = lambda: None
         self.in_use = asyncio.Event()
         """Set while there is a connection."""

@@ -9,7 +9,8 @@ SEND-3  What downloads copy out of the buffers that they give back is at most CO
 A download reads in rounds. The first asks for everything, and for a fast client it is the only one. But while requests
 wait for buffers, a client that has not yet shown that it reads begins with FULL_ROUND_BYTES. A later round asks for as much
 as the client took in the one before, or for twice that if it took all. So later rounds ask for at most twice what is sent,
-or for MIN_ROUND_BYTES. Each reads a compressed chunk whole, which is why a short round is filled up with a copy.
+or for MIN_ROUND_BYTES. Each round must read a compressed chunk whole. To make that rarer, a round that ends before
+FULL_ROUND_BYTES copies up to the difference out of its buffer, and sends that too.
 """
 
 from __future__ import annotations

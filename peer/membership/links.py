@@ -47,7 +47,7 @@ WINDOW: Final = 100
 """Loss is judged by so many received datagrams."""
 LOSSY_GAPS: Final = 8
 PADDING_BYTES_PER_S: Final = 60
-"""An idle peer sends about 1,000."""
+"""For comparison, an idle peer sends about 1,000 bytes a second."""
 RECHECK_S: Final = 10.0
 """While requests or probes fail, each host is checked this often."""
 FRESH_S: Final = 1.0
@@ -64,6 +64,7 @@ STUCK_S: Final = 15.0
 Host = tuple[str, str]
 """The zone and address of a member."""
 Padded = Literal["nothing", "request", "both"]
+"""Which messages of a probe fill a packet; "both" means request and reply."""
 
 
 class ProbeResult(NamedTuple):
@@ -84,7 +85,7 @@ class _Link:
     gaps_seen: int = 0  # at its last turn
     wants_burst: bool = False
     probe: asyncio.Task[None] | None = None
-    took_s: float = 0.0  # the last probe that was answered
+    took_s: float = 0.0  # the duration of the last probe that was answered
     failing_s: float = 0.0
     wants_check: bool = True
     checked_s: float = -math.inf
@@ -253,7 +254,7 @@ class Links:
                         break
                 else:
                     link.failing_s += max(took_s, EVERY_S)
-                    # A peer that refuses the probe does so at once.
+                    # A quick failure is a refusal, and no sign of lost packets.
                     link.stalls = link.stalls + 1 if padding and took_s > deadline_s / 2 else 0
                     link.wants_check, link.overdue_s = True, math.inf
                     await asyncio.sleep(max(0.0, EVERY_S - took_s))
@@ -277,5 +278,7 @@ class Links:
             self._next_padding_s = max(self._next_padding_s, now_s - pause_s * self._rng.random()) + pause_s
         for other in self._links.values():
             if other is link or (other.host == link.host and not other.failing_s):
-                other.checked_s = other.checked_s if padded == "nothing" else now_s
-                other.wants_check &= padded != "both"
+                if padded != "nothing":
+                    other.checked_s = now_s
+                if padded == "both":
+                    other.wants_check = False
