@@ -256,6 +256,7 @@ class SqliteRows:
         self._checkpointer.close()
         self._readers.close()
         self.cache.close()  # after the readers, so that fetches end at their next query
+        self._eraser.note_if_pending()
         self._writer.close()
         self._eraser.close()
 
@@ -479,6 +480,7 @@ class SqliteRows:
             log.warning("erasing deleted objects in %s is postponed: %s", self._path, error)
 
     def _erase_step(self) -> bool:
+        """Return False if the log cannot be copied or truncated now."""
         if not self._can_copy_log(self._space.measure()):
             return False
         self._finish_after_readers()  # ERASE-2

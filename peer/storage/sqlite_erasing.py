@@ -5,14 +5,16 @@ and in the unallocated middle of a leaf page, which SQLite does not clear when i
 which rewrites all rows, would reach those. So a pass reads the file in sequence and zeroes that region, as SQLite's file
 format describes it. Then the log is truncated.
 
-ERASE-1  A pass changes only bytes that SQLite never reads, so it needs no transaction, and a crash does no harm.
+ERASE-1  A pass changes only bytes that SQLite never reads, so it needs no transaction, and a crash does no harm. It
+    leaves a file alone in which it could take other bytes for a leaf (`why_unsafe`).
 ERASE-2  It writes only on the writer thread, while all of the log is copied and no checkpoint runs. Then the writer drops
     its cache, from which a commit would bring the old bytes back.
-ERASE-3  A pass that is owed survives a stop by the file PENDING_FILE, and a crash by the log that this leaves behind.
+ERASE-3  A start owes a pass if it finds PENDING_FILE, which a stop leaves, or the log, which a crash leaves.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 import struct
 from contextlib import suppress
@@ -22,17 +24,28 @@ from time import monotonic
 from peer.base.system import exists
 from peer.storage.sqlite_connections import PAGE_BYTES, written_files
 
+log = logging.getLogger(__name__)
+
 PENDING_FILE = "erase-pending"
 STEP_BYTES = 8 << 20
 IDLE_S = 30.0
 """A pass begins so long after the last commit, while the disk still spins, unless it is due earlier."""
 PAUSE_FACTOR = 100
-"""But before it is due, the last pass must be so many times longer ago than it took."""
+"""Such an early pass waits for so many times the duration of the last one."""
 RETRY_S = 60.0
 _TABLE_LEAF = 0x0D
 _LEAF_HEADER = struct.Struct(">3xHHx")
-_MAX_PAGES = _TABLE_LEAF << 24
-"""An overflow page begins with a page number. In a file of more pages (832 GiB), that could look like a leaf's type."""
+_FILE_HEADER = struct.Struct(">16xHxxB")
+_MAX_BYTES = (_TABLE_LEAF << 24) * PAGE_BYTES
+"""Overflow and freelist pages begin with a page number. In a larger file, its first byte could be a leaf's type."""
+
+
+def why_unsafe(header: bytes, file_bytes: int) -> str:
+    """Why a pass must not write to the database that begins with `header`; "" if it may."""
+    page_bytes, reserved_bytes = _FILE_HEADER.unpack_from(header.ljust(_FILE_HEADER.size))
+    if page_bytes != PAGE_BYTES or reserved_bytes:
+        return "another program has changed the size of its pages"
+    return f"it has {_MAX_BYTES >> 30} GiB or more" if file_bytes >= _MAX_BYTES else ""
 
 
 def unallocated(page: bytes) -> slice | None:
@@ -68,7 +81,7 @@ class Eraser:
             self._deleted_s = self._committed_s
 
     def pages_moved(self) -> None:
-        """A pass that is under way may miss them, so another follows."""
+        """Call it after the database has shrunk. A pass that is under way may miss moved pages, so another follows."""
         self.committed(has_deleted=self._offset is not None)
 
     def due_in_s(self) -> float | None:
@@ -89,8 +102,14 @@ class Eraser:
             self._fd = os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
         if self._offset is None:
             self._offset, self._deleted_s, self._worked_s = 0, None, 0.0
-        is_clear = os.fstat(self._fd).st_size < _MAX_PAGES * PAGE_BYTES
-        data = os.pread(self._fd, STEP_BYTES, self._offset) if is_clear else b""
+        if why := why_unsafe(os.pread(self._fd, _FILE_HEADER.size, 0), os.fstat(self._fd).st_size):
+            log.warning(
+                "%s may keep pieces of deleted objects, because %s; to erase them, stop Atoll and run SQLite's vacuum on it",
+                self._path,
+                why,
+            )
+            return True
+        data = os.pread(self._fd, STEP_BYTES, self._offset)
         for at in range(0, len(data) - PAGE_BYTES + 1, PAGE_BYTES):
             if data[at] == _TABLE_LEAF and (stale := unallocated(data[at : at + PAGE_BYTES])):
                 os.pwrite(self._fd, bytes(stale.stop - stale.start), self._offset + at + stale.start)
@@ -108,10 +127,13 @@ class Eraser:
     def postpone(self) -> None:
         self._next_step_s = monotonic() + min(RETRY_S, max(1.0, self._within_s))
 
+    def note_if_pending(self) -> None:
+        """Call it before the last connection is closed, which removes the log (ERASE-3)."""
+        if self.due_in_s() is not None:
+            with suppress(OSError):  # the next deletion makes up for it
+                self._pending.touch(0o600)
+
     def close(self) -> None:
         """Call it after all connections are closed, because closing a descriptor drops their locks."""
         if self._fd is not None:
             os.close(self._fd)
-        if self.due_in_s() is not None:
-            with suppress(OSError):  # the next deletion makes up for it
-                self._pending.touch(0o600)

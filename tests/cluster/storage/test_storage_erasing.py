@@ -8,16 +8,19 @@ import re
 import shutil
 import sqlite3
 import subprocess
+import tempfile
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
 
 from peer.storage import sqlite_erasing
 from peer.storage.ballast import Ballast
 from peer.storage.sqlite import SqliteRows
-from peer.storage.sqlite_connections import SqliteOptions
+from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions
 from tests.support.storage.spindles import Work, spindles, work_of
 from tests.support.storage.tools import committed, run, small_tmpfs
 from tests.support.waiting import until
@@ -142,6 +145,56 @@ def test_on_a_scarce_disk_the_log_keeps_its_space(tmp_path: Path) -> None:
 )
 def test_a_damaged_page_is_left_alone(header: str, expected: slice | None) -> None:
     assert sqlite_erasing.unallocated(bytes.fromhex(header).ljust(4096, b"x")) == expected
+
+
+LIKE_A_LEAF = bytes.fromhex("0d 0000 0000 0f00 00")
+
+
+@settings(max_examples=12, deadline=None)
+@given(
+    page_bytes=st.sampled_from([PAGE_BYTES, PAGE_BYTES, 512, 65536]),
+    auto_vacuum=st.sampled_from(["none", "incremental"]),
+    seed=st.integers(),
+)
+@example(page_bytes=65536, auto_vacuum="none", seed=0)
+def test_a_pass_changes_no_row(page_bytes: int, auto_vacuum: str, seed: int) -> None:
+    """Goal (ERASE-1): values imitate the header of a leaf, also in overflow pages and in free ones."""
+    chance = random.Random(seed)
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "atoll.db")
+        with closing(sqlite3.connect(path)) as database:
+            database.executescript(
+                f"pragma page_size = {page_bytes}; pragma auto_vacuum = {auto_vacuum}; pragma synchronous = off;"
+                "pragma secure_delete = off; create table side(k integer primary key, v);"
+                "create table rows(k primary key, v) without rowid"
+            )
+            for _ in range(600):
+                table, key = chance.choice(["side", "rows"]), chance.randrange(150)
+                value = LIKE_A_LEAF * chance.randrange(chance.choice([100, 3000])) + bytes(
+                    chance.randrange(8)
+                )
+                database.execute(f"replace into {table} values (?, ?)", (key, value))
+                database.execute(f"delete from {table} where k = ?", (chance.randrange(300),))
+            database.executescript(f"pragma incremental_vacuum({chance.randrange(1, 20)})")
+            rows, before = list(database.iterdump()), path.read_bytes()
+        with closing(sqlite_erasing.Eraser(path, 0)) as eraser:
+            while not eraser.step():
+                pass
+        with closing(sqlite3.connect(path)) as database:
+            assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+            assert list(database.iterdump()) == rows
+        assert (path.read_bytes() != before) == (page_bytes == PAGE_BYTES)
+
+
+@pytest.mark.parametrize(
+    ("reserved_bytes", "file_bytes", "is_safe"),
+    [(0, (832 << 30) - PAGE_BYTES, True), (0, 832 << 30, False), (8, PAGE_BYTES, False)],
+)
+def test_a_huge_file_or_one_with_reserved_bytes_is_left_alone(
+    reserved_bytes: int, file_bytes: int, is_safe: bool
+) -> None:
+    header = b"SQLite format 3\0" + bytes([0x10, 0, 2, 2, reserved_bytes])
+    assert (not sqlite_erasing.why_unsafe(header, file_bytes)) == is_safe
 
 
 @pytest.mark.outside
