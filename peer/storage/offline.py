@@ -18,14 +18,15 @@ from urllib.parse import quote
 
 from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.base.system import exists
-from peer.errors import Corrupt, NotFound
+from peer.errors import Corrupt, NotFound, Unavailable
 from peer.storage.records import Extent, verified_name
 from peer.storage.rows import Key
 from peer.storage.segmentdir import records_in
-from peer.storage.sqlite_connections import GET, SCAN, absent_tables
+from peer.storage.sqlite_connections import BUSY_MS, GET, SCAN, absent_tables, is_exclusive, written_files
+from peer.storage.sqlite_padding import LOG_HEADER_BYTES
 
 PAGE_ROWS = 1000
-_ENDINGS = ("", "-wal", "-shm")
+COPY_TRIES = 5
 _BACKWARDS = {t: f"select k, v from {t} where k >= ? and k < ? order by k desc limit ?" for t in SCAN}
 _FINER_BYTES = 16
 """The keys that are tried behind damage are longer than the last readable one by this much, as the next ones may be."""
@@ -34,17 +35,38 @@ Row = tuple[bytes, bytes]
 Problem = Callable[[str], None]
 
 
+def _copy_database(path: Path, directory: str) -> None:
+    """Copy the database, then its log. Checkpoints meanwhile do no harm, because the log has their pages. But if the log
+    starts anew, which changes its header, copy both again."""
+    log = written_files(path)[0]
+    for _ in range(COPY_TRIES):
+        header = _header_of(log)
+        shutil.copy(path, directory)
+        Path(directory, log.name).unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            shutil.copy(log, directory)
+        if _header_of(log) == header:
+            return
+    raise Unavailable(f"{path} changes too fast to be read; stop its peer")
+
+
+def _header_of(log: Path) -> bytes:
+    with suppress(FileNotFoundError), log.open("rb") as file:
+        return file.read(LOG_HEADER_BYTES)
+    return b""
+
+
 class OfflineRows:
     """The committed rows of a database whose peer does not run, its log included.
 
-    If SQLite cannot read the database in place, as on a read-only file system, a temporary copy is read, which `close`
-    removes.
+    If SQLite cannot read the database in place, as on a read-only file system or while its peer runs on btrfs or ZFS, a
+    temporary copy is read, which `close` removes.
     """
 
     def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
         """Open the database at `path`, read-only. `problem` is called with a message when a later read fails. Raises
-        NotFound if there is no file, Corrupt if it is not a readable database, OSError if the temporary copy cannot be
-        made."""
+        NotFound if there is no file, Corrupt if it is not a readable database, OSError or Unavailable if the temporary
+        copy cannot be made."""
         if not exists(path):
             raise NotFound(f"there is no metadata database {path}")
         self._path = path
@@ -54,16 +76,17 @@ class OfflineRows:
             self._connection = self._open(path)
         except sqlite3.OperationalError:
             self._copy = tempfile.TemporaryDirectory(prefix="atoll-recover-")
-            for ending in _ENDINGS:
-                with suppress(FileNotFoundError):
-                    shutil.copy(f"{path}{ending}", self._copy.name)
+            _copy_database(path, self._copy.name)
             self._connection = self._open_copy(Path(self._copy.name) / path.name)
         except sqlite3.DatabaseError as error:
             raise Corrupt(f"{path} is not a readable database: {error}") from error
 
     def _open(self, path: Path) -> sqlite3.Connection:
         """Open the database read-only, and read one row to check it. Raises sqlite3.DatabaseError."""
-        connection = sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True, check_same_thread=False)
+        wait_s = 0 if is_exclusive(path) else BUSY_MS / 1000
+        connection = sqlite3.connect(
+            f"file:{quote(str(path))}?mode=ro", timeout=wait_s, uri=True, check_same_thread=False
+        )
         connection.text_factory = bytes
         try:
             connection.execute(GET["meta"], (b"",)).fetchall()

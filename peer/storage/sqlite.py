@@ -724,6 +724,8 @@ def _why_unopened(path: Path, error: sqlite3.Error) -> str:
     """The cause, and the remedy."""
     if code_of(error) == sqlite3.SQLITE_IOERR_SHMMAP and file_system(path.parent).kind == "fuse":
         return f"this FUSE file system (such as mergerfs) lacks the shared mmap that the database needs; {AVOID_FUSE}"
+    if code_of(error) == sqlite3.SQLITE_BUSY:
+        return f"{error}; end the other program that has it open"
     return f"{error}; check this user's rights there, and the disk's free space and health"
 
 

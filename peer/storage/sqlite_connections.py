@@ -99,16 +99,22 @@ _PUT = {t: [_put_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TABLES}
 _DELETE = {t: [_delete_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TABLES}
 
 
+def is_exclusive(path: Path) -> bool:
+    """Whether a peer locks other processes out of this database, so that SQLite keeps the log's index in memory.
+
+    Otherwise that index is a mapped file. On a full copy-on-write file system, even a read could die of SIGBUS by
+    changing it.
+    """
+    with suppress(OSError):  # SQLite reports it
+        return file_system(path.parent).name in COPY_ON_WRITE
+    return False
+
+
 def connect(path: Path, cache_bytes: int, statements: int) -> sqlite3.Connection:
     """A connection without implicit transactions that any thread may use, one at a time. `statements` is the number of
     prepared statements that it caches. It creates a missing file, and returns text as bytes."""
-    # The log's index is a mapped file. On a full copy-on-write file system, even a read could die of SIGBUS by changing
-    # it. `unix-excl` keeps the index in memory, and so locks other processes out.
-    vfs = ""
-    with suppress(OSError):  # SQLite reports it
-        vfs = "?vfs=unix-excl" if file_system(path.parent).name in COPY_ON_WRITE else ""
     connection = sqlite3.connect(
-        path.absolute().as_uri() + vfs,
+        path.absolute().as_uri() + ("?vfs=unix-excl" if is_exclusive(path) else ""),
         uri=True,
         isolation_level=None,
         check_same_thread=False,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import shutil
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing
@@ -11,8 +12,10 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from peer.storage import sqlite_connections
 from peer.storage.offline import OfflineRows
-from peer.storage.sqlite_connections import PAGE_BYTES
+from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer
+from peer.storage.syscalls import FileSystem
 
 LEAF = 0x0A
 """The first byte of a leaf page of a table without rowids."""
@@ -79,3 +82,24 @@ def test_a_scan_ends_whatever_bytes_are_damaged(tmp_path: Path) -> None:
         with closing(OfflineRows(path)) as rows:
             for count, _ in enumerate(rows.scan("rows", b"", b"\xff")):
                 assert count < 1000
+
+
+def test_a_locked_database_is_copied_again_if_its_log_starts_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the first copy of the database lacks a row that only the former log had."""
+    monkeypatch.setattr(sqlite_connections, "file_system", lambda path: FileSystem("btrfs", "local"))
+    path, copy = tmp_path / "atoll.db", shutil.copy
+
+    def copy_then_restart_log(source: Path, directory: str) -> None:
+        monkeypatch.setattr(shutil, "copy", copy)
+        copy(source, directory)
+        writer.release_log()
+        writer.write([[("meta", b"later", b"2")]])
+
+    with closing(Writer(path, SqliteOptions(synchronous="OFF"))) as writer:
+        writer._db.execute("pragma locking_mode = exclusive")  # locks this process out, too
+        writer.write([[("rows", b"earlier", b"1")]])
+        monkeypatch.setattr(shutil, "copy", copy_then_restart_log)
+        with closing(OfflineRows(path)) as rows:
+            assert (rows.get("rows", b"earlier"), rows.get("meta", b"later")) == (b"1", b"2")
