@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from peer.base.buffers import BufferPool, Lease
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK, STALE
 from peer.runtime.bulkservice import BulkService
-from peer.storage.records import payload_name
+from peer.storage.records import Extent, payload_name
 from tests.support.replication.world import member, ring_of
 from tests.support.storage.real_store import TAG, Owner, owner_in
+from tests.support.storage.tools import settle
 
 
 @pytest.fixture
@@ -63,6 +65,35 @@ def test_a_received_chunk_is_verified_stored_once_and_readable(tmp_path: Path) -
             assert reply == (OK,) and payload is not None and payload.data == DATA
             payload.release()
             assert owner.pool.stats.lent == 0
+
+    asyncio.run(story())
+
+
+def test_a_get_follows_a_chunk_that_is_moved_and_punched_after_its_row_was_read(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with owner_in(tmp_path) as owner:
+            assert await owner.receive(DATA) == (OK,)
+            loop, files, read = asyncio.get_running_loop(), owner.files, owner.files.read
+
+            async def move(extent: Extent, name: bytes) -> None:
+                lease, moved = await owner.pool.take(5), loop.create_future()
+                read(extent, name, lease.buffer)
+                owner.store.damage.rewrite(name, extent, lease, partial(moved.set_result, None))
+                await moved
+
+            def read_late(extent: Extent, name: bytes, buffer: Buffer) -> int:
+                if extent.offset == 0:  # the original
+                    asyncio.run_coroutine_threadsafe(move(extent, name), loop).result()
+                    with files._lock:
+                        files._machine.seal_open()
+                    settle(files)
+                return read(extent, name, buffer)
+
+            files.read = read_late  # type: ignore[method-assign]
+            header = ["get", TAG, payload_name(memoryview(DATA))]
+            reply, payload = await asyncio.to_thread(owner.service.handle, member(2).id, header, None)
+            assert reply == (OK,) and payload is not None and payload.data == DATA
+            payload.release()
 
     asyncio.run(story())
 
