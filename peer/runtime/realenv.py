@@ -290,7 +290,8 @@ class DiskThreads:
         def work() -> int:
             """Scan the segment, report each record without a row as a stray, and return how many were queued."""
             try:
-                found = [extent for name, extent in files.scan(segment, buffer) if not named(name, extent)]
+                records = files.scan(segment, buffer) if files.may_have_strays(segment) else ()
+                found = [extent for name, extent in records if not named(name, extent)]
             except OSError as error:
                 raise Unavailable(f"cannot read segment {segment}: {error}") from error
             return sum(files.stray(extent) for extent in found)

@@ -41,7 +41,7 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments
-from peer.storage.syscalls import NO_ROOM_ERRNOS
+from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges
 
 log = logging.getLogger(__name__)
 
@@ -378,7 +378,10 @@ class ChunkFiles:
         # This write returned before begin_sync, so one sync of our own always suffices.
         full = self._fdatasync(self._files.writable(extent.segment), extent.segment)
         with self._lock:
-            machine.synced(sync) if full is None else machine.sync_failed(sync)
+            if full is None:
+                machine.synced(sync)
+            else:
+                machine.sync_failed(sync)
             self._counts["syncs"] += 1
             self._synced.notify_all()
             if machine.has_urgent:
@@ -601,6 +604,15 @@ class ChunkFiles:
                 if s.earlier and s.adopted and not s.punching
             }
         return {segment: self._files.allocated(segment) - size for segment, size in known.items()}
+
+    def may_have_strays(self, segment: int) -> bool:
+        """Whether the segment has more data than its known records. Unlike `waste`, this does not count the blocks that
+        the file system needs to describe the file. Reads no record. Raises OSError."""
+        with self._files.readable(segment) as fd:
+            data_bytes = sum(map(len, data_ranges(fd)))
+        with self._lock:
+            home = self._machine.all.get(segment)
+            return home is not None and data_bytes > home.live_bytes + home.dying_bytes
 
     def scan(self, segment: int, buffer: Buffer, start: int = 0) -> Iterator[tuple[bytes, Extent]]:
         """Yield (name, extent) of every intact record in a sealed segment, found by the headers, without rows. The

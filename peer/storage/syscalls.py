@@ -11,6 +11,7 @@ import errno
 import fcntl
 import os
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -74,16 +75,21 @@ def is_blank(fd: int) -> bool:
 
 
 def data_end(fd: int) -> int:
-    """Offset at which the file's last block of data ends; 0 if it has none. Punched holes do not count, nor does
-    preallocated space, unless it is being read just now.
+    """Offset at which the last of `data_ranges` ends; 0 if there is none."""
+    return max((data.stop for data in data_ranges(fd)), default=0)
 
-    If the file system cannot tell holes from data, this is the file's size. Moves the position of `fd`, and drops the
+
+def data_ranges(fd: int) -> Iterator[range]:
+    """The parts of a file that hold data. Punched holes do not count, nor does preallocated space, unless it is being
+    read just now.
+
+    If the file system cannot tell holes from data, this is the whole file. Moves the position of `fd`, and drops the
     file's clean pages from the page cache. Raises OSError.
     """
     # ext4 and XFS report preallocated space as data while it is in the page cache, where readahead puts it.
     os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
     size = os.fstat(fd).st_size
-    end = offset = 0
+    offset = 0
     while offset < size:
         try:
             offset = os.lseek(fd, offset, system.SEEK_DATA)
@@ -91,8 +97,8 @@ def data_end(fd: int) -> int:
             if error.errno == errno.ENXIO:  # no data from here on
                 break
             raise
-        offset = end = os.lseek(fd, offset, system.SEEK_HOLE)
-    return end
+        start, offset = offset, os.lseek(fd, offset, system.SEEK_HOLE)
+        yield range(start, offset)
 
 
 _MAGICS = {

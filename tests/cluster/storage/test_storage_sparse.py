@@ -51,19 +51,22 @@ def started(path: Path, *named: Record) -> Iterator[ChunkFiles]:
     assert not failures
 
 
-def chunk() -> tuple[Buffer, int, bytes]:
-    buffer, data = Buffer(MIB), os.urandom(50_000)
+def chunk(size: int = 50_000) -> tuple[Buffer, int, bytes]:
+    buffer, data = Buffer(MIB), os.urandom(size)
     buffer.payload(len(data))[:] = data
     return buffer, len(data), blake3(data).digest()
 
 
-def store(files: ChunkFiles) -> Record:
-    buffer, length, name = chunk()
+def store(files: ChunkFiles, size: int = 50_000) -> Record:
+    buffer, length, name = chunk(size)
     files.named(extent := files.append(buffer, length, name))
     return name, extent
 
 
-def test_only_records_take_space(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["btrfs", "ZFS"])
+def test_only_records_take_space(tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(segmentdir, "file_system", lambda path: FileSystem(name, "local"))
+    monkeypatch.setattr(os, "setxattr", lambda *_: None)  # which tmpfs may refuse
     with started(tmp_path) as files:
         store(files)
         assert (tmp_path / "00000001.open").stat().st_blocks * 512 < MIB
@@ -122,3 +125,16 @@ def test_a_removal_without_room_is_left_to_the_next_start(tmp_path: Path) -> Non
     with started(tmp_path, kept) as files:
         settle(files)
         assert not (tmp_path / "00000001.seg").exists()
+
+
+def test_a_stray_of_one_block_is_told_from_the_blocks_that_describe_holes(tmp_path: Path) -> None:
+    with started(tmp_path) as files:
+        records = [store(files, 100) for _ in range(20)]
+    kept, (last, *strays) = records[::2], [extent for _, extent in records[1::2]]
+    with started(tmp_path, *kept) as files:
+        assert all(map(files.stray, strays))
+        settle(files)
+        assert files.may_have_strays(last.segment)
+        assert files.stray(last)
+        settle(files)
+        assert not files.may_have_strays(last.segment)
