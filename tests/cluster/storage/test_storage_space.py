@@ -22,6 +22,7 @@ from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.faults.loop_disks import MKFS, loop_disk, used_bytes
 from tests.support.released.earlier import BEFORE_SPARSE, earlier_code, replace_code
+from tests.support.storage.spindles import spindles
 from tests.support.waiting import wait_until
 from tools.dev.rot import fill_disk
 
@@ -104,17 +105,22 @@ class OnePeer:
 
 
 @contextmanager
-def one_peer(tmp_path: Path, file_system: str, *, earlier: bool = False) -> Iterator[OnePeer]:
+def peer_on(disk: Path, tmp_path: Path, *, earlier: bool) -> Iterator[OnePeer]:
     code = earlier_code(tmp_path / "old", BEFORE_SPARSE) if earlier else None
     world = ClusterWorld(tmp_path / "cluster", 1, replicas=1, environment=SOON, code=code)
     directory = world.place(0).directory
     directory.parent.mkdir(parents=True)
-    with loop_disk(tmp_path, DISK, file_system) as disk:
-        (disk / "atoll").mkdir()
-        directory.symlink_to(disk / "atoll")
-        with world:
-            assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
-            yield OnePeer(world, disk)
+    (disk / "atoll").mkdir()
+    directory.symlink_to(disk / "atoll")
+    with world:
+        assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
+        yield OnePeer(world, disk)
+
+
+@contextmanager
+def one_peer(tmp_path: Path, file_system: str, *, earlier: bool = False) -> Iterator[OnePeer]:
+    with loop_disk(tmp_path, DISK, file_system) as disk, peer_on(disk, tmp_path, earlier=earlier) as peer:
+        yield peer
 
 
 @on_each_file_system
@@ -271,6 +277,28 @@ def test_lost_space_comes_back_despite_crashes_and_deletions(tmp_path: Path) -> 
         world.restart(0)
         assert not compaction(peer)
         replace_code(world, 0, earlier)  # the way back stays open
+        peer.check()
+
+
+def test_power_cuts_during_compaction_lose_nothing(tmp_path: Path) -> None:
+    """Goal (COMPACT-1): there is no other copy, and the originals of moved records are being punched."""
+    with (
+        spindles(tmp_path / "spindles", [tmp_path / "disk"], "btrfs") as (disk,),
+        peer_on(disk.path, tmp_path, earlier=True) as peer,
+    ):
+        peer.put_many(100_000, 40 * MIB)
+        segment = peer.directory / "segments" / "00000001.seg"
+        replace_code(peer.world, 0, None)
+        for _ in range(3):
+            blocks = segment.stat().st_blocks
+            wait_until(lambda blocks=blocks: segment.stat().st_blocks < blocks, "originals are punched")
+            disk.cut_power()
+            peer.world.kill(0)
+            disk.replug()
+            assert segment.stat().st_blocks
+            peer.world.start(0)
+            peer.world.wait_ready(0)
+        wait_until(lambda: not segment.exists(), "the segment is emptied")
         peer.check()
 
 
