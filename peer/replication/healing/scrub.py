@@ -70,7 +70,6 @@ REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
 BAD_MOST = 10_000  # damaged rows that are noted
 LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
 SLACK_BYTES = 64 * 1024
-NEWEST_SLACK_BYTES = 4096  # one block of the file system's own; more would hide a small deleted file
 ASK_S = 5.0  # deadline of one request
 TAKE_S = 10.0  # how long to wait for a buffer
 _KEY, _ENDED = b"scrub", b"scrub/ended"
@@ -595,13 +594,13 @@ class Scrub(Worker):
     async def _delete_strays(self, newest: int = 0) -> None:
         """Have records that no row names punched (`_reclaim`), in each adopted segment of an earlier start in which
         they take more than SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`. With
-        `newest`, only so many segments count, and NEWEST_SLACK_BYTES."""
+        `newest`, only so many segments count, and there is no slack: it would hide a small deleted chunk."""
         wasting = self.env.future()
         self._disk.waste(wasting.set_result)
         waste = await wasting
         if isinstance(waste, AtollError):
             raise waste
-        slack_bytes = NEWEST_SLACK_BYTES if newest else SLACK_BYTES
+        slack_bytes = 0 if newest else SLACK_BYTES
         for segment in [s for s in sorted(waste)[-newest:] if waste[s] > slack_bytes]:
             result = await self._with_buffer(partial(self._reclaim, segment))
             if isinstance(result, AtollError):

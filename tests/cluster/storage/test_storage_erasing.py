@@ -17,13 +17,17 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from peer.base.buffers import Buffer
 from peer.storage import sqlite_erasing
 from peer.storage.ballast import Ballast
+from peer.storage.chunkfiles import ChunkFiles
+from peer.storage.records import payload_name
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions
+from tests.support.cluster.world import ClusterWorld
 from tests.support.storage.spindles import Work, spindles, work_of
 from tests.support.storage.tools import committed, run, small_tmpfs
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 
 SOON = SqliteOptions(synchronous="OFF", erase_after_s=0.05)
 NEVER = SqliteOptions(synchronous="OFF", erase_after_s=1e6)
@@ -109,6 +113,22 @@ def test_a_crash_does_not_cancel_the_erasing(tmp_path: Path) -> None:
     run(tmp_path, before, options=NEVER)
     assert in_files(crashed) == {1}
     run(crashed, lambda rows: until(lambda: not in_files(crashed)), options=SOON)
+
+
+@pytest.mark.slow
+def test_a_start_erases_a_single_block_that_no_row_names(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 1, replicas=1) as world:
+        assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
+        assert world.call("PUT", "/v1/buckets/disk/objects/kept", bytes(100_000)).status == 200
+        world.stop(0)
+        segments, buffer = world.place(0).directory / "segments", Buffer(PAGE_BYTES)
+        buffer.payload(6)[:] = b"secret"
+        with closing(ChunkFiles(segments)) as files:
+            files.open((), lambda *_: None, adopting=True)
+            stray = files.append(buffer, 6, payload_name(buffer.payload(6)))
+        world.restart(0)
+        sealed = segments / f"{stray.segment:08d}.seg"
+        wait_until(lambda: subprocess.run(["grep", "-qs", "secret", sealed]).returncode, "it is punched")
 
 
 def test_other_commits_cause_no_pass(tmp_path: Path) -> None:
