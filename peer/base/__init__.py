@@ -11,6 +11,7 @@ tasks                cancels tasks and waits for them
 ticks                lets periodic work share its wake-ups
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks
+tcpinfo              the kernel's round trips and byte counts of a connection
 authorities          trust in the certificate authorities that an operator names
 machine              the sockets and the memory that the peers of one machine share
 caches, durations    dicts with a limit; histograms

@@ -12,7 +12,6 @@ import os
 import signal
 import socket
 import stat
-import struct
 import sys
 import tempfile
 import time
@@ -26,7 +25,6 @@ SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
 CLOCK_BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", 7)
 TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
 TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
-_TCP_INFO, _SENDING = 11, struct.Struct("=24xI92xQ16xI")  # of tcp_info: unacked, bytes_acked, notsent_bytes
 _RWF_NOWAIT, _MFD_CLOEXEC, _PR_SET_PDEATHSIG = 8, 1, 1
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
 
@@ -63,16 +61,6 @@ def read_cached(fd: int, into: memoryview, offset: int) -> int:
         return 0
     vector = _IoVector(ctypes.addressof(ctypes.c_char.from_buffer(into)), len(into))
     return max(0, int(_preadv2(fd, vector, 1, offset, _RWF_NOWAIT)))
-
-
-def tcp_progress(sock: socket.socket) -> tuple[int, bool]:
-    """How many bytes the other end of a connection has acknowledged, and whether that is all; (0, False) if unknown."""
-    try:
-        info = sock.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENDING.size)
-        in_flight, acknowledged_bytes, unsent_bytes = _SENDING.unpack(info)
-    except (OSError, ValueError, struct.error):  # uvloop raises ValueError for a closed socket
-        return 0, False
-    return acknowledged_bytes, not in_flight and not unsent_bytes
 
 
 def file_in_memory() -> IO[bytes]:

@@ -12,7 +12,8 @@ import socket
 import struct
 from contextlib import suppress
 
-from peer.base.system import TCP_NOTSENT_LOWAT, tcp_progress
+from peer.base.system import TCP_NOTSENT_LOWAT
+from peer.base.tcpinfo import tcp_info
 
 WAKING_BYTES = 4096
 """Copied to the transport when the socket is full, because a transport reports room only if it has bytes to send."""
@@ -105,7 +106,7 @@ class Outflow:
         """For how long the peer has waited without progress. Counts from the first call, so it must be called regularly."""
         if not self.waits:
             return 0.0
-        acknowledged, _ = tcp_progress(self._socket)
+        acknowledged = tcp_info(self._socket).acknowledged
         if self._progress is None or self._progress[0] != acknowledged:
             self._progress = acknowledged, now_s
         return now_s - self._progress[1]
@@ -119,7 +120,7 @@ class Outflow:
     @property
     def is_delivered(self) -> bool:
         """Whether the client has all bytes, and only does not answer the end of TLS, as an idle one in a pool."""
-        return self._transport.is_closing() and tcp_progress(self._socket)[1]
+        return self._transport.is_closing() and tcp_info(self._socket).is_delivered
 
     def abort(self, *, reset: bool = True) -> None:
         """End the connection at once. Without a `reset`, some clients take that for the end of a complete body."""

@@ -6,7 +6,6 @@ noise       the handshake and the ciphers; no I/O
 frames      what the bytes look like; no I/O
 hello       handshake and hellos, as a state machine without I/O
 sockets     runs that state machine on a socket; dialling
-tcpinfo     the kernel's round trips and byte counts of a connection
 resolver    host names to addresses, with a deadline
 listener    accepts connections on the peer port
 siblings    private connections between the peers of one machine

@@ -36,6 +36,7 @@ from peer.base.buffers import Buffer, BufferPool
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.failures import caught
 from peer.base.requestid import CURRENT
+from peer.base.tcpinfo import TcpInfo, tcp_info
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc import frames
 from peer.rpc.bulksocket import FRAGMENT_KINDS, LONGEST_S, BulkSocket, limit_io
@@ -45,7 +46,6 @@ from peer.rpc.resolver import resolve_blocking
 from peer.rpc.siblings import Siblings
 from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
 from peer.rpc.stats import Stats
-from peer.rpc.tcpinfo import TcpInfo, tcp_info
 
 THREADS: Final = 12
 FRAGMENT_THREADS: Final = 32

@@ -29,11 +29,11 @@ import msgpack
 
 from peer.base.buffers import TAGS_BYTES, Buffer, BufferPool
 from peer.base.requestid import id_in_message
+from peer.base.tcpinfo import TcpInfo, tcp_info
 from peer.errors import Invalid, ProtocolError
 from peer.rpc import frames
 from peer.rpc.hello import Session
 from peer.rpc.noise import TAG_BYTES
-from peer.rpc.tcpinfo import TcpInfo, tcp_info
 
 LONGEST_S: Final = 300.0
 """The limit for a whole transfer, waiting included, however slow the link. Four transfers of 4 MiB at once need 56 KB/s."""

@@ -14,13 +14,13 @@ from typing import Final
 from peer.base.addresses import address_text
 from peer.base.failures import caught
 from peer.base.tasks import cancel_all
+from peer.base.tcpinfo import tcp_info
 from peer.errors import AtollError, Invalid, ProtocolError, Refused, Unavailable
 from peer.rpc import frames
 from peer.rpc.hello import Hello, Keys, Session
 from peer.rpc.noise import TAG_BYTES
 from peer.rpc.sockets import Measured, connect, receive_exactly, tell_round_trip, unreachable
 from peer.rpc.stats import Stats
-from peer.rpc.tcpinfo import tcp_info
 
 Payload = bytes | Callable[[int], bytes]
 """A function is called once the connection is open, with the number of bytes that fill one of its packets."""

@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 from peer.base import system
 from peer.base.addresses import address_text
 from peer.base.roundtrips import FAR_S, MAX_GRACE_S, QUEUE_S
+from peer.base.tcpinfo import tcp_info
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.hello import Hello, Session, Steps, dial
 from peer.rpc.resolver import resolve
-from peer.rpc.tcpinfo import tcp_info
 
 KEEPALIVE_IDLE_S = 10
 KEEPALIVE_INTERVAL_S = 3

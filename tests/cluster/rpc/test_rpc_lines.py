@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.base.buffers import Buffer
+from peer.base.tcpinfo import TcpInfo
 from peer.rpc.bulkclient import FAR_CHUNKS, FAR_READS, Job, Route
 from peer.rpc.lines import AHEAD_S, MIN_WINDOW_BYTES, Line
-from peer.rpc.tcpinfo import TcpInfo
 from tests.support.network.rpc_world import Peer, Run, pair, peers
 from tests.support.waiting import until
 

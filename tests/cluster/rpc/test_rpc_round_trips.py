@@ -9,10 +9,10 @@ import pytest
 
 from peer import __version__
 from peer.base.roundtrips import FAR_S, MAX_GRACE_S, RoundTrips
+from peer.base.tcpinfo import TcpInfo, tcp_info
 from peer.errors import Unavailable
 from peer.rpc import sockets
 from peer.rpc.sockets import tell_round_trip
-from peer.rpc.tcpinfo import TcpInfo, tcp_info
 from peer.runtime.network import Network
 from tests.support.network.rpc_world import pair
 

@@ -6,9 +6,9 @@ import socket
 import struct
 from typing import Final, NamedTuple
 
-_FIELDS: Final = struct.Struct("=16xI48x2I8xI32x2Q12xI")
-"""tcpi_snd_mss, tcpi_rtt, tcpi_rttvar, tcpi_advmss, tcpi_bytes_acked, tcpi_bytes_received and tcpi_min_rtt of Linux'
-`struct tcp_info`."""
+_FIELDS: Final = struct.Struct("=16xI4xI40x2I8xI32x2Q8x2I")
+"""Of Linux' `struct tcp_info`: snd_mss, unacked, rtt, rttvar, advmss, bytes_acked, bytes_received, notsent_bytes and
+min_rtt."""
 _NOT_MEASURED: Final = 0xFFFF_FFFF
 
 
@@ -24,18 +24,25 @@ class TcpInfo(NamedTuple):
     received: int = 0
     segment_bytes: int = 0
     """So many bytes fill a packet in either direction: the larger of the MSS in use and the one offered to the other end."""
+    is_delivered: bool = False
+    """Whether the other end has acknowledged all that was written."""
 
 
 def tcp_info(sock: socket.socket) -> TcpInfo:
     """All zeros if the socket is closed, or not TCP."""
     try:
         raw = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _FIELDS.size)
-    except OSError:
+    except (OSError, ValueError):  # uvloop raises ValueError for a closed socket
         return TcpInfo()
-    mss, present_us, deviation_us, offered_mss, acknowledged, received, least_us = _FIELDS.unpack(
-        raw.ljust(_FIELDS.size, b"\0")
+    mss, in_flight, present_us, deviation_us, offered_mss, acknowledged, received, unsent, least_us = (
+        _FIELDS.unpack(raw.ljust(_FIELDS.size, b"\0"))
     )
-    least_s = 0.0 if least_us == _NOT_MEASURED else least_us / 1e6
     return TcpInfo(
-        present_us / 1e6, deviation_us / 1e6, least_s, acknowledged, received, max(mss, offered_mss)
+        present_s=present_us / 1e6,
+        deviation_s=deviation_us / 1e6,
+        least_s=0.0 if least_us == _NOT_MEASURED else least_us / 1e6,
+        acknowledged=acknowledged,
+        received=received,
+        segment_bytes=max(mss, offered_mss),
+        is_delivered=len(raw) == _FIELDS.size and not in_flight and not unsent,
     )
