@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 DEADLINE_S = 8.0
 
 
-def ask(path: str) -> dict[str, Any] | None:
-    """The JSON of the answer to a GET, whatever its status; None if there is no answer."""
+def ask(path: str, if_late: dict[str, Any] | None = None) -> dict[str, Any] | None:
+    """The JSON of the answer to a GET, whatever its status; `if_late` after a timeout; None if nothing serves."""
     endpoint = os.environ.get("ATOLL_ENDPOINT") or "127.0.0.1:7401"
     url = urlsplit(endpoint if "://" in endpoint else f"http://{endpoint}")
     try:
@@ -25,6 +25,8 @@ def ask(path: str) -> dict[str, Any] | None:
         unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
         return _get(HTTPSConnection(url.netloc, timeout=DEADLINE_S, context=unverified), path)[1]
+    except TimeoutError:
+        return if_late
     except (OSError, HTTPException, ValueError):
         return None
 

@@ -22,7 +22,8 @@ LINGER_S = 5.0
 
 def is_needed(machine: str) -> bool:
     """Whether the cluster is available now, and would not be without the machine."""
-    answer = ask(f"/health/cluster?maintenance={quote(machine)}") or {}
+    not_known = {"safe": False, "verdict": ""}  # the answer is slow just when other machines or links fail
+    answer = ask(f"/health/cluster?maintenance={quote(machine)}", if_late=not_known) or {}
     return answer.get("safe") is False and answer["verdict"] != "unavailable"
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from peer.errors import Invalid
 from peer.storage.datadir import read_cluster_keys
-from tools.container import healthy, may_stop
+from tools.container import ask, healthy, may_stop
 from tools.container.keys import share
 
 GIVEN = {"ATOLL_ROOT_ACCESS_KEY": "admin", "ATOLL_ROOT_SECRET_KEY": 'a "secret"'}
@@ -74,5 +75,13 @@ def test_healthy_means_applied_and_answering(monkeypatch: pytest.MonkeyPatch, an
 def test_a_pod_waits_only_if_its_stop_would_make_the_cluster_unavailable(
     monkeypatch: pytest.MonkeyPatch, answer: Any, waits: bool
 ) -> None:
-    monkeypatch.setattr(may_stop, "ask", {"/health/cluster?maintenance=atoll-1": answer}.__getitem__)
+    answers = {"/health/cluster?maintenance=atoll-1": answer}
+    monkeypatch.setattr(may_stop, "ask", lambda path, if_late: answers[path])
     assert may_stop.is_needed("atoll-1") is waits
+
+
+def test_a_late_answer_is_no_permission_to_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ask, "_get", Mock(side_effect=TimeoutError))
+    assert may_stop.is_needed("atoll-1") and healthy.main() == 1
+    monkeypatch.setattr(ask, "_get", Mock(side_effect=ConnectionRefusedError))
+    assert not may_stop.is_needed("atoll-1")
