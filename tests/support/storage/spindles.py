@@ -166,6 +166,9 @@ def nas(home: Path, *options: str, file_system: str = "ext4") -> Iterator[Nas]:
 
 def _unmount(path: Path) -> None:
     wait_until(lambda: not subprocess.run(["umount", path], capture_output=True).returncode, f"umount {path}")
+    # Mount namespaces that were made meanwhile have copies of the mount. They lose them with the directory.
+    path.rmdir()
+    path.mkdir()
 
 
 def _run(*command: str | Path) -> str:
