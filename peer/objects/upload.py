@@ -42,6 +42,8 @@ from peer.replication.env import Env, Ring, Work, here
 from ring.levels import CONTENT_LEVEL, TAGS_LEVEL
 
 GATHER_BYTES = 256 * 1024
+SLOW_BYTES_S = 1024 * 1024
+"""An upload below this rate keeps each buffer for seconds."""
 IN_FLIGHT = 3
 BUFFER_WAIT_S = 30.0
 REFERRED_AT_ONCE = 1024
@@ -149,6 +151,7 @@ class Queues:
     """Where a peer's uploads wait, by user: for a buffer, and with the filled buffer for the disks.
 
     Slow clients need many buffers. The disks need few chunks at once, and each further one delays all other requests.
+    For buffers, a user's slow uploads count as another user, so that the fast ones need not wait for them.
     """
 
     def __init__(self, env: Env, pool: BufferPool, budget: Budget) -> None:
@@ -156,18 +159,18 @@ class Queues:
         self._pool = pool
         self._filled_s = 0.0
         self._is_failing = False
-        self.buffers = Turns(env.now, max(1, 2 * pool.bound // 3), reserve=1)
-        """The rest of the pool is left to reads."""
+        self.buffers = Turns(env.now, max(1, 2 * pool.bound // 3), reserve=2)
+        """The rest of the pool is left to reads. One user's slow and fast uploads together leave a reserve to another."""
         self.disks = Turns(env.now, budget.chunks_at_once * pool.chunk_bytes, reserve=pool.chunk_bytes)
 
-    async def take_buffer(self) -> Lease:
+    async def take_buffer(self, *, is_slow: bool = False) -> Lease:
         """Wait for a turn and a buffer. The turn lasts until the buffer is back in the pool, which may be after its put."""
         loop, thread = asyncio.get_running_loop(), threading.get_ident()
 
         def returned() -> None:
             end_turn() if threading.get_ident() == thread else loop.call_soon_threadsafe(end_turn)
 
-        end_turn = await self.buffers.take(CALLER.get())
+        end_turn = await self.buffers.take((CALLER.get(), is_slow))
         try:
             lease = await self._pool.take(BUFFER_WAIT_S)
         except BaseException:
@@ -181,6 +184,9 @@ class Queues:
         """A client's bytes are progress (TURN-3), unless the last chunk could not be stored."""
         if not self._is_failing:
             self.buffers.note_progress()
+
+    def note_wasted(self, *, is_slow: bool) -> None:
+        self.buffers.note_wasted((CALLER.get(), is_slow))
 
     def note_moving(self) -> None:
         """Over a slow line a chunk may take longer than TURN-3 waits."""
@@ -392,7 +398,9 @@ class Upload:
         self._compress = compress
         self._hash_chunk = hash_chunk
         self._window = uploads.window(size, attempt, back)
-        self._size = 0
+        self._size = self._received_bytes = 0
+        self._waited_s = 0.0  # for the client
+        self._is_slow = False
         self._tasks: list[asyncio.Task[tuple[StoredChunk, int]]] = []
         self._lists = Lists(
             lambda data: uploads.store(data, attempt, back),
@@ -439,15 +447,24 @@ class Upload:
         the body ends. Return the bytes, and whether more may follow."""
         gathered = bytearray()
         while len(gathered) < min(GATHER_BYTES, self._chunk_bytes):
-            piece = await self._body.read()
+            piece = await self._receive()
             if not piece:
                 return gathered, False
             gathered += piece
         return gathered, True
 
+    async def _receive(self, *, few: bool = False) -> bytes:
+        began_s = self._uploads.env.now()
+        piece = await self._body.read(few=few)
+        self._waited_s += self._uploads.env.now() - began_s
+        self._received_bytes += len(piece)
+        # It stays slow: what piles up while it waits for a turn is read at once, and would make it look fast.
+        self._is_slow |= self._waited_s * SLOW_BYTES_S > max(self._received_bytes, GATHER_BYTES)
+        return piece
+
     async def _read(self, pending: list[memoryview], *, few: bool = False) -> bool:
         """Add the next bytes of the body to `pending`. Return False at its end. `few`: read only a small number."""
-        piece = await self._body.read(few=few)
+        piece = await self._receive(few=few)
         if piece:
             pending.append(memoryview(piece))
         return bool(piece)
@@ -455,12 +472,13 @@ class Upload:
     async def _fill_one(self, pending: list[memoryview], more: bool) -> bool:
         """Wait for a turn and a buffer, fill it from `pending` and the body, and start its put. Return False if the
         body has ended. `more`: whether the body may have more bytes than `pending`."""
-        with await self._queues.take_buffer() as lease:
+        is_slow = self._is_slow
+        with await self._queues.take_buffer(is_slow=is_slow) as lease:
             self._body.holds_buffer(True)
             try:
                 return await self._fill(lease, pending, more)
             except Invalid:
-                self._queues.buffers.note_wasted(CALLER.get())
+                self._queues.note_wasted(is_slow=is_slow)
                 raise
             finally:
                 self._body.holds_buffer(False)

@@ -187,6 +187,27 @@ def test_a_crowd_of_stalled_uploads_stores_nothing_and_lets_others_work(
 
 
 @pytest.mark.slow
+def test_a_put_ends_before_any_of_a_crowd_of_slow_uploads_has_filled_its_buffer(
+    tmp_path: Path, record_property: Figure
+) -> None:
+    """Goal: they keep their buffers, since they are not cut off, and so the put needs one that they cannot take."""
+    limits = "--idle-body", "1h", "--idle-body-pressed", "1h"
+    with serving(tmp_path, "plain", *limits) as world, contextlib.ExitStack() as stack:
+        ok(world, "PUT", "/v1/buckets/other", {"shards": 1})
+        targets, alone_s = ways(world, "PUT"), normal_client(world)
+        crowd = [
+            stack.enter_context(contextlib.closing(target.begin(world, "PUT", bytes(200_000))))
+            for _, target in zip(range(CROWD), itertools.cycle(targets.values()))
+        ]
+        for _ in range(9):
+            time.sleep(0.5)
+            for connection in crowd:
+                connection.send(bytes(20_000))
+        wait_until(lambda: lent(world), "they have buffers")
+        record_property("seconds alone, and beside the crowd", (alone_s, normal_client(world)))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["S3", "zip"])
 def test_a_stalled_download_of_a_replaced_object_ends_with_a_reset(tmp_path: Path, way: str) -> None:
     with (

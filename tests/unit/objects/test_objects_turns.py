@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock
@@ -99,6 +100,29 @@ async def test_an_upload_does_not_wait_for_each_stalled_one_of_its_user() -> Non
         await asyncio.sleep(0.5)
         assert await peer.upload(b"bob", 3) <= 5 + 3, "one stall, and a second for each chunk"
         await crowd
+
+
+@simulated
+async def test_a_fast_upload_does_not_wait_for_the_slow_ones_of_its_user() -> None:
+    peer = Peer()
+    with mock.patch("peer.objects.upload.GATHER_BYTES", CHUNK // 8):
+        slow = asyncio.gather(*(peer.upload(b"bob", 2, pause_s=5) for _ in range(30)))
+        for _ in range(5):
+            await asyncio.sleep(23)
+            assert await peer.upload(b"bob", 1) < 3, "a slow one keeps its buffer for 40 s"
+        await slow
+
+
+@simulated
+async def test_slow_and_fast_uploads_of_one_user_leave_a_buffer_to_another() -> None:
+    queues = Peer().uploads.queues
+    with ExitStack() as leases:
+        CALLER.set(Caller(user=b"bob"))
+        for is_slow in [True] * 6 + [False]:
+            leases.enter_context(await queues.take_buffer(is_slow=is_slow))
+        CALLER.set(Caller(user=b"ann"))
+        leases.enter_context(await queues.take_buffer())
+        assert now() < 1
 
 
 @simulated
