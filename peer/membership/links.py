@@ -58,6 +58,8 @@ RECENT_S: Final = 30.0
 """Long enough for a person to ask again."""
 MAX_WAIT_S: Final = 1.5
 """Longer than OVERDUE_S, and short enough for the clients that wait for the answer."""
+CHECK_PACKETS, CHECK_BYTES = 8, 64 * 1024
+"""Limits for a check that is asked for. A single packet would often get through a link that loses most large ones."""
 STUCK_S: Final = 15.0
 """For so long after a repair, a connection may still wait to resend what was lost (`rpc.sockets.UNACKED_MS`)."""
 
@@ -71,6 +73,13 @@ class ProbeResult(NamedTuple):
     answered: bool
     padding: int = 0
     """The bytes that were added to the request; 0 if the connection did not open."""
+
+
+def padding_bytes(padded: Padded, segment_bytes: int) -> int:
+    """`segment_bytes` fill one packet."""
+    if padded == "both":
+        return max(segment_bytes, min(CHECK_PACKETS * segment_bytes, CHECK_BYTES))
+    return segment_bytes if padded == "request" else 0
 
 
 @dataclass(slots=True)

@@ -38,7 +38,7 @@ from peer.errors import AtollError, ProtocolError, Refused
 from peer.jobs.loops import RESTART_S, supervised
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.datagrams import Datagrams
-from peer.membership.links import Host, Links, Padded, ProbeResult
+from peer.membership.links import Host, Links, Padded, ProbeResult, padding_bytes
 from peer.rpc.resolver import resolve
 
 Request = bytes | Callable[[int], bytes]
@@ -411,7 +411,7 @@ class Membership:
 
         def request(segment_bytes: int) -> bytes:
             nonlocal padding
-            padding = 0 if padded == "nothing" else segment_bytes
+            padding = padding_bytes(padded, segment_bytes)
             return encode_probe(self._cluster_id, me, PROBE, member_id, padding, echo=padded == "both")
 
         reply = await self._ask(address, request, deadline_s)

@@ -184,6 +184,15 @@ def test_a_wrong_mtu_holds_back_the_first_stop_that_is_asked_for(
     assert put_status(first) == put_status(third) == 200
 
 
+def test_a_link_that_loses_most_large_packets_allows_no_stop(you: Wired) -> None:
+    """Goal: no lucky check allows the stop. The second machine is the only one whose links are sound."""
+    first, *_ = you.start(mtus=(USUAL,) * 3)
+    you.drop("meta length > 1300 numgen random mod 100 < 70")
+    for _ in range(15):
+        time.sleep(FRESH_S)
+        assert stop_status(first, "m2") == 412
+
+
 def test_failing_requests_reveal_a_wrong_mtu_without_anybody_asking(you: Wired) -> None:
     *_, third = you.start(mtus=(JUMBO,) * 3)
     you.network.set_mtu(2, JUMBO, port_mtu=USUAL)
