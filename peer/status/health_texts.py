@@ -168,7 +168,7 @@ CUT_OFF = _code("cut_off", "Until the network is repaired, send clients to machi
 
 
 def cut_off(peers: str, machines: Sequence[str]) -> Reason:
-    message = f"requests that are sent to {peers} fail: too few peers are in reach there"
+    message = f"requests that are sent to {peers} can fail: too few peers are in reach there"
     if not machines:
         return CUT_OFF(message)
     steps = [step("connect", machine=machine) for machine in machines]

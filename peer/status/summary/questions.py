@@ -54,7 +54,8 @@ def _can_work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) 
         return "No", "clients refuse the certificate", URGENT
     if cluster["partitions"]["unavailable"]:
         if facts.is_offline(cluster):
-            return "No", "no file can be reached", URGENT
+            where = " from here" if facts.message_of(cluster, "link_down") else ""
+            return "No", f"no file can be reached{where}", URGENT
         return "Partly", "some files cannot be reached", URGENT
     if key := facts.missing_key(cluster):
         answer = "No" if key.get("case") == KEY_LOST_FOR_ALL else "Partly"

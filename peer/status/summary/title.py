@@ -71,7 +71,8 @@ def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
     if facts.missing_key(cluster):
         return "Encrypted files cannot be read"
     if refused == "none":
-        return "Requests are failing"
+        # A machine that can open no new connections may still serve over those that it has.
+        return "Requests can fail" if facts.message_of(cluster, "cut_off") else "Requests are failing"
     return "Storage is read-only" if refused == "all" else "Some writes fail"
 
 

@@ -149,19 +149,28 @@ def test_lost_large_packets_point_to_the_mtu_of_the_machine_that_all_such_links_
         told = world.told()
         assert said(told, "link_down") == [f"large packets are lost between m{n} and m3" for n in (1, 2)]
         assert said(told, "cut_off") == [
-            "requests that are sent to m3 fail: too few peers are in reach there"
+            "requests that are sent to m3 can fail: too few peers are in reach there"
         ]
         assert all(line.startswith("Compare the MTU of m3") for line in told["summary"]["advice"][:2])
 
 
 def test_a_machine_that_only_gossip_reaches_is_not_ready() -> None:
     cuts = {("m1", "m2"), ("m1", "m3")}
-    work = cut(cuts).told()["summary"]["answers"][0]
-    assert work["answer"] == "Partly" and "sent to m1 fail" in work["because"]
+    summary = cut(cuts).told()["summary"]
+    work = summary["answers"][0]
+    assert work["answer"] == "Partly" and "sent to m1 can fail" in work["because"]
+    assert summary["title"] == "Requests can fail", "connections that are open may still work"
     world = cut(cuts, "m1-1")
     told = world.told()
     assert told["summary"]["title"] == "Storage is offline" and not world.view.ready()[0]
+    assert told["summary"]["answers"][0]["because"] == "no file can be reached from here"
     assert not said(told, "no_quorum"), "its remedy gives up machines that run"
+
+
+def test_the_advice_on_a_cut_link_allows_the_same_stops_as_the_answer() -> None:
+    summary = cut(BOTH_WAYS).told()["summary"]
+    assert summary["answers"][2]["because"].endswith("only one of m1 and m3 may be stopped")
+    assert "Repair the network before you stop anything but one of m1 and m3." in summary["advice"]
 
 
 def test_a_relayed_report_does_not_let_a_peer_declare_bytes_lost() -> None:
