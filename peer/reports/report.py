@@ -205,6 +205,8 @@ class FileSystemReport(TypedDict):
     free: int
     for_root: int
     """Neither used nor available."""
+    for_metadata: NotRequired[int]
+    """Of `for_root`, what btrfs has set aside for itself."""
 
 
 class CompactionReport(TypedDict):
@@ -213,7 +215,7 @@ class CompactionReport(TypedDict):
     punched: int
     """The bytes of deleted records that they may still take."""
     obstacle: str
-    """"room", "snapshots", or "" if the work goes on."""
+    """"room", "full" if no segment fits even below the floor, "snapshots", or "" if the work goes on."""
 
 
 class UnexplainedReport(TypedDict):
@@ -243,6 +245,8 @@ class SpaceReport(TypedDict):
     database: int
     ballast: int
     floor: int
+    copy_on_write: NotRequired[bool]
+    """Whether it is on btrfs or ZFS, where snapshots may keep what it deletes."""
     unexplained: NotRequired[UnexplainedReport]
     """Present if it is much."""
 
@@ -333,6 +337,8 @@ class Report(TypedDict, total=False):
     """File system and directory of its rows, if they lie on another disk than its chunks, and that is no mirror."""
     full: str
     """What its full disk refuses."""
+    takes_deletions: bool
+    """False if its last commit found no room, even without the ballast."""
     takes_rows: bool
     """Whether it stores metadata and small objects. It may do so while it refuses chunks."""
     codec: str

@@ -297,6 +297,7 @@ class Assembly:
             self.client_pool,
             replica.throttle,
             self.healing.garbage.check,
+            self.healing.scrub.start,
         )
         self.running.compaction = lambda: self.compaction.report
 

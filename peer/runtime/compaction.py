@@ -49,7 +49,8 @@ def wasteful(coarse: Mapping[int, tuple[int, int]]) -> list[int]:
 
 
 class Compaction(Worker):
-    """`unreferenced` gets the key of each moved record without references: garbage collection skips one that is moving."""
+    """`unreferenced` gets the key of each moved record without references: garbage collection skips one that is moving.
+    `scrub` is called if a segment has live records that cannot be read."""
 
     name = "compaction"
 
@@ -62,10 +63,11 @@ class Compaction(Worker):
         pool: BufferPool,
         throttle: Throttle,
         unreferenced: Callable[[bytes], None],
+        scrub: Callable[[], None],
     ) -> None:
         super().__init__(env)
         self._files, self._disk, self._store, self._pool = files, disk, store, pool
-        self._throttle, self._unreferenced = throttle, unreferenced
+        self._throttle, self._unreferenced, self._scrub = throttle, unreferenced, scrub
         self._position: tuple[int, int] | None = None  # segment and offset
         self._scanned: set[int] = set()
         self._waiting = 0
@@ -91,8 +93,12 @@ class Compaction(Worker):
             self._disk.some(records, 1, lease.share().until(lambda _, found: read.set_result(found)))
             found = await read
             if isinstance(found, AtollError) or not found:
-                if found and segment in self._files.coarse():  # otherwise it is empty, and was removed
-                    log.warning("segment %d is not compacted before the next start: %s", segment, found)
+                live_bytes, _ = self._files.coarse().get(segment, (0, 0))  # an empty one is removed
+                if live_bytes:  # the scan skips damaged records
+                    log.warning(
+                        "segment %d is left to a scrub: %s", segment, found or "it has damaged records"
+                    )
+                    self._scrub()
                 self._scanned.add(segment)
                 self._position = None
                 return True
@@ -115,9 +121,10 @@ class Compaction(Worker):
         live_bytes = coarse[waiting[0]][0]
         is_shared = self._files.is_shared(waiting[0])
         lacks_room = not self._files.has_room_for(live_bytes)
+        room = "room" if live_bytes < self._files.stats["free_bytes"] else "full"
         self.report = {
             "punched": sum(coarse[segment][1] - coarse[segment][0] for segment in waiting),
-            "obstacle": "snapshots" if is_shared else "room" if lacks_room else "",
+            "obstacle": "snapshots" if is_shared else room if lacks_room else "",
         }
         self._position = None if is_shared or lacks_room else (waiting[0], 0)
         return self._position is not None

@@ -371,6 +371,9 @@ DISK_FULL = _code(
 )
 
 
+NO_DELETIONS = "even deletions fail until you free a few MiB outside Atoll, or delete snapshots"
+
+
 def disk_full(peer: str, cause: str | None) -> Reason:
     return DISK_FULL(f"{peer} is short of space: {cause or NO_DETAILS}; free space there", node=peer)
 

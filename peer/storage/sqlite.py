@@ -113,6 +113,7 @@ class SqliteRows:
         self._log_is_read = False  # reads kept the last `_finish` from releasing the log
         self._tidy = False  # `tidy` was called
         self._scarce = False  # so little is free that `roomy` may depend on the free pages
+        self.exhausted = False  # the last commit found no room, even without the ballast
         self._waited_at_bytes = 0  # the log's size when a wait for its readers last ran out
         self._closing = False
         self._dead = False
@@ -361,6 +362,7 @@ class SqliteRows:
             self._end_process(f"{self._path} was removed, so no commit would survive a restart")
         if self._dead:
             return
+        self.exhausted = isinstance(error, Full)
         if error is None:
             self._uncopied |= idle
             self._readers.renew()

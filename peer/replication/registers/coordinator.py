@@ -720,4 +720,7 @@ class FullDisks:
 
 def _full(reports: str) -> Full:
     """The error for a write that needs more space than the owners have."""
-    return Full(f"too many owners of this key have a full disk ({reports}); free space or add a peer")
+    return Full(
+        f"too many owners of this key have a full disk ({reports}); free space or add a peer."
+        " If even deletions fail, free a few MiB outside Atoll, or delete snapshots"
+    )

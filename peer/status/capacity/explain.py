@@ -10,7 +10,7 @@ import shlex
 
 from peer.base.words import binary_size_text, counted, with_verb
 from peer.reports.records import Reason, Space, SpaceRow
-from peer.status.capacity.space import Breakdown, WhyUnknown, break_down
+from peer.status.capacity.space import Breakdown, WhyUnknown, break_down, held_by_old_segments
 from peer.status.members import Snapshot
 from peer.status.verdict.rules import moves
 from ring.epoch import Epoch
@@ -40,7 +40,7 @@ ROWS = {
     ),
     "other": (
         "Everything else",
-        "Other programs' files and the file system's own data, less what equal chunks save.",
+        "Other programs' files, snapshots and the file system's own data, less what equal chunks save.",
     ),
     "free": ("Free", "Available in df."),
 }
@@ -54,9 +54,11 @@ UNKNOWN = {
 }
 UNEXPLAINED = {
     "compacting": "Atoll is freeing them: see the worker compaction in `atoll repair status`.",
-    "room": "Atoll needs room to free them. Enlarge the file system, or stop Atoll on that machine and run"
-    ' `sudo sh -c \'cd "$0" && for f in $(ls -Sr *.seg); do cp -p --reflink=never $f copy && sync copy && mv copy $f; done;'
-    " rm -f copy' {path}`.",
+    "room": "Atoll needs room to free them. Move other files away, enlarge the file system, or stop Atoll on that machine"
+    ' and run `sudo sh -c \'cd "$0" && for f in $(du *.seg | sort -n | cut -f2); do cp -p --reflink=never $f copy'
+    " && sync copy && mv copy $f || {{ rm -f copy; exit 1; }}; done' {path}`.",
+    "full": "Atoll needs room to free them. Move other files off the file system of {path}, enlarge it, or delete"
+    " files in Atoll; status then says how to go on.",
     "snapshots": "Atoll can free them when no snapshot has {path}: delete those snapshots, and take none meanwhile.",
     "": "Look for snapshots and other files on the file system of {path}."
     " `atoll repair start scrub` frees what a crash left.",
@@ -76,6 +78,10 @@ def describe_space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
     if isinstance(breakdown, WhyUnknown):
         return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[breakdown]}, _unexplained_notes(snapshot)
     extra_hints, rows = _extra_hints(breakdown, snapshot.epoch), list[SpaceRow]()
+    if any(map(held_by_old_segments, reports.values())):
+        extra_hints["other"] = (
+            " Also deleted data that Atoll's old segments keep: see the note in `atoll status`."
+        )
     for code, size in breakdown.rows._asdict().items():
         title, hint = ROWS[code]
         rows.append({"code": code, "title": title, "bytes": size, "hint": hint + extra_hints.get(code, "")})

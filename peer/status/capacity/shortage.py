@@ -19,6 +19,7 @@ from peer.reports.records import Reason
 from peer.status import health_texts as texts
 from peer.status.capacity import forecast
 from peer.status.capacity.room import capacity_of, free_bytes, rounded_coarsely
+from peer.status.capacity.space import held_by_old_segments
 from peer.status.members import Snapshot, in_order
 from peer.storage.datadir import floor_bytes
 from ring.expansion import TARGET_FILL, Load, disks_needed
@@ -29,6 +30,8 @@ MIN_DISK_BYTES = 300 * 10**6
 MIN_USABLE_FRACTION = 0.9
 """A file system makes at least this fraction of its disk available to files."""
 MOVE_OTHER_FILES = "move the files of other programs away; delete none of Atoll's"
+DELETE_SNAPSHOTS = f"delete snapshots, which keep deleted data, or {MOVE_OTHER_FILES}"
+SEE_NOTE = "Atoll's old segments keep deleted data; the note in `atoll status` says how it is freed"
 WAIT = step("wait", purpose="the data has moved to the disks that have room, and its old copies are deleted")
 """Reads "wait until the data has moved ..."."""
 
@@ -128,14 +131,30 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     if reclaim:
         reclaim += _new_disk_steps(snapshot, load, larger_rooms)  # the disks that are needed even so
         # This reads "do `first`; if `case`, do `second` instead".
-        return with_alternative(first=reclaim, case="you cannot spare that space", second=add_disks)
+        is_own = any(one.get("purpose") == SEE_NOTE for one in reclaim)
+        case = "that cannot be done" if is_own else "you cannot spare that space"
+        return with_alternative(first=reclaim, case=case, second=add_disks)
     is_space_returning = bool(freeing) or any(_is_shedding(snapshot, member.id) for member in tight)
     if _is_data_moving(snapshot) or (is_space_returning and not add_disks):
         return [WAIT]
     if not add_disks:
         return []
     add_disks = _offer_fewer_copies(snapshot, load, rooms, add_disks)
-    return with_alternative(first=add_disks, case="you would rather store less", second=[step("delete")])
+    delete = step("delete")
+    if any(_may_have_snapshots(snapshot, member) for member in tight):
+        delete["purpose"] = "unless a snapshot keeps it"
+    unblock = [
+        step("free", machine=member.zone, path=disk["path"], purpose=texts.NO_DELETIONS)
+        for member in in_order(tight)
+        if not snapshot.info(member.id).get("takes_deletions", True)
+        and (disk := snapshot.disks.of_member.get(member.id))
+    ]
+    return unblock + with_alternative(first=add_disks, case="you would rather store less", second=[delete])
+
+
+def _may_have_snapshots(snapshot: Snapshot, member: Member) -> bool:
+    space = snapshot.info(member.id).get("space")
+    return bool(space and space.get("copy_on_write"))
 
 
 def _room_of(snapshot: Snapshot, member: Member, free: Mapping[str, int]) -> int:
@@ -230,15 +249,17 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
         snapshot.info(other.id).get("file_system") == info.get("file_system") for other in snapshot.living
     )
     possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * info["disk_bytes"])) // sharers
+    how = DELETE_SNAPSHOTS if _may_have_snapshots(snapshot, member) else MOVE_OTHER_FILES
     separate_database_disk, accepts_metadata = info.get("rows_apart"), info.get("takes_rows")
     if separate_database_disk and not accepts_metadata:  # the full disk is the one with the database
         _file_system, path = separate_database_disk
-        return step("free", machine=member.zone, path=path, purpose=MOVE_OTHER_FILES), possible_room
+        return step("free", machine=member.zone, path=path, purpose=how), possible_room
     if present_room >= TARGET_FILL * possible_room:
         return None
     if 0 < capacity_of(info) < _physical_room(snapshot, member):  # `--capacity` is what limits the member
         return step("raise_capacity", machine=member.zone), _physical_room(snapshot, member)
-    return step("free", machine=member.zone, path=disk["path"], purpose=MOVE_OTHER_FILES), possible_room
+    how = SEE_NOTE if held_by_old_segments(info) else how
+    return step("free", machine=member.zone, path=disk["path"], purpose=how), possible_room
 
 
 def _room_on_disk(disk_bytes: int) -> int:

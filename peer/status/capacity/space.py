@@ -119,12 +119,18 @@ def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUn
     }
     return Breakdown(
         rows._replace(other=disks["size"] - sum(rows)),
-        for_root=disks["for_root"],
+        for_root=disks["for_root"] - disks["for_metadata"],
         floor=min(disks["free"], sum(floor_by_file_system.values())),
         stale=files["stale"],
         stale_uploads=files["stale_uploads"],
         counted=all(space["counted"] for space in spaces.values()),
     )
+
+
+def held_by_old_segments(report: Report) -> bool:
+    """Whether much of the member's disk is taken by deleted data that only compaction frees."""
+    space = report.get("space")
+    return bool(space and "unexplained" in space and space["unexplained"]["cause"])
 
 
 def _why_unknown(

@@ -22,6 +22,7 @@ from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Certificate, Doubt, Pool, Process
 from peer.reports.report import DiskReport, MachineReport, Report
 from peer.status import distances
+from peer.status.health_texts import NO_DELETIONS
 from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.installation import start_problem
 from peer.status.local.interface import interface_of
@@ -109,7 +110,8 @@ def about(sources: Sources) -> Report:
         "rows_apart": None
         if database_path is None
         else (pool_id(sources, database_path), str(database_path)),
-        "full": full_disk(why_full, rows.roomy, rows.stranded_bytes),
+        "full": full_disk(why_full, rows.roomy, rows.stranded_bytes, is_exhausted=rows.exhausted),
+        "takes_deletions": not rows.exhausted,
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
         "start_problem": start_problem(),
@@ -176,17 +178,20 @@ def _certificate(sources: Sources) -> Certificate | None:
     return certificate
 
 
-def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0) -> str:
+def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0, *, is_exhausted: bool = False) -> str:
     """Describe what this peer's full disk refuses; "" if it is not full.
 
     `why` is the reason why chunks are refused, if they are. `roomy` is true if the metadata database has space left.
     `stranded_bytes` is free space inside the database file. Small objects are stored there, but chunks are not.
+    `is_exhausted` is true if not even the reserve for deletions had room for the last commit.
     """
     if why and stranded_bytes >> 20:
         why += f"; {stranded_bytes >> 20} MiB in its database are free only for small objects"
+    if not roomy and is_exhausted:
+        return f"its disk is full ({why or 'no room for metadata'}), {NO_DELETIONS}"
     if not roomy:
         return (
-            f"its disk is full ({why or 'no room for metadata'}), it takes deletions only;"
+            f"its disk is full ({why or 'no room for metadata'}), it takes deletions only, while their reserve lasts;"
             " in a bucket with versions, remove versions, as a delete marker needs space"
         )
     return f"it takes no new chunks ({why})" if why else ""

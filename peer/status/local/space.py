@@ -52,6 +52,7 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
         # The ballast is a file that reserves space for emergencies.
         "ballast": directory.ballast.size if directory.ballast.held else 0,
         "floor": directory.floor_bytes,  # the space that is kept free
+        "copy_on_write": any(map(sources.shared_pool, (directory.segments_path, directory.rows_path.parent))),
     }
     stats = sources.files.stats
     explained = sum(stats[name] for name in ("live_bytes", "dying_bytes", "preallocated_bytes"))
@@ -83,7 +84,7 @@ def _by_id(sources: Sources, path: Path, disk: FileSystemReport) -> dict[str, Fi
     peer's id serves as a unique one."""
     pool = pool_id(sources, path) or sources.replica.me
     if not sources.shared_pool(path).startswith("zfs"):
-        return {pool: disk}
+        return {pool: {**disk, "for_metadata": disk["for_root"]} if sources.shared_pool(path) else disk}
     # The size of a dataset is what it uses itself, and the free space of its pool.
     return {
         pool: {"size": disk["free"], "free": disk["free"], "for_root": 0},

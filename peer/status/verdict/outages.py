@@ -9,6 +9,8 @@ sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alter
 
 from __future__ import annotations
 
+import errno
+import os
 from shlex import join
 
 from peer.reports.advice import Step, step, with_alternative
@@ -17,6 +19,9 @@ from peer.status.distances import are_far
 from peer.status.members import Snapshot
 from peer.status.verdict.peer_remedies import absent, machine_argument, removable
 from ring.members import Member
+
+_NO_ROOM = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT), " is full")
+"""In the last words of a peer that could not start for lack of space. The third is about its database."""
 
 
 class Outage:
@@ -63,6 +68,8 @@ class Outage:
             return with_alternative([start], "it is running", [step_to_check_network(snapshot, machine)])
         if self._is_disk_unusable:
             return self._steps_to_rescue_disk()
+        if free := self._steps_to_free_space():
+            return free
         if self.is_starting():
             return self._steps_to_await_start()
         if self._is_listed_by_supervisor:
@@ -82,7 +89,7 @@ class Outage:
         elif self._is_disk_unusable:
             steps, remove_if = self._supervisor_steps(), "you have no other disk"
         elif self._is_listed_by_supervisor:  # the disk is usable, so the supervisor will start its peer
-            return self._steps_to_await_start()
+            return self._steps_to_free_space() or self._steps_to_await_start()
         else:
             return []
         if steps and removable(self._snapshot, self.ids):
@@ -105,6 +112,14 @@ class Outage:
         if self._first.id in disks.readable:  # it has only become read-only, so it can be copied
             steps.append(step("clone", machine=machine, path=disk["path"], otherwise="it stays read-only"))
         return steps
+
+    def _steps_to_free_space(self) -> list[Step]:
+        """The step for a disk that is too full for its peer to start; otherwise none."""
+        disk = self._snapshot.disks.of_member[self._first.id] if self._is_listed_by_supervisor else None
+        if not disk or not any(words in disk["problem"] for words in _NO_ROOM):
+            return []
+        how = "a few MiB outside Atoll, or delete snapshots; it then starts by itself within a minute"
+        return [step("free", machine=self._machine, path=disk["path"], purpose=how)]
 
     def _steps_to_await_start(self) -> list[Step]:
         name, machine = self._snapshot.describe([self._first.id]), self._machine

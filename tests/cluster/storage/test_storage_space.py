@@ -138,6 +138,8 @@ def test_deleting_frees_space_and_du_explains_the_rest(
         assert table["current"] == sum(peer.stored.values())
         assert -2 * MIB < table["other"] < empty_bytes + 16 * MIB
         assert not peer.note()
+        hints = {row["code"]: row["hint"] for row in peer.world.json_of("/v1/cluster")["space"]["rows"]}
+        assert file_system != "btrfs" or "for root" not in hints["reserve"]
         peer.check()
 
 
@@ -191,6 +193,28 @@ def test_a_peer_reads_starts_and_deletes_when_another_program_has_taken_every_bl
         assert not peer.put(MIB)
         peer.delete(list(peer.stored)[::2])
         peer.check()
+
+
+def test_status_and_the_error_say_what_to_do_when_a_snapshot_keeps_the_ballast(tmp_path: Path) -> None:
+    with one_peer(tmp_path, "btrfs") as peer:
+        world = peer.world
+        peer.put_many(1000, 200_000)
+        subprocess.run(["btrfs", "-q", "subvolume", "snapshot", peer.disk, peer.disk / "before"], check=True)
+        fillers = [peer.disk / f"filler-{number}" for number in range(3)]
+        for filler in fillers:
+            filler.touch()
+        for filler in fillers:
+            fill_disk(filler)
+            used_bytes(peer.disk)
+        paths = (f"/v1/buckets/disk/objects/{number}" for number in peer.stored)
+        answers = (world.call("DELETE", path) for path in paths)
+        remedy = "a few MiB outside Atoll, or delete snapshots"
+        assert remedy.encode() in next(answer for answer in answers if answer.status == 507).body
+        wait_until(lambda: remedy in str(world.json_of("/v1/cluster")["reasons"]), "status says so")
+        os.truncate(fillers[0], fillers[0].stat().st_size // 2)
+        used_bytes(peer.disk)
+        wait_until(lambda: next(answers).status == 204, "deletions work again")
+        wait_until(lambda: remedy not in str(world.json_of("/v1/cluster")["reasons"]), "status knows")
 
 
 READ_WHEN_FULL = """
@@ -319,6 +343,21 @@ def test_fragments_are_moved_too(tmp_path: Path) -> None:
         peer.check()
 
 
+def test_damage_that_compaction_meets_is_found_without_a_read(tmp_path: Path) -> None:
+    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+        peer.put_many(MIB, 3 * MIB)
+        peer.world.stop(0)
+        with min((peer.directory / "segments").iterdir()).open("r+b") as segment:
+            segment.seek(100_000)
+            segment.write(b"damage")
+        peer.world.code = None
+        peer.world.start(0)
+        wait_until(peer.answers, "it starts")
+        wait_until(
+            lambda: "chunks_damaged" in str(peer.world.json_of("/v1/cluster")["reasons"]), "it is found"
+        )
+
+
 def test_nothing_is_rewritten_under_a_snapshot(tmp_path: Path) -> None:
     with one_peer(tmp_path, "btrfs", earlier=True) as peer:
         empty_bytes = used_bytes(peer.disk)
@@ -349,6 +388,13 @@ def test_without_room_above_the_floor_the_remedy_of_status_frees_the_space(tmp_p
         (command,) = re.findall("`sudo (.*)`", peer.note())
         assert compaction(peer)["done"] == 0
         peer.world.stop(0)
+        used_bytes(peer.disk)
+        fill_disk(peer.disk / "rest")
+        used_bytes(peer.disk)
+        assert subprocess.run(command, shell=True).returncode
+        assert not (peer.directory / "segments" / "copy").exists()
+        (peer.disk / "rest").unlink()
+        used_bytes(peer.disk)
         subprocess.run(command, shell=True, check=True)
         peer.world.restart(0)
         wait_until(lambda: peer.lost_bytes(empty_bytes + taken) < 10 * MIB, "the space is back")
@@ -384,3 +430,25 @@ def test_subvolumes_of_one_btrfs_count_once(tmp_path: Path) -> None:
             world.wait_healthy()
             wait_until(lambda: machine.json_of("/v1/cluster")["space"]["total_bytes"], "all is counted")
             assert machine.json_of("/v1/cluster")["space"]["total_bytes"] == shutil.disk_usage(disk).total
+
+
+@on_each_file_system
+def test_the_advice_for_a_full_disk_names_snapshots_on_btrfs(tmp_path: Path, file_system: str) -> None:
+    with (
+        loop_disk(tmp_path, DISK, file_system) as disk,
+        MachineWorld(tmp_path / "cluster", options=(*FEW, "--replicas", "1"), start=False) as world,
+    ):
+        (machine,) = world.machines
+        machine.disks = [disk / "data"]
+        machine.disks[0].mkdir()
+        machine.start()
+        world.wait_healthy()
+        with (disk / "taken").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - FLOOR // 2)
+        used_bytes(disk)
+
+        def advice() -> str:
+            return " ".join(machine.json_of("/v1/cluster")["summary"]["advice"])
+
+        wait_until(lambda: "other programs" in advice(), "status advises to free space")
+        assert ("delete snapshots" in advice()) == (file_system == "btrfs")

@@ -549,3 +549,15 @@ def test_a_joining_machine_that_gossip_does_not_know_yet_is_waited_for(counts: t
 def test_the_short_answer_says_how_many_disks_may_fail(code: str) -> None:
     world = Machines(6, replicas=5, code=code)
     assert short(world.told())[2] == "No, but 2 disks may"
+
+
+@pytest.mark.parametrize("counts", [(2,), (2, 2, 2)])
+@pytest.mark.parametrize(
+    "problem",
+    ["/mnt/disk2: No space left on device", "Disk quota exceeded", "the disk of /mnt/disk2/rows is full"],
+)
+def test_a_disk_that_is_too_full_to_start_is_freed_first(counts: tuple[int, ...], problem: str) -> None:
+    world = Machines(*counts)
+    world.dead = {"m1-2"}
+    world.disk("m1", "/mnt/disk2", "member", world.member("m1-2").id, problem)
+    assert world.told()["summary"]["todo"]["remedy"].startswith("Free space on /mnt/disk2 on m1 (a few MiB")

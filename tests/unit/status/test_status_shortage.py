@@ -177,3 +177,34 @@ def test_deleted_bytes_that_still_fill_a_disk_are_not_those_of_other_programs() 
     world = Shedding(3)
     world.data_bytes //= 2
     assert [one["do"] for one in world.steps()] == ["wait"]
+
+
+def with_space(world: Full, **space: Any) -> None:
+    """Its only member reports these keys of `SpaceReport`."""
+    world.more["m1-1"] = {"space": {"content": None, **space}}
+
+
+@pytest.mark.parametrize("copy_on_write", [False, True])
+@pytest.mark.parametrize("taken", [0, 0.7])
+def test_snapshots_are_named_where_they_may_keep_deleted_data(copy_on_write: bool, taken: float) -> None:
+    world = Full(1)
+    world.foreign["m1-1"] = int(taken * world.size)
+    world.holds["m1-1"] = world.size - world.foreign["m1-1"]
+    with_space(world, copy_on_write=copy_on_write)
+    (freeing,) = (one for one in world.steps() if one["do"] in ("free", "delete"))
+    assert ("snapshot" in freeing.get("purpose", "")) == copy_on_write
+
+
+@pytest.mark.parametrize("cause", ["", "room", "full", "snapshots", "compacting"])
+def test_other_programs_are_not_blamed_for_old_segments(cause: str) -> None:
+    world = Full(1)
+    world.foreign["m1-1"] = world.holds["m1-1"] = world.size // 2
+    with_space(world, unexplained={"bytes": world.size // 2, "path": "/mnt/disk1/segments", "cause": cause})
+    assert ("old segments" if cause else "other programs") in world.steps()[0]["purpose"]
+
+
+def test_deleting_is_not_advised_before_it_can_work() -> None:
+    world = Full(1)
+    assert world.steps()[0]["do"] == "add_disks"
+    world.more["m1-1"] = {"takes_deletions": False}
+    assert "a few MiB outside Atoll" in world.steps()[0]["purpose"]

@@ -18,6 +18,8 @@ from peer.replication.ballot import ceiling
 from peer.replication.keys import PART, UPLOAD, Space, partition_in
 from peer.replication.registers.sums import Sums
 from peer.replication.value import wrap
+from peer.runtime.compaction import Compaction
+from peer.status.capacity.explain import UNEXPLAINED
 from peer.status.capacity.space import Breakdown, Rows, WhyUnknown, break_down
 from peer.status.local import space as space_report
 from peer.status.local.space import content, unexplained
@@ -191,6 +193,15 @@ def test_unexplained_space_is_reported_if_it_is_much_and_not_other_peoples(
     cause = {None: "", "": "compacting"}.get(obstacle, obstacle)
     found = unexplained(disk, 500 * unit, compaction, is_alone=is_alone)
     assert found == ((expected * unit, cause) if expected > 50 else None)
+
+
+@pytest.mark.parametrize(("free", "is_offered"), [(5 * MIB, False), (25 * MIB, True)])
+def test_copying_segments_is_advised_only_if_the_smallest_fits(free: int, is_offered: bool) -> None:
+    files = Mock(stats={"free_bytes": free}, is_shared=lambda _: False, has_room_for=lambda _: False)
+    files.coarse.return_value = {1: (40 * MIB, 64 * MIB), 2: (20 * MIB, 64 * MIB)}
+    compaction = Compaction(Mock(now=lambda: 0.0), files, *(Mock() for _ in range(6)))
+    assert not compaction._choose() and compaction.report
+    assert ("cp -p" in UNEXPLAINED[compaction.report["obstacle"]]) == is_offered
 
 
 def test_the_datasets_of_a_zfs_pool_count_its_free_space_once(monkeypatch: pytest.MonkeyPatch) -> None:
