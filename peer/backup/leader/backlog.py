@@ -156,7 +156,7 @@ class Backlog:
         self._retry_timers: dict[Job, Cancellable] = {}
         """Only for jobs that wait after a failure of the whole target."""
         self._refused_timers: dict[Job, Cancellable] = {}
-        """For jobs whose upload the target keeps refusing. Each waits until its key is added again."""
+        """For jobs whose upload the target has refused. The wait ends when the key is added again."""
         self._last_ticket = self._latest_round = self._writes = 0
         self._is_closed = False
 
@@ -468,3 +468,5 @@ class Backlog:
         timer = self._env.call_later(delay_s, partial(self._retry, job))
         if cause in GLOBAL_CAUSES:
             self._retry_timers[job] = timer
+        elif cause == "refused":  # status says that a check tries again
+            self._refused_timers[job] = timer

@@ -12,7 +12,7 @@ import itertools
 import shutil
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
-from contextlib import aclosing, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import datetime
 from html import escape
 from pathlib import Path
@@ -74,8 +74,6 @@ class S3Store:
         self._bucket = bucket
         self._prefix = prefix
         self._spool = spool
-        self._prefers_small_parts = False
-        """Set when a first part is refused, as for its size. Reset when a later one is, as for their number."""
 
     @property
     def expires_s(self) -> int:
@@ -90,24 +88,32 @@ class S3Store:
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         upload_id = ""
         etags: builtins.list[str] = []
-        size = 0
-        with self._operation("write", name):
+        size, is_last = 0, False
+        room_bytes = await self._room_for_part(size_hint)
+        with self._operation("write", name), closing(_PartReader(blocks, self._spool)) as parts:
             try:
-                async with aclosing(self._split_into_parts(blocks, size_hint)) as parts:
-                    async for body, is_last in parts:
-                        if is_last and not upload_id:
-                            await self._put_body(name, body)
-                            return
-                        upload_id = upload_id or await self._begin_upload(name)
+                while not is_last:
+                    number = len(etags) + 1
+                    body, is_last = await parts.read(part_bytes(size_hint, number, room_bytes))
+                    if is_last and not upload_id:
+                        await self._put_body(name, body)
+                        return
+                    upload_id = upload_id or await self._begin_upload(name)
+                    try:
+                        etag = await self._put_body(name, body, partNumber=str(number), uploadId=upload_id)
+                    except Fault as fault:
+                        if etags or not fault.is_refusal or body.size <= part_bytes(size_hint, 1, 0):
+                            raise
+                        # A proxy may limit the size of requests. So go on with the smallest parts.
+                        parts.unread()
+                        room_bytes, is_last = 0, False
+                    else:
+                        etags.append(etag)
                         size += body.size
-                        number = str(len(etags) + 1)
-                        etags.append(await self._put_body(name, body, partNumber=number, uploadId=upload_id))
                 await self._complete_upload(name, upload_id, etags, size)
             except BaseException as error:
-                if upload_id and isinstance(error, Fault) and error.is_refusal:
-                    self._prefers_small_parts = not etags
-                    if etags:
-                        error.cause = "refused"
+                if etags and isinstance(error, Fault) and error.is_refusal:
+                    error.cause = "refused"
                 if upload_id:
                     await self._discard(name, uploadId=upload_id)
                 raise
@@ -274,27 +280,6 @@ class S3Store:
     async def _is_listed(self, name: str, size: int) -> bool:
         return (name, size) in [entry[:2] async for files, _ in self._list_objects(name) for entry in files]
 
-    async def _split_into_parts(
-        self, blocks: AsyncIterator[bytes], size_hint: int
-    ) -> AsyncGenerator[tuple[Body, bool], None]:
-        """Yield each part, and whether it is the last."""
-        room_bytes = 0 if self._prefers_small_parts else await self._room_for_part(size_hint)
-        body, number = Body(self._spool), 1
-        try:
-            async for block in blocks:
-                rest = memoryview(block)
-                while rest:
-                    if free_bytes := part_bytes(size_hint, number, room_bytes) - body.size:
-                        await body.add(rest[:free_bytes])
-                        rest = rest[free_bytes:]
-                    else:
-                        yield body, False
-                        body.close()
-                        body, number = Body(self._spool), number + 1
-            yield body, True
-        finally:
-            body.close()
-
     async def _room_for_part(self, size_hint: int) -> int:
         """Return how large a part memory or the spool can hold. The spool's disk is asked only if it is needed."""
         in_memory = s3_requests.MAX_MEMORY_BYTES
@@ -382,6 +367,50 @@ class S3Store:
             for name, value in next_markers.items():
                 if not value:
                     del query[name]
+
+
+class _PartReader:
+    """Cuts a stream into buffered parts. A part is valid until the next one is read."""
+
+    def __init__(self, blocks: AsyncIterator[bytes], spool: Path | None) -> None:
+        self._blocks: AsyncIterator[bytes | memoryview] = blocks
+        self._spool = spool
+        self._rest = memoryview(b"")
+        self._part, self._unread_part = Body(), Body()
+
+    async def read(self, size: int) -> tuple[Body, bool]:
+        """Return the next part, and whether it is the last."""
+        self._part.close()
+        part = self._part = Body(self._spool)
+        while True:
+            if not self._rest:
+                if (block := await anext(self._blocks, None)) is None:
+                    return part, True
+                self._rest = memoryview(block)
+            elif free_bytes := size - part.size:
+                await part.add(self._rest[:free_bytes])
+                self._rest = self._rest[free_bytes:]
+            else:
+                return part, False
+
+    def unread(self) -> None:
+        """Put the current part back into the stream. Call it at most once."""
+        part, rest, blocks = self._part, self._rest, self._blocks
+
+        async def replay() -> AsyncIterator[bytes | memoryview]:
+            async for block in part.slices():
+                yield block
+            part.close()
+            yield rest
+            async for block in blocks:
+                yield block
+
+        self._blocks, self._rest = replay(), memoryview(b"")
+        self._part, self._unread_part = Body(), part
+
+    def close(self) -> None:
+        self._part.close()
+        self._unread_part.close()
 
 
 class _ListingPage(NamedTuple):

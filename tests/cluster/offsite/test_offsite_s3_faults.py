@@ -447,19 +447,39 @@ def test_a_store_with_1000_parts_takes_a_large_object_unless_the_spool_is_full(
         assert (result.cause, heard[-1].method) == ("refused", "DELETE") and "1 and 1000" in str(result)
 
 
-def test_parts_shrink_after_their_size_is_refused_and_grow_after_their_number_is(
+def test_the_refusal_of_one_file_does_not_shrink_the_parts_of_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(s3_store, "PART_BYTES", 1)
+    monkeypatch.setattr(s3_store, "PART_BYTES", 99)
 
-    async def thrice(store: Store) -> None:
-        for _ in range(3):
+    async def small_then_large(store: Store) -> None:
+        for size in (9000, 9000 * 99):
             with pytest.raises(TargetError):
-                await store.put_stream("a", blocks_of(DATA), 9000 * 99)
+                await store.put_stream("a", blocks_of(DATA), size)
 
-    too_large, too_many = (BEGUN, reply(413), OK), (BEGUN, OK, refusal(400, "InvalidArgument"), OK)
-    _, heard = outcome(thrice, *too_large, *too_many, *too_large)
-    assert [len(request.body) for request in heard if request.method == "PUT"] == [900, 99, 99, 900]
+    refused = refusal(400, "InvalidArgument")
+    _, heard = outcome(small_then_large, BEGUN, refused, OK, BEGUN, OK, refused, OK)
+    assert [len(request.body) for request in heard if request.method == "PUT"] == [99, 900, 900]
+
+
+@pytest.mark.parametrize("in_memory", [True, False])
+def test_a_first_part_that_is_too_large_is_sent_again_as_small_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_memory: bool
+) -> None:
+    monkeypatch.setattr(s3_store, "PART_BYTES", 1)
+    monkeypatch.setattr(s3_store, "SPOOL_RESERVE_BYTES", 0)
+    if not in_memory:
+        monkeypatch.setattr(s3_requests, "MAX_MEMORY_BYTES", 100_000)
+
+    async def proxy(request: Heard) -> bytes:
+        await request.read()
+        return COMPLETED if request.method == "POST" else reply(413) if len(request.body) > 33_000 else OK
+
+    result, heard = outcome(
+        lambda store: store.put_stream("a", blocks_of(DATA), 9000 * 33_000), BEGUN, proxy, spool=tmp_path
+    )
+    assert result is None and len(heard[1].body) == 300_000 and "partNumber=1&" in heard[2].target
+    assert b"".join(request.body for request in heard[2:-1]) == DATA
 
 
 @pytest.mark.parametrize(

@@ -145,6 +145,17 @@ async def test_an_upload_that_is_refused_twice_waits_until_its_key_is_added_agai
 
 
 @simulated
+async def test_a_check_ends_the_pause_after_a_first_refusal(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    for _ in range(8):  # these make the pause minutes long
+        (await world.runs.get()).end.set_exception(TargetError("the first part is too large"))
+    await refuse(world, await world.runs.get())
+    world.backlog.add(KEY, None, 2, watcher=lambda _: None)
+    await asyncio.sleep(5)
+    assert not world.runs.empty()
+
+
+@simulated
 async def test_a_key_that_changes_during_a_refused_upload_is_tried_again(world: World) -> None:
     world.backlog.add(KEY, None, 1)
     await refuse(world)
