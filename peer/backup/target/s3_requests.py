@@ -273,11 +273,12 @@ class BucketClient:
         quoted = "".join(char if char.isprintable() else " " for char in quoted[:300])
         where = f"{self._address}/{name}".removesuffix("/")
         answered = f" (it answered {quoted})" if quoted else ""
-        # If the host's name has the bucket, the store takes a listing for a request about one key.
+        # If the host's name has the bucket, the store takes a listing for a request about one key. A store that ignores
+        # that name takes the prefix for the bucket.
         is_not_a_listing = verb == "list" and (
             fault.code == "NoSuchKey" or fault.is_refusal or str(fault) == NOT_S3
         )
-        advice = self._address.virtual_host_advice() if is_not_a_listing else ""
+        advice = self._address.virtual_host_advice() if is_not_a_listing or fault.cause == "no-bucket" else ""
         return TargetError(f"cannot {verb} {where}: {fault}{answered}{advice and f'; {advice}'}", fault.cause)
 
     async def close(self) -> None:

@@ -42,6 +42,13 @@ def test_only_a_listing_that_is_taken_for_a_key_gets_the_advice() -> None:
     assert "host's name" not in str(bucket.to_target_error("read", "a", fault))
 
 
+def test_a_store_that_ignores_the_host_and_lacks_the_bucket_gets_the_advice() -> None:
+    address = Address.parse("https://copy.fra1.store.test:31400/atoll")
+    bucket = BucketClient(address, Credentials("a", "s"), None, None)
+    error = bucket.to_target_error("read", "a", Refusal(404, "NoSuchBucket", "", "", None).to_fault(0))
+    assert str(error).endswith(": https://fra1.store.test:31400/copy/atoll")
+
+
 @pytest.mark.slow
 def test_the_error_gives_an_address_that_works(tmp_path: Path) -> None:
     async def try_target(text: str) -> None:
