@@ -521,7 +521,8 @@ def unfinished_restore(percent: int, closed_buckets: int, *, is_running: bool) -
     closed = f"{counted(closed_buckets, 'bucket')} closed" if closed_buckets else "no bucket closed"
     if is_running:
         return RESTORING(f"a restore is {percent} % done, with {closed}")
-    return RESTORE_STOPPED(f"a restore has stopped, with {closed}")
+    stopped = RESTORE_STOPPED(f"a restore has stopped, with {closed}")
+    return stopped if closed_buckets else stopped | {"remedy": "Repeat the `atoll backup restore`."}
 
 
 _code("backup_failing", "`atoll backup status` shows what the target answers.", _serious(190))

@@ -190,6 +190,8 @@ def test_sync_deletes_nothing_and_opening_permits_no_takeover(
     wait_until(
         lambda: "stopped, with no bucket closed" in str(world.json_of("/v1/cluster")), "status still warns"
     )
+    advice = atoll("status").out
+    assert "Repeat the `atoll backup restore`" in advice and "--open" not in advice
     assert "first restore all of it" in atoll(*lost.target.add, "--confirm").err
     with world.client() as client:
         (link,) = (link for link in client.shares() if link.bucket == "small")

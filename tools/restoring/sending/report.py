@@ -41,7 +41,7 @@ class RestoreReport:
         self.is_repeated = False
         """Whether an earlier run began to restore the entire backup here, so that people may have used the cluster since."""
         self._remarks = Counter[str]()
-        self._maybe_deleted_count = 0
+        self._maybe_deleted_count = self._unnamed_count = 0
 
     @property
     def transient_failures(self) -> int:
@@ -69,16 +69,22 @@ class RestoreReport:
 
         The earlier run may have missed it. But that run may also have restored it, and somebody has deleted it since."""
         self._maybe_deleted_count += 1
-        if self.is_repeated:
-            # Beyond the limit, all get the same text, which is printed once: "more is restored now; ... (500 times)".
-            label = name if self._maybe_deleted_count <= MAX_NAMED else "more"
+        if not self.is_repeated:
+            return
+        if self._maybe_deleted_count <= MAX_NAMED:
             self.remark(
-                f"{label} is restored now; if somebody had deleted it here on purpose, delete it again"
+                f"{name} is restored now; if somebody had deleted it here on purpose, delete it again"
             )
+        else:
+            self._unnamed_count += 1
 
     def pop_remarks(self) -> list[str]:
         """Return the remarks that were collected since the last call, as lines to print."""
         remarks, self._remarks = self._remarks, Counter()
+        if unnamed := self._unnamed_count:
+            advice = "if somebody had deleted any here on purpose, delete them again"
+            remarks[f"this run has also restored {unnamed:,} more that were missing; {advice}"] = 1
+            self._unnamed_count = 0
         return [
             f"note: {text}" + (f" ({count:,} times)" if count > 1 else "") for text, count in remarks.items()
         ]
