@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from peer.backup.leader.events import ChangesMissed
+from peer.backup.leader.pruner import Pruner
 from peer.backup.service import Backups
 from peer.backup.target.marks import RESERVE
 from peer.backup.target.store import TargetError
@@ -100,6 +101,44 @@ def test_a_key_that_does_not_fit_keeps_a_later_deletion_from_being_pruned_and_st
         assert contents(world, 1) and not contents(world, 0)
 
     run(schedule, keep_s=5, max_retry_s=1.0)
+
+
+@pytest.mark.parametrize("has_deleted", [True, False])
+def test_a_full_target_prunes_what_is_covered_by_itself_and_does_not_compare_in_vain(
+    has_deleted: bool,
+) -> None:
+    """Goal: the deletion expires only after the target has filled up, and status never blames the covered time."""
+    put_stream, begin_run, runs = MemoryStore.put_stream, Pruner.begin, list[int]()
+
+    async def begin(pruner: Pruner, marks: Any, now_us: int) -> Any:
+        runs.append(now_us)
+        return await begin_run(pruner, marks, now_us)
+
+    async def schedule(world: BackupWorld) -> None:
+        async def put_if_room(store: MemoryStore, name: str, *more: Any) -> None:
+            if contents(world, 0):
+                raise TargetError("the target is full", "full")
+            await put_stream(store, name, *more)
+
+        await put(world, 0)
+        assert await world.until_complete()
+        await asyncio.sleep(8)
+        if has_deleted:
+            await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+            assert await world.until_complete()
+        with patch.object(MemoryStore, "put_stream", put_if_room), patch.object(Pruner, "begin", begin):
+            await put(world, 1)
+            for _ in range(50):
+                await asyncio.sleep(1)
+                assert not report(world)["pruning_refused"]
+            assert bool(contents(world, 1)) == has_deleted != bool(contents(world, 0))
+            assert 1 <= len(runs) <= 3
+            runs.clear()
+            await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+            await asyncio.sleep(10)
+            assert len(runs) == 1, "a check begins, even if the target is still full"
+
+    run(schedule, keep_s=10, compare_s=1000.0, max_retry_s=1.0)
 
 
 @pytest.mark.slow

@@ -64,7 +64,7 @@ class ClaimTask:
         """Set this to have `step` run again."""
         self._env = self.host.replica.env
         self._interruptions = InterruptionRecorder(self.target, self.claims, self.host.options.guard_s)
-        self.has_loaded_cover = False
+        self._has_loaded_cover = False
         self._claims_cleaned_s = -math.inf
 
     async def step(self) -> None:
@@ -120,9 +120,9 @@ class ClaimTask:
 
     async def load_cover(self) -> marks.Cover:
         """Return the cover. It is read from the target on the first call, and again after a withdrawal."""
-        if not self.has_loaded_cover:
+        if not self._has_loaded_cover:
             self.coverage.cover = await marks.read_cover(self.target.store, self._env.wall_us())
-            self.has_loaded_cover = True
+            self._has_loaded_cover = True
         return self.coverage.cover
 
     async def write_claim(self, round: events.Round) -> None:
@@ -160,7 +160,7 @@ class ClaimTask:
             await self.dispatch(events.ClaimStored(round))
 
     async def store_withdrawal(self) -> None:
-        self.has_loaded_cover = False  # the target may have another cover now
+        self._has_loaded_cover = False  # the target may have another cover now
         with suppress(AtollError):  # `step` retries
             await self._store_withdrawal_or_failure()
 

@@ -112,6 +112,9 @@ class LeaderView(PruningLeader, Protocol):
 
     async def wait_while_paused(self) -> None: ...
 
+    def take_pruning_turn(self) -> bool:
+        """Whether the target, which is full, is to be pruned now."""
+
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         """Withdraw the claim. If the reason is damage, the arguments name the files."""
 
@@ -229,6 +232,14 @@ class Comparison:
         if not areas:
             self._is_gap_everywhere = True
 
+    @property
+    def can_be_dropped(self) -> bool:
+        """Whether this is a routine comparison that has found nothing, and waits for copies that a full target refuses."""
+        is_waiting = (
+            self.report["listed"] and self._open_jobs > 0 and target_full_failure(self._leader.backlog)
+        )
+        return self.plan.why == "daily" and not self.check["found"] and bool(is_waiting)
+
     def close(self) -> None:
         if self._blocked_round is not None:
             self._leader.backlog.release(self._blocked_round)
@@ -304,6 +315,8 @@ class Comparison:
         differing = [
             area for area in await self._list_areas() if await self._scan_area(area, checksums, pruning)
         ]
+        if pruning is not None:
+            self.pruner.end_listing(pruning)
         report["listed"], self.check["keys"] = True, report["keys"]
         if not target.held and not self.plan.areas:
             await self.pruner.restore_reserve(pruning)  # a filler file, deleted when a full target needs room
@@ -392,6 +405,8 @@ class Comparison:
             checksum, index = await folder.total(Folder.summand), self._checksum_index(folder.name)
             checksums[index] = (checksums[index] - checksum) & CHECKSUM_MASK
             difference -= checksum
+            if pruning is not None:
+                await self.pruner.note_kept(folder, pruning)
             if not (must_read := await self._must_read(folder)):
                 await self._offer_to_sample(folder)
             if must_read or (pruning is not None and await has_prunable_files(folder, pruning)):
@@ -543,7 +558,7 @@ class Comparison:
         while self._open_jobs > max_open:
             self._restart_if_full()
             self._job_ended.clear()
-            timer = self._env.call_later(self._options.max_retry_s, self._job_ended.set)
+            timer = self._env.call_later(self._options.round_s, self._job_ended.set)
             try:
                 await self._job_ended.wait()
             finally:
@@ -553,9 +568,9 @@ class Comparison:
         """Raise if the target is full and pruning is due again, so that the leader restarts this comparison.
 
         The jobs may be waiting for the space that pruning would free, and no other comparison can begin."""
-        if self._env.now() - self._began_s < min(self._options.compare_s, self._target.backup.keep_s):
-            return
-        if failure := target_full_failure(self._leader.backlog):
+        failure = target_full_failure(self._leader.backlog)
+        is_overdue = self._env.now() - self._began_s >= self._options.compare_s
+        if failure and (is_overdue or self._leader.take_pruning_turn()):
             if self.plan.fills_gap:
                 # A comparison prunes only if it has all areas and is not the "first". So change the plan.
                 self.plan = ComparisonPlan("gap")

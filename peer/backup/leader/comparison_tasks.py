@@ -6,7 +6,7 @@ keys copied. It lists EVERYTHING, or some **areas**: a bucket, the bucket settin
 
 "first"  the backup is new
 "gap"    the journals have missed changes. This comparison and the first one are said to **fill a gap**.
-"daily"  a routine comparison, which finds the files that the target has lost
+"daily"  a routine comparison, which finds the files that the target has lost. A full target gets more, to prune it.
 "check"  the same, but it also reads files back
 
 A **claim** is the statement that the backup is complete up to the time of some round. A comparison that fills a gap, or has
@@ -31,6 +31,8 @@ from peer.backup.leader.comparison import Comparison, ComparisonPlan, plan_due
 from peer.backup.leader.events import EVERYTHING, Areas
 from peer.backup.leader.failures import FailureTracker
 from peer.backup.leader.listing_check import UnlistedKeys
+from peer.backup.leader.pruner import target_full_failure
+from peer.backup.leader.pruning_schedule import PruningSchedule
 from peer.backup.leader.register import LeadershipLost, ProgressRegister
 from peer.backup.leader.retries import Retries
 from peer.backup.leader.rounds import LeaderHost
@@ -72,6 +74,7 @@ class ComparisonTasks:
         self.pruning_refused = ""
         """A comparison of everything also prunes old files. This tells the user of deletions that the target refused."""
         self._env, self._options = self.host.replica.env, self.host.options
+        self.pruning_schedule = PruningSchedule(self._options, self.target.backup.created_us)
         self._caught_up_round = 0
         """The last round after which no change was left unread in the journals."""
         self._wake_journal_waiters = asyncio.Event()
@@ -83,10 +86,29 @@ class ComparisonTasks:
         self._start(ComparisonPlan("first" if is_first else "gap", areas))
 
     def start_if_due(self, now_us: int) -> None:
-        """Start the daily comparison or a check, if one is due and no comparison is running."""
+        """Start the daily comparison, a check or the pruning of a full target, if due and no comparison is running."""
         plan = plan_due(self._options, self.target.backup, self.register.progress, now_us)
+        if not self.is_target_full:
+            self.pruning_schedule.reset_pause()
+        elif plan is None and not self.running and self.take_pruning_turn():
+            plan = ComparisonPlan("daily", asked_us=self.register.progress.asked_us)
+        if plan is not None and plan.why == "check":  # it must not wait until a full target has room
+            for comparison in [one for one in self.running if one.can_be_dropped]:
+                self.running.pop(comparison).cancel()
+                self.failures.clear(comparison.plan.why)
         if plan is not None and not self.running:
             self._start(plan)
+
+    @property
+    def is_target_full(self) -> bool:
+        failure = target_full_failure(self.backlog) or self.failures.current()
+        return failure is not None and failure.cause == "full"
+
+    def take_pruning_turn(self) -> bool:
+        covered_us = self.claim_task.coverage.cover.covered_us
+        return self.pruning_schedule.take_turn(
+            self._env.now(), self._env.wall_us(), self.target.backup.keep_s, covered_us
+        )
 
     def on_caught_up(self) -> None:
         self._caught_up_round = self.round_number

@@ -148,16 +148,12 @@ class Leader:
     @property
     def pruning_refused(self) -> str:
         """Explains to the user why some old files at the target were not deleted, or is empty."""
-        if self._comparison_tasks.pruning_refused or not self._claim_task.has_loaded_cover:
-            return self._comparison_tasks.pruning_refused
-        oldest, failure = self.backlog.oldest_order(), self.failures.current()
-        return explain_uncovered(
-            self._target.backup,
-            self._coverage.cover.covered_us,
-            self._env.wall_us(),
-            waiting_key=display_name(oldest) if oldest else "",
-            is_full=failure is not None and failure.cause == "full",
-        )
+        tasks = self._comparison_tasks
+        if tasks.pruning_refused or not tasks.pruning_schedule.is_blocked_by(self._coverage.cover.covered_us):
+            return tasks.pruning_refused
+        oldest = self.backlog.oldest_order()
+        waiting_key = display_name(oldest) if oldest else ""
+        return explain_uncovered(self._target.backup.name, waiting_key, is_full=tasks.is_target_full)
 
     def want_claim(self) -> None:
         """Have the next round's claim written to the target without delay, because a user is waiting for it."""
@@ -264,6 +260,7 @@ class Leader:
         self._monitor.add_witnesses(witnesses)
         if wrote:
             self.failures.on_write_succeeded()
+            self._comparison_tasks.pruning_schedule.record_write(self._env.wall_us())
         target_has_new_files = wrote or bool(witnesses)
         if target_has_new_files:  # they are a reason to write the next claim
             self._schedule.record_copy(self.claims.round)

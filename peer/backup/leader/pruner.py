@@ -17,8 +17,9 @@ from typing import Any, Final, Protocol
 from peer.backup.instance import BackupInstance
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.inventory_writer import InventoryWriter
+from peer.backup.leader.pruning_schedule import Kept, PruningSchedule
 from peer.backup.options import Options
-from peer.backup.records import Backup
+from peer.backup.target.folders import Horizon
 from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.listings import Listing
 from peer.backup.target.marks import RESERVE, Cover, Marks, Pruning, delete_all, ensure_reserve, thin_claims
@@ -36,6 +37,7 @@ class PruningLeader(Protocol):
 
     backlog: Backlog
     """The queue of keys to copy."""
+    pruning_schedule: PruningSchedule
 
     async def cover(self) -> Cover:
         """Return a record whose `covered_us` is the time after which a deletion may be half of an uncopied rename."""
@@ -63,6 +65,7 @@ class Pruner:
         self._run_times_us: list[int] = list(remembered.get(RUN_TIMES_KEY, ()))
         self.refusal = ""
         """Tells the user of deletions that the target has refused."""
+        self._kept, self._retention = Kept(), Horizon(-1, -1)
 
     async def begin(self, marks: Marks, now_us: int) -> Pruning:
         """Compute the horizon from `marks`, the target's control files, and prepare a run."""
@@ -75,6 +78,8 @@ class Pruner:
         )
         if is_local_folder:
             await self._remember_run_time(now_us)
+        self._leader.pruning_schedule.begin_run()
+        self._kept, self._retention = Kept(), pruning.horizon
         pruning.spared = self._leader.witnesses
         # If the target is too full for the mark, these are called in turn.
         pruning.room_makers = (
@@ -101,6 +106,16 @@ class Pruner:
         # The horizon has a time for each of two clocks. `named_us` is by the cluster's, which dates the files' names.
         if covered_us < pruning.horizon.named_us:
             pruning.horizon = pruning.horizon._replace(named_us=covered_us)
+
+    async def note_kept(self, folder: Listing, pruning: Pruning) -> None:
+        """Call this for every folder, and then `end_listing`."""
+        async for window in folder.windows():
+            self._kept.add(window, self._retention, covered_us=pruning.horizon.named_us)
+
+    def end_listing(self, pruning: Pruning) -> None:
+        if pruning.has_spared_content:  # a witness is soon replaced by newer ones
+            self._kept.retained_us = 0
+        self._leader.pruning_schedule.end_run(self._kept)
 
     async def prune(self, folder: Listing, pruning: Pruning) -> Listing:
         """Delete a folder's old files. Return its most recent listing, which may still show deleted files."""
@@ -142,20 +157,17 @@ async def has_prunable_files(folder: Listing, pruning: Pruning) -> bool:
     return bool(superseded_count or await folder.orphans(pruning.horizon))
 
 
-def explain_uncovered(
-    backup: Backup, covered_us: int, now_us: int, waiting_key: str, *, is_full: bool
-) -> str:
-    """Tell the user if the covered time keeps pruning from files whose retention has ended; else return "".
+def explain_uncovered(backup_name: str, waiting_key: str, *, is_full: bool) -> str:
+    """Tell the user why the covered time keeps pruning from files whose retention has ended.
 
     A full target can stay so for ever: the key that does not fit holds back the covered time, and with it the pruning
     that would make room."""
-    is_behind = max(covered_us, backup.created_us) < now_us - backup.keep_s * SECOND_US
-    if not is_behind or not (waiting_key or is_full):
+    if not (waiting_key or is_full):
         return ""
     obstacle = f"{waiting_key} is not copied yet" if waiting_key else "the backup has not caught up"
     remedy = (
-        f". Make room for what waits; when `atoll backup status {backup.name} --wait` has succeeded,"
-        f" `atoll backup check {backup.name}` prunes them"
+        f". Make room for what waits; when `atoll backup status {backup_name} --wait` has succeeded,"
+        f" `atoll backup check {backup_name}` prunes them"
     )
     return f"deleted files may only have been renamed, and {obstacle}{remedy if is_full else ''}"
 
