@@ -22,7 +22,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from aiohttp import web
 
 from peer.base.buffers import Lease
-from peer.errors import Invalid
+from peer.errors import Corrupt, Invalid, Unavailable
 from peer.http.bodies import Transfer
 from peer.http.conditions import read_status
 from peer.http.context import Call, Context
@@ -108,7 +108,13 @@ async def send_object(
             sender.round_bytes = round_bytes
             sender.response.content_length = stop - start
             await sender.begin()
-            await sender.send_object(found, start, stop, (first, pieces))
+            try:
+                await sender.send_object(found, start, stop, (first, pieces))
+            except (Corrupt, Unavailable) as error:
+                # A reset would discard the last bytes. A client that resumes needs them to reach the chunk that cannot
+                # be read, and so to learn why.
+                sender.outflow.abort(reset=error.code == "ObjectReplaced")
+                raise
             return await sender.end()
 
 

@@ -523,20 +523,15 @@ def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
 
 @pytest.mark.parametrize(("break_at", "status"), [(0, b"503"), (5 << 20, b"200")])
 def test_a_failed_read_gets_an_error_status_or_a_truncated_body(break_at: int, status: bytes) -> None:
-    """Goal: a failure before the first byte gets an error status. After a later one the connection is reset before the body
-    is complete."""
+    """Goal: a failure before the first byte gets an error status. After a later one the body ends early, but without a
+    reset, so that a client can resume at that place."""
     store = Store()
     store.break_at = break_at
 
     async def act(port: int, context: ApiContext) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Connection: close\r\n\r\n".encode())
-        answer = b""
-        with pytest.raises(ConnectionResetError):
-            while piece := await reader.read(1 << 20):
-                answer += piece
-            assert status == b"503"
-            raise ConnectionResetError
+        answer = await reader.read()
         head, _, body = answer.partition(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 " + status)
         assert b"x-request-id: abababab-1" in head
