@@ -28,7 +28,6 @@ register            stores the progress in the cluster, for the next leader
 failures            tracks why the backup is not advancing, for status
 comparison          compares cluster and target in full, and verifies files
 pruner              deletes old files from the target during a comparison
-pruning_schedule    decides when a full target is pruned out of turn
 inventory_writer    writes the list of the files that the target should have
 listing_check       checks that the target lists the files that it has accepted
 """

@@ -238,7 +238,8 @@ class Comparison:
         is_waiting = (
             self.report["listed"] and self._open_jobs > 0 and target_full_failure(self._leader.backlog)
         )
-        return self.plan.why == "daily" and not self.check["found"] and bool(is_waiting)
+        has_found_loss = self.check["found"] or self._blocked_round is not None
+        return self.plan.why == "daily" and not has_found_loss and bool(is_waiting)
 
     def close(self) -> None:
         if self._blocked_round is not None:
@@ -406,7 +407,7 @@ class Comparison:
             checksums[index] = (checksums[index] - checksum) & CHECKSUM_MASK
             difference -= checksum
             if pruning is not None:
-                await self.pruner.note_kept(folder, pruning)
+                await self.pruner.note_uncovered(folder, pruning)
             if not (must_read := await self._must_read(folder)):
                 await self._offer_to_sample(folder)
             if must_read or (pruning is not None and await has_prunable_files(folder, pruning)):

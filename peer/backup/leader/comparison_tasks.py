@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -32,18 +33,21 @@ from peer.backup.leader.events import EVERYTHING, Areas
 from peer.backup.leader.failures import FailureTracker
 from peer.backup.leader.listing_check import UnlistedKeys
 from peer.backup.leader.pruner import target_full_failure
-from peer.backup.leader.pruning_schedule import PruningSchedule
 from peer.backup.leader.register import LeadershipLost, ProgressRegister
 from peer.backup.leader.retries import Retries
 from peer.backup.leader.rounds import LeaderHost
 from peer.backup.target.marks import Cover
 from peer.backup.target.names import ACCOUNTS
 from peer.backup.worker import GLOBAL_CAUSES
+from peer.base.backoff import Backoff
+from peer.base.times import SECOND_US
 
 log = logging.getLogger("peer.backup.leader.driver")  # the name appears in logs, so it must not change
 
 MAX_UNLISTED_BACKOFF_S: Final = 3600.0
 """Applies when the target does not list files that it has accepted. It is long because each retry lists everything."""
+FIRST_PRUNING_PAUSE_S: Final = 60.0
+"""Applies to a full target, unless its retention period is shorter."""
 _OUTAGE_CAUSES: Final = GLOBAL_CAUSES | {"peers"}
 """Causes of failure that concern the whole target or the cluster, rather than particular keys."""
 
@@ -74,7 +78,8 @@ class ComparisonTasks:
         self.pruning_refused = ""
         """A comparison of everything also prunes old files. This tells the user of deletions that the target refused."""
         self._env, self._options = self.host.replica.env, self.host.options
-        self.pruning_schedule = PruningSchedule(self._options, self.target.backup.created_us)
+        self.blocking_cover_us: int | None = None
+        self._pruning_pause_s, self._pruning_began_s = 0.0, -math.inf
         self._caught_up_round = 0
         """The last round after which no change was left unread in the journals."""
         self._wake_journal_waiters = asyncio.Event()
@@ -89,7 +94,7 @@ class ComparisonTasks:
         """Start the daily comparison, a check or the pruning of a full target, if due and no comparison is running."""
         plan = plan_due(self._options, self.target.backup, self.register.progress, now_us)
         if not self.is_target_full:
-            self.pruning_schedule.reset_pause()
+            self._pruning_pause_s = 0.0
         elif plan is None and not self.running and self.take_pruning_turn():
             plan = ComparisonPlan("daily", asked_us=self.register.progress.asked_us)
         if plan is not None and plan.why == "check":  # it must not wait until a full target has room
@@ -105,10 +110,16 @@ class ComparisonTasks:
         return failure is not None and failure.cause == "full"
 
     def take_pruning_turn(self) -> bool:
-        covered_us = self.claim_task.coverage.cover.covered_us
-        return self.pruning_schedule.take_turn(
-            self._env.now(), self._env.wall_us(), self.target.backup.keep_s, covered_us
-        )
+        """Whether to prune the full target now. That lists all of it, so the pauses double while it stays full."""
+        backup, now_s = self.target.backup, self._env.now()
+        if self._env.wall_us() - backup.created_us < backup.keep_s * SECOND_US:
+            return False  # nothing can have expired
+        first_s = max(self._options.round_s, min(FIRST_PRUNING_PAUSE_S, backup.keep_s))
+        pauses = Backoff(first_s, self._options.compare_s)
+        if now_s < self._pruning_began_s + max(first_s, self._pruning_pause_s):
+            return False
+        self._pruning_pause_s, self._pruning_began_s = pauses.after(self._pruning_pause_s), now_s
+        return True
 
     def on_caught_up(self) -> None:
         self._caught_up_round = self.round_number

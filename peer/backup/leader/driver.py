@@ -149,7 +149,7 @@ class Leader:
     def pruning_refused(self) -> str:
         """Explains to the user why some old files at the target were not deleted, or is empty."""
         tasks = self._comparison_tasks
-        if tasks.pruning_refused or not tasks.pruning_schedule.is_blocked_by(self._coverage.cover.covered_us):
+        if tasks.pruning_refused or tasks.blocking_cover_us != self._coverage.cover.covered_us:
             return tasks.pruning_refused
         oldest = self.backlog.oldest_order()
         waiting_key = display_name(oldest) if oldest else ""
@@ -260,7 +260,6 @@ class Leader:
         self._monitor.add_witnesses(witnesses)
         if wrote:
             self.failures.on_write_succeeded()
-            self._comparison_tasks.pruning_schedule.record_write(self._env.wall_us())
         target_has_new_files = wrote or bool(witnesses)
         if target_has_new_files:  # they are a reason to write the next claim
             self._schedule.record_copy(self.claims.round)

@@ -17,7 +17,6 @@ from typing import Any, Final, Protocol
 from peer.backup.instance import BackupInstance
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.inventory_writer import InventoryWriter
-from peer.backup.leader.pruning_schedule import Kept, PruningSchedule
 from peer.backup.options import Options
 from peer.backup.target.folders import Horizon
 from peer.backup.target.interruptions import prune_interruptions
@@ -37,7 +36,8 @@ class PruningLeader(Protocol):
 
     backlog: Backlog
     """The queue of keys to copy."""
-    pruning_schedule: PruningSchedule
+    blocking_cover_us: int | None
+    """The covered time of the last run, if it alone kept files from being pruned."""
 
     async def cover(self) -> Cover:
         """Return a record whose `covered_us` is the time after which a deletion may be half of an uncopied rename."""
@@ -65,7 +65,9 @@ class Pruner:
         self._run_times_us: list[int] = list(remembered.get(RUN_TIMES_KEY, ()))
         self.refusal = ""
         """Tells the user of deletions that the target has refused."""
-        self._kept, self._retention = Kept(), Horizon(-1, -1)
+        self._retention = Horizon(-1, -1)
+        """The horizon as it would be without the covered time."""
+        self._has_uncovered = False
 
     async def begin(self, marks: Marks, now_us: int) -> Pruning:
         """Compute the horizon from `marks`, the target's control files, and prepare a run."""
@@ -78,8 +80,7 @@ class Pruner:
         )
         if is_local_folder:
             await self._remember_run_time(now_us)
-        self._leader.pruning_schedule.begin_run()
-        self._kept, self._retention = Kept(), pruning.horizon
+        self._retention, self._has_uncovered = pruning.horizon, False
         pruning.spared = self._leader.witnesses
         # If the target is too full for the mark, these are called in turn.
         pruning.room_makers = (
@@ -107,15 +108,14 @@ class Pruner:
         if covered_us < pruning.horizon.named_us:
             pruning.horizon = pruning.horizon._replace(named_us=covered_us)
 
-    async def note_kept(self, folder: Listing, pruning: Pruning) -> None:
+    async def note_uncovered(self, folder: Listing, pruning: Pruning) -> None:
         """Call this for every folder, and then `end_listing`."""
-        async for window in folder.windows():
-            self._kept.add(window, self._retention, covered_us=pruning.horizon.named_us)
+        if not self._has_uncovered and pruning.horizon != self._retention:
+            expired_count = await _count_superseded(folder, self._retention)
+            self._has_uncovered = expired_count > await _count_superseded(folder, pruning.horizon)
 
     def end_listing(self, pruning: Pruning) -> None:
-        if pruning.has_spared_content:  # a witness is soon replaced by newer ones
-            self._kept.retained_us = 0
-        self._leader.pruning_schedule.end_run(self._kept)
+        self._leader.blocking_cover_us = pruning.horizon.named_us if self._has_uncovered else None
 
     async def prune(self, folder: Listing, pruning: Pruning) -> Listing:
         """Delete a folder's old files. Return its most recent listing, which may still show deleted files."""
@@ -153,8 +153,11 @@ class Pruner:
 async def has_prunable_files(folder: Listing, pruning: Pruning) -> bool:
     if not pruning.can_continue:
         return False
-    superseded_count = await folder.total(lambda files: len(files.prunable(pruning.horizon)))
-    return bool(superseded_count or await folder.orphans(pruning.horizon))
+    return bool(await _count_superseded(folder, pruning.horizon) or await folder.orphans(pruning.horizon))
+
+
+async def _count_superseded(folder: Listing, horizon: Horizon) -> int:
+    return await folder.total(lambda files: sum(map(len, files.prunable(horizon))))
 
 
 def explain_uncovered(backup_name: str, waiting_key: str, *, is_full: bool) -> str:

@@ -17,7 +17,7 @@ FOLDER-2  Pruning may be interrupted after any file. States at or after the hori
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable
 from itertools import chain
 from typing import NamedTuple
 
@@ -160,12 +160,6 @@ class Folder:
             if names:
                 name_lists.append(names)
         return name_lists
-
-    def superseding_times(self) -> Iterator[tuple[int, int]]:
-        """Yield the times, as named and as listed, of the files that make others prunable once a horizon passes them."""
-        for files in self.slots.values():
-            for file in files[1:]:
-                yield file.time_us, self.entries[file].modified_us
 
     def unreferenced(self) -> list[Content]:
         """Return all contents that no record names, including those that `unrecorded` regards as harmless."""

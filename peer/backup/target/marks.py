@@ -29,7 +29,7 @@ from blake3 import blake3
 
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.folders import Horizon
-from peer.backup.target.names import TIME_PATTERN, Content, parse_name, time_from_name, time_to_name
+from peer.backup.target.names import TIME_PATTERN, parse_name, time_from_name, time_to_name
 from peer.backup.target.records import FORMAT, HasFormat, check_format
 from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US, iso_time
@@ -300,7 +300,6 @@ class Pruning:
         self.room_makers: Sequence[Callable[[], Awaitable[None]]] = ()
         """Each frees space by deleting files that no restore needs. They are called in turn until the mark fits."""
         self.has_made_room = False
-        self.has_spared_content = False
         self._store = store
         self._pruned_us = pruned_us
         self._refused_in_a_row = 0
@@ -317,9 +316,6 @@ class Pruning:
             await self._write_pruned_mark()
         for count, name in enumerate(names):
             if name in self.spared():
-                self.has_spared_content |= any(
-                    isinstance(parse_name(rest), Content) for rest in names[count:]
-                )
                 return count
             if not await _try_delete(self._store, name):
                 self.refused += 1

@@ -10,7 +10,6 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from peer.backup.leader.comparison import Comparison, ComparisonPlan
-from peer.backup.leader.pruning_schedule import PruningSchedule
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, marks
 from peer.backup.target.folders import Horizon
@@ -60,7 +59,6 @@ class World(CopierWorld):
         )
         lead = AsyncMock(
             backlog=SimpleNamespace(orders=list, oldest_order=tuple, oldest_failure=tuple),
-            pruning_schedule=PruningSchedule(DEFAULT, 0),
             witnesses=list,
             is_repairing=False,
         )
