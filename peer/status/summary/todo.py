@@ -147,8 +147,8 @@ def _usual_remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
 def _stop_nothing(cluster: ClusterFacts) -> str:
     """The remedy for a cluster that tolerates no failure; "" if the usual one, to start the peers that are down, fits."""
     if facts.message_of(cluster, "link_down"):
-        stoppable = one_of(facts.stoppable_machines(cluster)) if facts.is_by_machine(cluster) else ""
-        return f"Repair the network before you stop anything{stoppable and f' but {stoppable}'}."
+        allowed = one_of(facts.stoppable_machines(cluster)) if facts.is_by_machine(cluster) else ""
+        return f"Repair the network before you stop anything{allowed and f' but {allowed}'}."
     if facts.is_by_machine(cluster):
         if stoppable := facts.stoppable_machines(cluster):
             return f"Until all copies are there again, only {one_of(stoppable)} may be stopped."
