@@ -175,7 +175,7 @@ def test_the_advice_frees_a_target_that_a_mistaken_upload_has_filled(
         (removal,) = folder.glob("*_deleted_*")
         wait_until(lambda: time.time() > removal.stat().st_mtime + 6, "the keep has passed")
         client.check_backup("usb")
-        wait_until(lambda: (client.backups()[0].raw["comparison"] or {}).get("listed"), "it has pruned", 120)
+        wait_until(lambda: "old files" in world.atoll("backup", "status").stdout, "it has pruned", 120)
         (advice,) = re.findall("old files +stay, as (.*)", world.atoll("backup", "status").stdout)
         assert "docs/new is not copied yet. Make room" in advice and list(folder.glob("*_content_*"))
 
