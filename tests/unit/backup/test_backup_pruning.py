@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -189,3 +189,13 @@ def test_a_claim_from_the_future_or_a_damaged_one_covers_no_removal() -> None:
         assert await marks.read_cover(world.store, world.now_us) == Cover()
 
     asyncio.run(main())
+
+
+def test_a_comparison_that_blocks_claims_is_not_dropped_for_a_check() -> None:
+    """Nothing else would release its round. Unlisted files block claims, but do not count as found."""
+    backlog = Mock(orders=list, oldest_failure=lambda: (None, SimpleNamespace(cause="full")))
+    comparison = Comparison(Mock(), DEFAULT, Mock(), AsyncMock(backlog=backlog), ComparisonPlan("daily"))
+    comparison.report["listed"], comparison._open_jobs = True, 1
+    assert comparison.can_be_dropped
+    asyncio.run(comparison._withdraw_claim())
+    assert not comparison.can_be_dropped
