@@ -75,11 +75,11 @@ class ProbeResult(NamedTuple):
     """The bytes that were added to the request; 0 if the connection did not open."""
 
 
-def padding_bytes(padded: Padded, segment_bytes: int) -> int:
-    """`segment_bytes` fill one packet."""
-    if padded == "both":
+def padding_bytes(padded: Padded, segment_bytes: int, *, is_far: bool) -> int:
+    """`segment_bytes` fill one packet. A far member gets only one: on a full line, more would time out."""
+    if padded == "both" and not is_far:
         return max(segment_bytes, min(CHECK_PACKETS * segment_bytes, CHECK_BYTES))
-    return segment_bytes if padded == "request" else 0
+    return 0 if padded == "nothing" else segment_bytes
 
 
 @dataclass(slots=True)

@@ -408,10 +408,11 @@ class Membership:
 
     async def _probe(self, member_id: str, deadline_s: float, padded: Padded) -> ProbeResult:
         address, me, padding = self._swim.members.known[member_id].address, self._swim.me.id, 0
+        is_far = self._book.round_trips.queue_s(member_id) > 0
 
         def request(segment_bytes: int) -> bytes:
             nonlocal padding
-            padding = padding_bytes(padded, segment_bytes)
+            padding = padding_bytes(padded, segment_bytes, is_far=is_far)
             return encode_probe(self._cluster_id, me, PROBE, member_id, padding, echo=padded == "both")
 
         reply = await self._ask(address, request, deadline_s)
