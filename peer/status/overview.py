@@ -163,14 +163,16 @@ class Overview:
         return permanent_loss_remark(snapshot.epoch, self._down, may_fail, noun)
 
     def _overdue_and_needed(self) -> set[str]:
-        """The distant members that are probably down, if some data is unavailable without them; otherwise none.
+        """The members that are probably down or out of reach, if some data is unavailable without them; otherwise none.
 
         Suppose that a machine at another site has just failed. Gossip takes long to declare a distant member dead. But the
         last poll gave it extra time for the distance, and it still did not answer: it is `silent`.
+        A near member counts only if the link to it is in doubt as well, because it may merely be busy.
         """
         snapshot = self._snapshot
         is_distant = self._replica.preference.is_far
-        overdue = set(filter(is_distant, snapshot.silent)) - snapshot.dead
+        doubted = {target for _, target in snapshot.reach_with_doubts.cuts}
+        overdue = {id for id in snapshot.silent if is_distant(id) or id in doubted} - snapshot.dead
         if not overdue:
             return set()
         counts, _ = self._partitions.count(snapshot, gone=overdue, coded=self._fragments)

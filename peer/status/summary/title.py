@@ -72,7 +72,7 @@ def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
         return "Encrypted files cannot be read"
     if refused == "none":
         # A machine that can open no new connections may still serve over those that it has.
-        return "Requests can fail" if facts.message_of(cluster, "cut_off") else "Requests are failing"
+        return "Requests may fail" if facts.message_of(cluster, "cut_off") else "Requests are failing"
     return "Storage is read-only" if refused == "all" else "Some writes fail"
 
 

@@ -159,7 +159,7 @@ def test_a_machine_that_only_gossip_reaches_is_not_ready() -> None:
     summary = cut(cuts).told()["summary"]
     work = summary["answers"][0]
     assert work["answer"] == "Partly" and "sent to m1 can fail" in work["because"]
-    assert summary["title"] == "Requests can fail", "connections that are open may still work"
+    assert summary["title"] == "Requests may fail", "connections that are open may still work"
     world = cut(cuts, "m1-1")
     told = world.told()
     assert told["summary"]["title"] == "Storage is offline" and not world.view.ready()[0]
@@ -171,6 +171,13 @@ def test_the_advice_on_a_cut_link_allows_the_same_stops_as_the_answer() -> None:
     summary = cut(BOTH_WAYS).told()["summary"]
     assert summary["answers"][2]["because"].endswith("only one of m1 and m3 may be stopped")
     assert "Repair the network before you stop anything but one of m1 and m3." in summary["advice"]
+
+
+def test_a_machine_promises_no_work_while_the_others_are_silent_and_in_doubt() -> None:
+    world = cut({("m3", "m1"), ("m3", "m2")}, "m3-1")
+    world.cut_s, world.silent = 0.0, {"m1-1", "m1-2", "m2-1", "m2-2"}
+    summary = world.told()["summary"]
+    assert (summary["title"], summary["answers"][0]["answer"]) == ("Requests may fail", "Not known")
 
 
 def test_a_relayed_report_does_not_let_a_peer_declare_bytes_lost() -> None:
