@@ -36,7 +36,7 @@ ROWS = {
     "databases": ("Databases", "Names and metadata, with their copies and logs."),
     "reserve": (
         "Reserve and preallocation",
-        "Set aside for the next writes, and for deleting on a full disk.",
+        "Set aside by the file systems, and by Atoll for the next writes and deletions.",
     ),
     "other": (
         "Everything else",
