@@ -128,8 +128,11 @@ def test_a_flush_begins_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 def test_writers_wait_for_a_disk_that_is_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(owner: Owner) -> None:
+        def sync(*_: object) -> None:
+            go_on.wait(DEADLINE_S)
+
         go_on = threading.Event()
-        with patch.object(owner.files, "_fdatasync", lambda *_: go_on.wait(DEADLINE_S)):
+        with patch.object(owner.files, "_fdatasync", sync):
             await write(owner, b"being flushed")
             await write(owner, b"next")
             late = await begin(owner, b"too much")
