@@ -96,6 +96,7 @@ class FakeCluster:
         self.space = "fine"
         self.log = FakeLog()
         self.history: Any = FakeHistory()
+        self.polls = SimpleNamespace(check_and_refresh=self.refresh)
 
     async def refresh(self) -> None:
         self.looks += 1
