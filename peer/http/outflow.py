@@ -22,6 +22,9 @@ TLS_UNSEEN_BYTES = 64 * 1024
 UNSENT_BYTES, PROVEN_BYTES = 256 * 1024, 2 * 1024 * 1024
 """The kernel queues only UNSENT_BYTES for a client until that has taken PROVEN_BYTES. Otherwise each one that reads nothing
 would cost 4 MiB of reading, and of the memory that all sockets share."""
+READING_S = 0.1
+"""Time for a client to read what has arrived. Some systems discard it at a reset."""
+INVALID_TLS_RECORD = b"\x17\x03\x03\x00\x20" + bytes(32)
 
 
 class Outflow:
@@ -62,6 +65,14 @@ class Outflow:
             await self._woken
         finally:
             timer.cancel()
+
+    async def drain(self, limit_s: float) -> None:
+        """Wait until the client has had time to read all that was written, but at most `limit_s`."""
+        for _ in range(int(limit_s / READING_S)):
+            has_arrived = self.has_room and tcp_info(self._socket).is_delivered
+            await self.wait(READING_S)
+            if has_arrived or self._is_lost:
+                return
 
     @property
     def is_proven(self) -> bool:
@@ -121,6 +132,13 @@ class Outflow:
     def is_delivered(self) -> bool:
         """Whether the client has all bytes, and only does not answer the end of TLS, as an idle one in a pool."""
         return self._transport.is_closing() and tcp_info(self._socket).is_delivered
+
+    def break_tls(self) -> None:
+        """Make the client's next read fail. The `ssl` module of Python 3.11 takes a reset for a normal end."""
+        if self._is_encrypted:
+            with suppress(OSError):
+                self._need_open()
+                os.write(self._socket.fileno(), INVALID_TLS_RECORD)
 
     def abort(self, *, reset: bool = True) -> None:
         """End the connection at once. Without a `reset`, some clients take that for the end of a complete body."""

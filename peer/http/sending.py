@@ -22,7 +22,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from aiohttp import web
 
 from peer.base.buffers import Lease
-from peer.errors import Corrupt, Invalid, Unavailable
+from peer.errors import AtollError, Invalid
 from peer.http.bodies import Transfer
 from peer.http.conditions import read_status
 from peer.http.context import Call, Context
@@ -108,13 +108,7 @@ async def send_object(
             sender.round_bytes = round_bytes
             sender.response.content_length = stop - start
             await sender.begin()
-            try:
-                await sender.send_object(found, start, stop, (first, pieces))
-            except (Corrupt, Unavailable) as error:
-                # A reset would discard the last bytes. A client that resumes needs them to reach the chunk that cannot
-                # be read, and so to learn why.
-                sender.outflow.abort(reset=error.code == "ObjectReplaced")
-                raise
+            await sender.send_object(found, start, stop, (first, pieces))
             return await sender.end()
 
 
@@ -183,17 +177,26 @@ class Sender(Transfer):
         begun: tuple[Lease, AsyncGenerator[Lease, None]] | None = None,
     ) -> None:
         """Send bytes [start, stop) of an object. `begun`: its first piece and the following ones, if it is being read."""
-        while start < stop:
-            asked = min(self.round_bytes or stop, stop - start)
-            if begun is None:
-                await self._room()
-                ahead = asked > self._objects.pool.chunk_bytes
-                pieces = self._objects.read(found, start, start + asked, ahead=ahead)
-                begun = await anext(pieces), pieces
-            sent = await self._round(*begun)
-            start, begun = start + sent, None
-            if sent < asked or asked == self.round_bytes:
-                self.round_bytes = next_round_bytes(asked, sent)
+        try:
+            while start < stop:
+                asked = min(self.round_bytes or stop, stop - start)
+                if begun is None:
+                    await self._room()
+                    ahead = asked > self._objects.pool.chunk_bytes
+                    pieces = self._objects.read(found, start, start + asked, ahead=ahead)
+                    begun = await anext(pieces), pieces
+                sent = await self._round(*begun)
+                start, begun = start + sent, None
+                if sent < asked or asked == self.round_bytes:
+                    self.round_bytes = next_round_bytes(asked, sent)
+        except AtollError:
+            # The reset would discard the last bytes. A client that resumes needs them to reach the chunk that cannot be
+            # read, and so to learn why.
+            await self.outflow.drain(self._transfers.limits.idle_body_s)
+            # Only for urllib and http.client, which count no bytes. Others retry after a reset, but not after this.
+            if self._request.headers.get("User-Agent", "Python-urllib").startswith("Python-urllib"):
+                self.outflow.break_tls()
+            raise
 
     async def _round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:
         """Send pieces until they end or the client is too slow, and close `rest`. Return how many bytes were sent."""

@@ -521,29 +521,32 @@ def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
     serve(Store(), act)
 
 
-@pytest.mark.parametrize(("break_at", "status"), [(0, b"503"), (5 << 20, b"200")])
-def test_a_failed_read_gets_an_error_status_or_a_truncated_body(break_at: int, status: bytes) -> None:
-    """Goal: a failure before the first byte gets an error status. After a later one the body ends early, but without a
-    reset, so that a client can resume at that place."""
+@pytest.mark.parametrize("break_at", [0, 5 << 20])
+def test_a_failed_read_is_an_error_also_for_a_client_that_counts_no_bytes(way: Way, break_at: int) -> None:
+    """Goal: a failure before the first byte gets an error status. After a later one the client gets all bytes before it,
+    so that it can resume at that place, and then an error."""
     store = Store()
     store.break_at = break_at
 
-    async def act(port: int, context: ApiContext) -> None:
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Connection: close\r\n\r\n".encode())
-        answer = await reader.read()
-        head, _, body = answer.partition(b"\r\n\r\n")
-        assert head.startswith(b"HTTP/1.1 " + status)
-        assert b"x-request-id: abababab-1" in head
-        if status == b"503":
-            assert json.loads(body)["error"]["code"] == "ServiceUnavailable"
-            assert b"Retry-After" in head
-        else:
-            assert len(body) <= break_at
-        assert store.in_hand == 0
-        writer.close()
+    def read(client: socket.socket) -> None:
+        if isinstance(client, ssl.SSLSocket):
+            client.suppress_ragged_eofs = True  # as urllib has it
+        with client, http.client.HTTPResponse(client) as answer:
+            answer.begin()
+            assert answer.headers["x-request-id"] == "abababab-1"
+            if break_at:
+                assert answer.read(break_at) == content(0, break_at)
+                with pytest.raises((ConnectionResetError, ssl.SSLError)):
+                    answer.read(1)
+            else:
+                assert answer.status == 503 and answer.headers["Retry-After"]
+                assert json.load(answer)["error"]["code"] == "ServiceUnavailable"
 
-    serve(store, act)
+    async def act(port: int, context: ApiContext) -> None:
+        await asyncio.to_thread(read, await way.get(port))
+        assert store.in_hand == 0
+
+    serve(store, act, way)
 
 
 @pytest.mark.parametrize("expect", ["100-continue", "100-Continue"])

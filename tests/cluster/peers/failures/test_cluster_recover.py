@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import http.client
 import io
 import itertools
 import json
@@ -385,7 +384,7 @@ def read(world: ClusterWorld, bucket: str, number: int, peer: int) -> bytes | No
 
     try:
         wait_until(told, f"object {number} is read through peer {peer}, or known to be lost")
-    except http.client.IncompleteRead:
+    except ConnectionResetError:  # a later chunk is lost
         return None
     return answers[-1].body if answers[-1].status == 200 else None
 
