@@ -139,7 +139,10 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
         return [WAIT]
     if not add_disks:
         return []
-    add_disks = _offer_fewer_copies(snapshot, load, rooms, add_disks)
+    return _offer_deleting(snapshot, tight, _offer_fewer_copies(snapshot, load, rooms, add_disks))
+
+
+def _offer_deleting(snapshot: Snapshot, tight: list[Member], add_disks: list[Step]) -> list[Step]:
     delete = step("delete")
     if any(_may_have_snapshots(snapshot, member) for member in tight):
         delete["purpose"] = "unless a snapshot keeps it"
