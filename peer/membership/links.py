@@ -8,10 +8,10 @@ A wrong MTU loses only large packets. A *check* is a probe that is padded to fil
 so it passes wherever data does, as through a VPN that lowers the MSS. It counts for all members on that host.
 
 MTU-1  A link that has failed counts again only after a check in both directions.
-MTU-2  Checks at rest keep within PADDING_BYTES_PER_S, so they are rare. Others are made when a member is new, a request or
-    a probe fails at either end, or somebody asks what may be stopped.
-MTU-3  A link is *in doubt* while a check that was asked for is overdue. A slow link gets more time only if it has passed
-    a check within RECENT_S. So its first check holds back a stop until it has passed, and the next ones do not.
+MTU-2  Checks at rest keep within PADDING_BYTES_PER_S, so they are rare. Others are made when a member is new, or a request
+    or a probe fails at either end.
+MTU-3  Whoever asks what may be stopped waits for a *strict* check of each host: several full packets both ways, in about
+    the time that small ones take. If that fails, the host is *in doubt*. Only other probes can find a link cut.
 LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
     outage or an overflowing socket makes one gap, however long it is.
 LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much is lost, and when that has ended.
@@ -30,6 +30,7 @@ from itertools import pairwise
 from typing import Final, Literal, NamedTuple, NoReturn
 
 from gossip.roster import Rng
+from peer.base.roundtrips import QUEUE_S
 from peer.base.tasks import cancel_all
 from peer.base.ticks import sleep_until_tick
 from peer.jobs.loops import supervised
@@ -52,21 +53,21 @@ RECHECK_S: Final = 10.0
 """While requests or probes fail, each host is checked this often."""
 FRESH_S: Final = 1.0
 """`check_now` relies on a check for this long."""
-OVERDUE_S: Final = 1.0
-"""The time that `check_now` gives a check. A slow link may get twice the duration of its last probe (MTU-3)."""
-RECENT_S: Final = 30.0
-"""Long enough for a person to ask again."""
-MAX_WAIT_S: Final = 1.5
-"""Longer than OVERDUE_S, and short enough for the clients that wait for the answer."""
+MIN_STRICT_S: Final = 1.5
+"""The time for a strict check. A slow link gets twice the duration of a small probe, up to a probe's deadline."""
+MAX_WAIT_S: Final = PROBE_S + PROBE_TRIPS * QUEUE_S
+"""The longest that `check_now` takes."""
+DOUBT_S: Final = 30.0
+"""A failed strict check is reported for this long, or until one passes. Whoever asked has polled by then."""
 CHECK_PACKETS, CHECK_BYTES = 8, 64 * 1024
-"""Limits for a check that is asked for. A single packet would often get through a link that loses most large ones."""
+"""Limits for a check of several packets. A single packet would often get through a link that loses most large ones."""
 STUCK_S: Final = 15.0
 """For so long after a repair, a connection may still wait to resend what was lost (`rpc.sockets.UNACKED_MS`)."""
 
 Host = tuple[str, str]
 """The zone and address of a member."""
-Padded = Literal["nothing", "request", "both"]
-"""Which messages of a probe fill a packet; "both" means request and reply."""
+Padded = Literal["nothing", "request", "both", "strict"]
+"""Which messages of a probe fill a packet; "both" and "strict" mean request and reply."""
 
 
 class ProbeResult(NamedTuple):
@@ -76,8 +77,8 @@ class ProbeResult(NamedTuple):
 
 
 def padding_bytes(padded: Padded, segment_bytes: int, *, is_far: bool) -> int:
-    """`segment_bytes` fill one packet. A far member gets only one: on a full line, more would time out."""
-    if padded == "both" and not is_far:
+    """`segment_bytes` fill one packet. On a far, full line more can time out, which must not count as a cut."""
+    if padded == "strict" or (padded == "both" and not is_far):
         return max(segment_bytes, min(CHECK_PACKETS * segment_bytes, CHECK_BYTES))
     return 0 if padded == "nothing" else segment_bytes
 
@@ -94,11 +95,14 @@ class _Link:
     gaps_seen: int = 0  # at its last turn
     wants_burst: bool = False
     probe: asyncio.Task[None] | None = None
-    took_s: float = 0.0  # the duration of the last probe that was answered
+    took_s: float = 0.0  # the duration of the last small probe that was answered
     failing_s: float = 0.0
     wants_check: bool = True
+    wants_timing: bool = False
     checked_s: float = -math.inf
-    overdue_s: float = math.inf  # when the check of `check_now` should have ended
+    strict_check: asyncio.Task[None] | None = None
+    strict_passed_s: float = -math.inf
+    strict_failed_s: float = -math.inf
     stalls: int = 0  # checks in a row that connected, and then timed out
     doubted_until_s: float = -math.inf
 
@@ -128,13 +132,13 @@ class Links:
         self._next_padding_s = -math.inf
 
     def unreached(self) -> dict[str, float]:
-        """By member, for how many seconds all probes have failed. 0 if the link is only in doubt: a check of its host is
-        overdue or has stalled, or a link to that host was repaired just now."""
+        """By member, for how many seconds all probes have failed. 0 if the link is only in doubt: a check of its host has
+        failed or stalled, or a link to that host was repaired just now."""
         now_s = time.monotonic()
         doubted = {
             link.host
             for link in self._links.values()
-            if link.stalls or now_s >= link.overdue_s or now_s < link.doubted_until_s
+            if link.stalls or now_s < max(link.strict_failed_s + DOUBT_S, link.doubted_until_s)
         }
         return {
             member: round(link.failing_s, 1)
@@ -174,21 +178,29 @@ class Links:
             self._start_probe(member, link)
 
     async def check_now(self) -> None:
-        """Check the link to each host. Returns when `unreached` has the results, or after MAX_WAIT_S."""
-        now_s = time.monotonic()
-        stale = {
-            link.host: (member, link)
-            for member, link in self._links.items()
-            if not link.failing_s and link.checked_s < now_s - FRESH_S
-        }
-        for member, link in stale.values():
+        """Check the link to each host strictly (MTU-3). Returns when `unreached` has the results."""
+        by_host = {link.host: (member, link) for member, link in self._links.items() if not link.failing_s}
+        checks = []
+        for member, link in by_host.values():
+            if link.strict_passed_s < time.monotonic() - FRESH_S:
+                if link.strict_check is None or link.strict_check.done():
+                    link.strict_check = self._spawn(partial(self._check_strictly, member, link))
+                checks.append(link.strict_check)
+        if checks:
+            await asyncio.wait(checks)
+
+    async def _check_strictly(self, member: str, link: _Link) -> None:
+        on_host = [other for other in self._links.values() if other.host == link.host]
+        usual_s = max((other.took_s for other in on_host), default=0.0)
+        deadline_s = min(max(MIN_STRICT_S, 2 * usual_s), self._deadline_s(member))
+        if (await self._probe(member, deadline_s, "strict")).answered:
+            link.strict_passed_s = time.monotonic()
+            for other in on_host:
+                other.strict_failed_s = -math.inf
+        else:
+            link.strict_failed_s = time.monotonic()
+            link.wants_timing = True  # the line may have become slower
             self.check_soon(member)
-            if link.probe is not None:
-                is_recent = link.checked_s >= now_s - RECENT_S
-                allowed_s = max(OVERDUE_S, 2 * link.took_s) if is_recent else OVERDUE_S
-                link.overdue_s = min(link.overdue_s, now_s + allowed_s)
-        if probes := [link.probe for _, link in stale.values() if link.probe is not None]:
-            await asyncio.wait(probes, timeout=MAX_WAIT_S)
 
     async def watch(
         self, members: Callable[[], Mapping[str, tuple[int, Host]]], failures: Callable[[], int]
@@ -243,32 +255,39 @@ class Links:
 
     def _start_probe(self, member: str, link: _Link) -> None:
         if link.probe is None and len(self._probes) < MAX_PROBES:
-            link.probe = asyncio.create_task(
-                supervised(partial(self._probe_until_reached, member, link), "links")
-            )
-            self._probes.add(link.probe)
-            link.probe.add_done_callback(self._probes.discard)
+            link.probe = self._spawn(partial(self._probe_until_reached, member, link))
+
+    def _spawn(self, work: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
+        task = asyncio.create_task(supervised(work, "links"))
+        self._probes.add(task)
+        task.add_done_callback(self._probes.discard)
+        return task
+
+    def _deadline_s(self, member: str) -> float:
+        return PROBE_S + PROBE_TRIPS * self._queue_s(member)
 
     async def _probe_until_reached(self, member: str, link: _Link) -> None:
         try:
             while self._links.get(member) is link:
-                began_s, deadline_s = time.monotonic(), PROBE_S + PROBE_TRIPS * self._queue_s(member)
+                began_s, deadline_s = time.monotonic(), self._deadline_s(member)
                 padded = self._what_to_pad(link)
                 answered, padding = await self._probe(member, deadline_s, padded)
                 took_s = min(time.monotonic() - began_s, deadline_s)  # more was a pause of this process
                 if answered:
-                    link.took_s = took_s
+                    if padded == "nothing":
+                        link.took_s, link.wants_timing = took_s, False
                     self._note_success(link, padded, padding)
-                    if not link.wants_check:  # it may have been asked for during this probe
+                    link.failing_s, link.stalls = 0.0, 0
+                    if not (link.wants_check or link.wants_timing):  # asked for during this probe
                         break
                 else:
                     link.failing_s += max(took_s, EVERY_S)
                     # A quick failure is a refusal, and no sign of lost packets.
                     link.stalls = link.stalls + 1 if padding and took_s > deadline_s / 2 else 0
-                    link.wants_check, link.overdue_s = True, math.inf
+                    link.wants_check = True
                     await asyncio.sleep(max(0.0, EVERY_S - took_s))
         finally:
-            link.probe, link.failing_s, link.stalls, link.overdue_s = None, 0.0, 0, math.inf
+            link.probe, link.failing_s, link.stalls = None, 0.0, 0
 
     def _what_to_pad(self, link: _Link) -> Padded:
         if link.wants_check:

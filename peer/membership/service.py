@@ -413,7 +413,9 @@ class Membership:
         def request(segment_bytes: int) -> bytes:
             nonlocal padding
             padding = padding_bytes(padded, segment_bytes, is_far=is_far)
-            return encode_probe(self._cluster_id, me, PROBE, member_id, padding, echo=padded == "both")
+            return encode_probe(
+                self._cluster_id, me, PROBE, member_id, padding, echo=padded in ("both", "strict")
+            )
 
         reply = await self._ask(address, request, deadline_s)
         if reply is None and padding:  # three Acks ask the member to check the link from its end (MTU-2)

@@ -16,7 +16,7 @@ from peer.errors import ProtocolError, Unavailable
 from peer.membership.links import MAX_WAIT_S
 from peer.replication.env import Done, Reply, answer_later
 from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
-from peer.replication.quorum import Poll, Send, ask, call
+from peer.replication.quorum import Poll, Send, answer_of, ask, call
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status import deltas
@@ -149,19 +149,24 @@ class ReportPoller:
         return None
 
     async def check_and_refresh(self) -> None:
-        """Have all members check their links, which by themselves they do rarely (MTU-2), and then `refresh`."""
+        """Have all members check their links, which by themselves they do rarely (MTU-2), and poll the results."""
         replica = self._replica
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._is_living(m.id)]
         request = Info(0, counters=True, check_links=True)  # older versions answer with their counters
-        # Silent members are asked, too, but not waited for. The others check the links to them in both directions.
-        for member in self.silent.intersection(others):
-            call(replica.send, member, request, DEADLINE_S, lambda answer: None)
-        prompt = [member for member in others if member not in self.silent]
-        poll = Poll(replica.env, replica.send, request, prompt, MAX_WAIT_S + DEADLINE_S / 2)
-        unreached, *_ = await asyncio.gather(self._check_links(), *([poll.run()] if prompt else ()))
-        passed = [member for member, reply in poll.oks if not reply.report.get("unreached")]
-        # A poll that began before the checks ended will do only if all are known to have passed.
-        await self.refresh(force=bool(unreached) or len(passed) < len(prompt))
+        deadline_s = MAX_WAIT_S + DEADLINE_S
+        checks = {
+            member: answer_of(replica.env, self._send_patiently, member, request, deadline_s)
+            for member in others
+        }
+        unreached, _ = await asyncio.gather(self._check_links(), self.refresh())
+        is_outdated = bool(unreached)
+        # Silent and unreached members are not waited for. The others check the links to them in both directions.
+        for member in checks.keys() - self.silent - unreached.keys():
+            answer = await asyncio.shield(checks[member])
+            has_passed = isinstance(answer, InfoOk) and not answer.report.get("unreached")
+            is_outdated |= not has_passed or bool(self.last_report(member).get("unreached"))
+        if is_outdated:
+            await self.refresh(force=True)
 
     async def poll_counters(self) -> dict[str, Report]:
         """Return the request counters of this peer and of the living members that answer, by member id."""

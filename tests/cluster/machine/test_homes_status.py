@@ -14,6 +14,7 @@ import pytest
 
 from peer.alerts.notifier import TIMES
 from peer.client import Client
+from peer.membership.links import FRESH_S
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.histories import Recorder
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
@@ -21,6 +22,7 @@ from tests.support.network.crosstraffic import uploads
 from tests.support.network.homes import in_homes, internet
 from tests.support.network.internet import Internet
 from tests.support.waiting import wait_until
+from tools.lab.chaos.ailments import run_program
 from tools.lab.sim.judges import linear
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -207,3 +209,23 @@ def test_histories_are_linearizable(tmp_path: Path) -> None:
     assert [one.failure for one in recorders] == [None] * len(recorders)
     for verdict in linear.check(op for one in recorders for op in one.history).values():
         assert verdict.ok, verdict.explain()
+
+
+def may_stop_second(world: MachineWorld) -> bool:
+    return world.machines[0].call("GET", "/health/cluster?maintenance=m2").status == 200
+
+
+@pytest.mark.parametrize(("round_trip_s", "percent"), [(0.04, 70), (0.5, 100)])
+def test_a_far_link_that_loses_large_packets_allows_no_stop(
+    tmp_path: Path, round_trip_s: float, percent: int
+) -> None:
+    """Goal (MTU-3): neither a lucky packet nor the check of a moment ago allows it."""
+    with internet() as net, in_homes(tmp_path, net, disks=1) as world:
+        net.delay(round_trip_s)
+        wait_until(lambda: may_stop_second(world), "the sound line allows the stop")
+        rule = f"meta length > 1000 iifname != lo numgen random mod 100 <= {percent - 1} drop"
+        chain = f"chain arriving {{ type filter hook input priority 0; {rule}; }}"
+        run_program(*net.within(2), "nft", f"table ip faults {{ {chain}; }}")
+        for _ in range(10):
+            time.sleep(FRESH_S)
+            assert not may_stop_second(world)

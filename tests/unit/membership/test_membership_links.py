@@ -110,6 +110,7 @@ class Wire:
         padding = 0 if padded == "nothing" else 9000
         self.padding += padding * (2 if padded == "both" else 1)
         is_lost = bool(padding) and member[0] == self.narrow
+        is_lost |= self.took_s > deadline_s
         await asyncio.sleep(deadline_s if is_lost else self.took_s)
         return ProbeResult(not is_lost, padding)
 
@@ -187,17 +188,19 @@ def test_a_check_on_request_doubts_a_whole_host_at_once_but_not_a_slow_one(play)
 
 @pytest.mark.parametrize("took_s", [0.8, 2.0, 2.9])
 @pytest.mark.parametrize("pause_s", [1.0, 20.0])
-def test_a_slow_link_is_in_doubt_until_a_recent_check_has_passed(play, took_s: float, pause_s: float) -> None:
+def test_no_earlier_check_vouches_for_a_slow_link(play, took_s: float, pause_s: float) -> None:
     """Goal (MTU-3): whoever asks again and again is never told that a broken link works, and soon that a sound one does."""
 
     async def scenario(wire: Wire) -> None:
         wire.took_s = took_s
-        await asyncio.sleep(links.RECENT_S + 10)
+        await wire.links.check_now()
+        await asyncio.sleep(4 * took_s)
+        await wire.links.check_now()
+        assert not wire.links.unreached()
         wire.narrow = "a"
-        for attempt in range(5):
+        for _ in range(5):
+            await asyncio.sleep(pause_s + 0.1)
             await wire.links.check_now()
-            assert wire.links.unreached().keys() >= {"a1", "a2"}
-            assert not attempt or wire.links.unreached().keys().isdisjoint({"b1", "b2"})
-            await asyncio.sleep(pause_s + took_s)
+            assert wire.links.unreached().keys() == {"a1", "a2"}
 
     play(scenario)
