@@ -1,4 +1,5 @@
-// spindle IMAGE MOUNTPOINT: a model of a hard disk, as a FUSE file system with four files.
+// spindle IMAGE MOUNTPOINT [unpaced]: a model of a hard disk, as a FUSE file system with four files. An unpaced disk only
+// counts: it never waits, and a power cut undoes nothing.
 //
 //   disk    the bytes of IMAGE, at the pace of the model
 //   stats   seeks, flushes, bytes read, bytes written, and the seconds for which the disk has worked
@@ -43,6 +44,7 @@ struct undo {
 
 static int image;
 static off_t image_bytes;
+static bool is_paced;
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;  // for all below
 static bool is_cut, is_dirty;
@@ -62,7 +64,7 @@ static double now(void) {
 
 static void sleep_until(double time) {
     double left_s = time - now();
-    if (left_s > 0.001) usleep(left_s * 1e6);
+    if (is_paced && left_s > 0.001) usleep(left_s * 1e6);
 }
 
 static bool is_asleep(void) {
@@ -188,7 +190,7 @@ static int on_write(const char *path, const char *bytes, size_t size, off_t at, 
     } else if (!is_cut) {
         spin_up();
         done_at = queue_write(at, size);
-        remember(at, size);
+        if (is_paced) remember(at, size);
         result = pwrite(image, bytes, size, at);
     }
     pthread_mutex_unlock(&lock);
@@ -219,7 +221,8 @@ static int on_fsync(const char *path, int only_data, struct fuse_file_info *file
 }
 
 int main(int count, char **arguments) {
-    assert(count == 3);
+    assert(count >= 3);
+    is_paced = count == 3;
     prctl(PR_SET_PDEATHSIG, SIGTERM);
     image = open(arguments[1], O_RDWR);
     assert(image >= 0);

@@ -38,6 +38,8 @@ class Spindle:
 
     def __init__(self, program: Path, home: Path, path: Path, file_system: str) -> None:
         self.path = path
+        self.paced = True
+        """If false, the disk counts its work but never waits, from the next `replug` on."""
         self._program, self._file_system = program, file_system
         self._image, self._fuse = home / "image", home / "fuse"
         self._plugged = ExitStack()
@@ -55,7 +57,8 @@ class Spindle:
     def replug(self) -> None:
         """Mount the disk anew: it has power, and nothing of it is cached."""
         self._plugged.close()
-        model = self._plugged.enter_context(subprocess.Popen([self._program, self._image, self._fuse]))
+        command = [self._program, self._image, self._fuse, *(() if self.paced else ("unpaced",))]
+        model = self._plugged.enter_context(subprocess.Popen(command))
         self._plugged.callback(model.terminate)
         wait_until(lambda: self._fuse.is_mount() or model.poll() is not None, "the model starts")
         device = _run("losetup", "--find", "--show", "--direct-io=on", self._fuse / "disk")
@@ -115,7 +118,12 @@ def work_of(disks: Sequence[Spindle], action: Callable[[], object]) -> Work:
 
 @contextmanager
 def spindles(
-    home: Path, paths: Iterable[Path], file_system: str = "ext4", *, in_memory: bool = False
+    home: Path,
+    paths: Iterable[Path],
+    file_system: str = "ext4",
+    *,
+    in_memory: bool = False,
+    paced: bool = True,
 ) -> Iterator[list[Spindle]]:
     """Mount an empty disk at each path. `in_memory` keeps the images off this machine's own disk if memory is ample:
     gigabytes of their writes can stall that disk, and with it any process that has to page in code."""
@@ -131,6 +139,7 @@ def spindles(
         ]
         for disk in disks:
             plugged.callback(disk.discard)
+            disk.paced = paced
             disk.replace()
         yield disks
 
