@@ -3,6 +3,7 @@
     workers     `Worker` and `PassWorker`, and `Workers`, which runs them
     throttle    how workers leave priority to clients
     bandwidth   the operator's limit on their bytes between machines
+    sorting     an external sort, so that a pass can follow the order of the disk
     loops       `every` and `supervised`; which loops are no workers, and why
     env         clock, randomness and tasks as an interface
     clocks      the time, and the cautious time for whatever destroys

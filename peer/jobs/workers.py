@@ -75,14 +75,17 @@ class Status:
     """How long the present pass has taken so far."""
     queue_s: float | None = None
     """How long the queue will last, by how fast it has shrunk; None while that is not known."""
+    first_part: float = 0.0
+    """What was done before `pass_s` began to count, as before a restart or a pause."""
 
     @property
     def left_s(self) -> float | None:
         """Estimated seconds until the pass ends or the queue is empty, at the present rate. None if that cannot be
         estimated, for example while the worker is paused."""
         if self.part:
-            known = self.state in ("busy", "idle") and is_telling(self.part, self.pass_s)
-            return self.pass_s * (1.0 / self.part - 1.0) if known else None
+            done = self.part - self.first_part
+            known = self.state in ("busy", "idle") and done > 0 and is_telling(done, self.pass_s)
+            return self.pass_s * (1.0 - self.part) / done if known else None
         return self.queue_s if self.state in ("busy", "idle") else None
 
     def to_map(self) -> WorkerReport:
@@ -92,7 +95,7 @@ class Status:
         )  # `asdict` would copy each value
 
 
-_TOLD = (*(one.name for one in fields(Status) if one.name != "queue_s"), "left_s")
+_TOLD = (*(one.name for one in fields(Status) if one.name not in ("queue_s", "first_part")), "left_s")
 
 
 class Worker(ABC):
@@ -116,6 +119,8 @@ class Worker(ABC):
         self.last_error = ""
         self.detail: dict[str, int] = {}
         self.pace = Pace()
+        self._part: float | None = None
+        self.first_part = self._first_part_s = 0.0
         self._noted_s = env.now()
         self._wake: asyncio.Future[Any] | None = None
         self._woken = False
@@ -149,6 +154,14 @@ class Worker(ABC):
     def forget_pace(self) -> None:
         """Begin the estimate anew, because the speed so far says nothing about the rest."""
         self.pace = Pace()
+        self.first_part, self._first_part_s = self._part or 0.0, self.env.now()
+
+    def set_progress(self, part: float | None) -> None:
+        """Show how much of a pass is done, from 0 to 1; None when it has ended. The time left follows from the speed
+        since the first call, so a pass may resume in its middle."""
+        before, self._part = self._part, None if part is None else min(part, 0.99)
+        if (before is None) != (part is None) or (part or 0.0) < self.first_part:
+            self.forget_pace()
 
     def note_progress(self) -> None:
         """Keep the estimate current, so that there is one when somebody asks for the first time."""
@@ -162,7 +175,7 @@ class Worker(ABC):
 
     def passing(self) -> tuple[float, float] | None:
         """How much of the present pass is done, from 0 to 1, and the seconds it has taken; None if there is none."""
-        return None
+        return None if self._part is None else (self._part, self.env.now() - self._first_part_s)
 
     def slowed_by(self) -> str:
         """The worker's own limit in words, if its rate has reached the fraction NEAR of `per_second`; else ""."""
@@ -287,6 +300,7 @@ class PassWorker(Worker):
         pause_s = min(self._pass_every_s, PASS_AGAIN_S) if self._failures else self._pass_every_s
         self._next_s = self.env.now() + pause_s
         self._under_way = False
+        self.set_progress(None)
         if not self._failures:
             self.last_error = ""
         self._failures = 0
@@ -350,6 +364,7 @@ class Workers:
         return Status(
             worker.name, state, queue, worker.oldest_s(), worker.done, worker.rate(), worker.bytes,
             worker.last_error, worker.per_second, dict(worker.detail), slowed_by, part, pass_s, queue_s,
+            worker.first_part,
         )  # fmt: skip
 
     async def pause(self, names: list[str]) -> None:
@@ -398,6 +413,8 @@ class Workers:
         await self._notes.keep(_PAUSED, sorted(paused))
         self._paused = paused
         for name, worker in self._all.items():
+            if worker.paused and name not in paused:
+                worker.forget_pace()
             worker.paused = name in paused
 
     async def _run(self, worker: Worker) -> None:

@@ -28,7 +28,7 @@ The disk:
     rhythm              lets the writers of a hard disk share their flushes
     ballast             space that is given up when the disk is full, so that deletions still commit
     durable             atomic small files, directory syncs, and the end of the process when an fsync fails
-    scratch             a temporary file, in which scrub sorts
+    scratch             a temporary file, in which passes sort
     syscalls            fallocate and statfs, which Python does not offer in the form needed
     offline             a stopped peer's database and segments, read-only
 

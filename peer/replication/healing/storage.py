@@ -8,6 +8,7 @@ from typing import Protocol
 
 from peer.base.buffers import Buffer, BufferPool
 from peer.errors import AtollError
+from peer.jobs.sorting import Scratch
 from peer.replication.chunks import store
 from peer.replication.env import RowStore
 from peer.storage.records import Extent
@@ -56,17 +57,6 @@ class Disk(store.Disk, Protocol):
     def adopted(self, segment: int) -> None:
         """Note that all records that are to stay in this segment have durable rows. From now on the others may be
         punched."""
-
-
-class Scratch(Protocol):
-    """A temporary file. `append` and `read` raise an AtollError if the disk is full or fails."""
-
-    async def append(self, data: bytes) -> int:
-        """Return the offset of the data."""
-
-    async def read(self, offset: int, size: int) -> bytes: ...
-
-    async def clear(self) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,9 @@ import pytest
 
 from peer.base.buffers import Buffer
 from peer.errors import Corrupt, Full, Unavailable
+from peer.jobs import sorting
 from peer.replication.chunks.rows import KEYS_END, named_extents
 from peer.replication.env import durable
-from peer.replication.healing import elevator
 from peer.replication.healing import scrub as scrub_module
 from peer.replication.healing.elevator import END, Position, RowKey, Sweep
 from peer.replication.healing.scrub import Scrub
@@ -29,26 +29,10 @@ from tests.support.effort import few
 from tests.support.replication.chunks import Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected
 from tests.support.replication.world import KEY, World
+from tools.lab.sim.machine.scratch import MemoryScratch
 
 ATTEMPT = bytes(20)
 RECORDS = 60
-
-
-class MemoryScratch:
-    def __init__(self, room: int = 1 << 20, *, rots: bool = False) -> None:
-        self.data, self.room, self.rots = b"", room, rots
-
-    async def append(self, data: bytes) -> int:
-        if len(self.data + data) > self.room:
-            raise Full("no room")
-        self.data += data
-        return len(self.data) - len(data)
-
-    async def read(self, offset: int, size: int) -> bytes:
-        return bytes(size) if self.rots and offset else self.data[offset : offset + size]
-
-    async def clear(self) -> None:
-        self.data = b""
 
 
 class Disk:
@@ -95,8 +79,8 @@ class Disk:
 def simulate(monkeypatch: pytest.MonkeyPatch) -> Callable:
     for name, value in {"ROWS_A_STEP": 5, "CHUNKS_A_STEP": 4, "KEEP_EVERY_S": 0}.items():
         monkeypatch.setattr(scrub_module, name, value)
-    monkeypatch.setattr(elevator, "RUN_RECORDS", 10)
-    monkeypatch.setattr(elevator, "BLOCK_RECORDS", 3)
+    monkeypatch.setattr(sorting, "RUN_BYTES", 1000)
+    monkeypatch.setattr(sorting, "BLOCK_BYTES", 150)
 
     def run(scenario: Callable) -> None:
         async def filled(world: World, a: Store, b: Store, c: Store) -> None:
@@ -137,7 +121,7 @@ def test_a_pass_needs_no_scratch_file(
     async def scenario(disk: Disk) -> None:
         disk.scratch.room = {"no room": 0, "little room": 1200}.get(trouble, 1 << 20)
         disk.scratch.rots = trouble == "rot"
-        monkeypatch.setattr(elevator, "MAX_RUNS", 2 if trouble == "too many runs" else 100)
+        monkeypatch.setattr(sorting, "MAX_RUNS", 2 if trouble == "too many runs" else 100)
         assert await disk.run()
         assert sorted(disk.read) == disk.live != disk.read
 
@@ -215,8 +199,8 @@ def test_a_sweep_sorts_in_a_real_file_with_little_memory(
         assert tracemalloc.get_traced_memory()[1] < 40 * count
         await scratch.clear()
 
-    monkeypatch.setattr(elevator, "RUN_RECORDS", count // 20)
-    monkeypatch.setattr(elevator, "BLOCK_RECORDS", count // 200)
+    monkeypatch.setattr(sorting, "RUN_BYTES", 5 * count)
+    monkeypatch.setattr(sorting, "BLOCK_BYTES", count // 4)
     try:
         asyncio.run(scenario())
     finally:

@@ -4,6 +4,6 @@ Modules:
     machines              the one simulated machine: start, pause, crash, disk and clock
     loop, env             time; one process, which can pause, die and have a wrong clock
     network, lines, disk  messages between peers; slow uplinks of machines; metadata rows
-    motor                 a disk that spins down and up
+    motor, scratch        a disk that spins down and up; a temporary file
     run, result, story    the base of every world; its result; its events in words
 """
