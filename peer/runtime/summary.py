@@ -1,7 +1,7 @@
 """What a peer has computed from its rows, kept in a file from a clean stop to the next start, which then reads no rows.
 
-SUMMARY-1  A summary is used only by the version that wrote it, and only if the database is the same file, unchanged, and
-    at the same commit. Otherwise everything is computed anew, in the background.
+SUMMARY-1  A summary is used only by software with the same FORMAT, and only if the database is the same file, unchanged,
+    and at the same commit. Otherwise everything is computed anew, in the background.
 SUMMARY-2  What it says of chunks is used only if every segment with chunks is there, and long enough.
 SUMMARY-3  A peer that knows of damage, or whose ring is changing, writes none.
 """
@@ -16,13 +16,14 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from peer import __version__
 from peer.runtime.assembly import Assembly
 from peer.storage.durable import write_file
 
 log = logging.getLogger(__name__)
 
 FILE = "summary"
+FORMAT = 1
+"""Raise it when the shape or the meaning of anything that is saved here changes. That upgrade then reads all rows."""
 LEAST_BYTES = 1 << 20
 """A smaller database is read in no time."""
 
@@ -63,22 +64,34 @@ def write(parts: Assembly, database: Path) -> None:
                 replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
                 healing.purge.summary(), parts.upkeep.summary(), healing.coder.misplaced.summary(),
             )  # fmt: skip
-            body = bytes(msgpack.packb([_stamp(database, parts.rows.sequence), summary]))
-            write_file(database.with_name(FILE), _crc(body) + body)
+            save(database, parts.rows.sequence, FILE, summary)
     except OSError as error:
         log.warning("cannot write %s, so the next start reads all rows: %s", database.with_name(FILE), error)
 
 
 def take(database: Path, sequence: int) -> Summary | None:
     """Remove the summary, and return it if SUMMARY-1 allows its use. Blocks."""
-    path = database.with_name(FILE)
-    with suppress(OSError):
+    fields = take_saved(database, sequence, FILE)
+    return None if fields is None else Summary(*fields)
+
+
+def save(database: Path, sequence: int, name: str, content: object) -> None:
+    """Write a file beside the closed database, stamped for SUMMARY-1. Blocks; raises OSError."""
+    body = bytes(msgpack.packb([_stamp(database, sequence), content]))
+    write_file(database.with_name(name), _crc(body) + body)
+
+
+def take_saved(database: Path, sequence: int, name: str) -> Any | None:
+    """Remove a file of `save`, and return its content, with tuples for lists, if SUMMARY-1 allows its use. Call it before
+    the first commit. Blocks."""
+    path = database.with_name(name)
+    with suppress(OSError, ValueError):
         stored = path.read_bytes()
         path.unlink()
         if stored[:4] == _crc(stored[4:]):
-            stamp, summary = msgpack.unpackb(stored[4:], strict_map_key=False, use_list=False)
+            stamp, content = msgpack.unpackb(stored[4:], strict_map_key=False, use_list=False)
             if stamp == _stamp(database, sequence):
-                return Summary(*summary)
+                return content
     return None
 
 
@@ -99,7 +112,7 @@ def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
 
 def _stamp(database: Path, sequence: int) -> tuple[object, ...]:
     status = database.stat()
-    return __version__, Summary._fields, sequence, status.st_ino, status.st_size, status.st_ctime_ns
+    return FORMAT, Summary._fields, sequence, status.st_ino, status.st_size, status.st_ctime_ns
 
 
 def _crc(body: bytes) -> bytes:
