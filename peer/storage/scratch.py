@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,17 +33,23 @@ class ScratchFile:
             raise Full(why)
         if self._file is None:
             self._file = tempfile.TemporaryFile(buffering=0, dir=self._directory)  # noqa: SIM115 - see `clear`
-        offset = self._file.tell()
+        offset = self._file.seek(0, os.SEEK_END)
         if self._file.write(data) != len(data):
             raise Full(f"the disk of {self._directory} is full")
         return offset
 
     async def read(self, offset: int, size: int) -> bytes:
-        assert self._file is not None
         try:
-            return await asyncio.to_thread(os.pread, self._file.fileno(), size, offset)
+            return await asyncio.to_thread(self._read, size, offset)
         except OSError as error:
             raise Unavailable(f"cannot read a temporary file in {self._directory}: {error}") from error
+
+    def _read(self, size: int, offset: int) -> bytes:
+        assert self._file is not None
+        if sys.platform == "win32":  # commands sort there, too
+            self._file.seek(offset)
+            return self._file.read(size)
+        return os.pread(self._file.fileno(), size, offset)
 
     async def clear(self) -> None:
         file, self._file = self._file, None

@@ -105,7 +105,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.bucketsettings": peer_rooms(
         "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
     ),
-    "peer.backup.target": peer_rooms("backup.target"),
+    "peer.backup.target": peer_rooms("backup.target", "storage.scratch"),
     "peer.backup": (
         *peer_rooms(
             "backup",

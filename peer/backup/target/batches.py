@@ -45,7 +45,7 @@ class Batches(Generic[File]):
     def __init__(self, commit: Callable[[Sequence[File]], Awaitable[None]]) -> None:
         """`commit` must report each file's outcome to its writer, and must not raise."""
         self._commit = commit
-        self._pending: dict[File, BatchWriter] = {}
+        self._pending: dict[File, BatchWriter | None] = {}
         self._pending_bytes, self._limit_bytes = 0, FIRST_BYTES
         self._batch_taken = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -54,7 +54,8 @@ class Batches(Generic[File]):
         while self._pending_bytes >= self._limit_bytes:
             await self._batch_taken.wait()
 
-    def add(self, file: File, unsynced_bytes: int, writer: BatchWriter) -> None:
+    def add(self, file: File, unsynced_bytes: int, writer: BatchWriter | None) -> None:
+        """A file without a writer waits for no further files."""
         self._pending[file] = writer
         self._pending_bytes += unsynced_bytes
         if self._task is None or self._task.done():
@@ -90,4 +91,6 @@ class Batches(Generic[File]):
 
     def _may_grow(self) -> bool:
         has_space = self._pending_bytes < self._limit_bytes
-        return has_space and all(writer.expects_more() for writer in self._pending.values())  # BATCH-2
+        return has_space and all(
+            writer and writer.expects_more() for writer in self._pending.values()
+        )  # BATCH-2

@@ -89,8 +89,7 @@ class EscapingStore:
                     for entry in page
                     if (name := await self._from_stored(entry.name))
                 ]
-            if page:
-                yield page
+            yield page
 
     async def folders(self, prefix: str) -> builtins.list[str]:
         stored = await self._store.folders(await self._to_stored(prefix))

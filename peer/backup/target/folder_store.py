@@ -25,7 +25,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -34,7 +34,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
 
 from peer.backup.target.batches import CURRENT_WRITER, Batches, BatchWriter
-from peer.backup.target.store import Entry, TargetError, read_all, read_at_least, split_name
+from peer.backup.target.folder_walk import ABSENT, Steps, Walk, children, read_window
+from peer.backup.target.store import Entry, Retry, TargetError, read_all, read_at_least, split_name
 
 T = TypeVar("T")
 CONTROL_FOLDER, INCOMING, PRUNED = b".atoll", b".incoming", b"pruned"
@@ -58,6 +59,8 @@ SMALL_BYTES: Final = 16 << 10
 """A file of up to this size waits for its batch in memory, which saves a switch to a thread."""
 BATCH_OPEN_FILES: Final = 4096
 """Batching is turned off if the process's limit of open files is lower."""
+DELETION_BYTES: Final = 512 << 10
+"""What a deletion counts towards the size of its batch, which so holds at most 256 folders open."""
 PAGE: Final = 1000
 LEFTOVER_S: Final = 3600
 """A file in INCOMING that has not changed for this long was left by a crash."""
@@ -67,7 +70,6 @@ WINDOWS_NAME: Final = "aux"
 """A name that NTFS refuses if it is mounted with `windows_names`."""
 _NTFS_HINT: Final = "if it is NTFS, mount it without the option windows_names"
 _FOLDER_FLAGS: Final = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0)
-_ABSENT: Final = (FileNotFoundError, NotADirectoryError)
 _DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -105,6 +107,25 @@ class _Operation:
                 self.needs_cleanup = False
 
         return await self.run(step_and_cleanup)
+
+    async def pages(
+        self, steps: Generator[T | None, None, None], on_late: Callable[[], Awaitable[None]] | None = None
+    ) -> AsyncIterator[list[T]]:
+        """Run a blocking generator, with a deadline for each page of its results. If `on_late` returns, a page that has
+        missed its deadline gets another."""
+        self.cleanup.enter_context(closing(steps))
+        has_more = True
+        while has_more:
+            done = self._submit(lambda: _next_page(steps))
+            try:
+                while on_late and not (await asyncio.wait([done], timeout=DEADLINE_S))[0]:
+                    self.timed_out = True
+                    await on_late()
+                    self.timed_out = False
+                page, has_more = await self._wait_for(done, DEADLINE_S)
+            finally:
+                done.cancel()
+            yield page
 
     def hand_over_cleanup(self) -> ExitStack:
         """Make the caller responsible for closing what the operation has opened."""
@@ -192,7 +213,9 @@ class _DiskError(Exception):
 
 @dataclass(eq=False)
 class _Draft:
-    """A file that is being written in INCOMING. Closing `cleanup` deletes it, unless it was renamed into place."""
+    """A file that is being written in INCOMING. Closing `cleanup` deletes it, unless it was renamed into place.
+
+    A batch of deletions uses it for a file to delete."""
 
     parts: list[bytes]
     """Its final name, split at the slashes."""
@@ -232,14 +255,17 @@ created again during the batch."""
 
 
 class FolderStore:
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: str, spool: Path | None = None) -> None:
+        """`spool` is a directory in which long listings are sorted."""
         self._path = folder
+        self._spool = spool
         self._root = _verbatim_path(folder).encode()
         self._stuck: builtins.list[threading.Thread] = []
         self._idle: deque[_WorkerThread] = deque()
         self._next_sweep_s = 0.0
         self._temporary_numbers = count(secrets.randbits(127))
-        self._batches = Batches(self._commit_batch)
+        self._batches = Batches[_Draft](partial(self._run_batch, self._commit_steps))
+        self._deletions = Batches[_Draft](partial(self._run_batch, self._deletion_steps))
 
     async def put(self, name: str, data: bytes) -> None:
         async def blocks() -> AsyncIterator[bytes]:
@@ -307,27 +333,38 @@ class FolderStore:
 
     async def _wait_for_batch(self, draft: _Draft, name: str, writer: BatchWriter) -> None:
         async with writer.waiting():
-            try:
-                await draft.ended.wait()
-            finally:
-                draft.is_abandoned = True  # matters only if the wait was cancelled
-            if isinstance(draft.error, OSError):
-                raise self._to_target_error(draft.error, "write", name)
-            if draft.error is not None:
-                raise draft.error
+            await self._outcome_of(draft, "write", name)
 
-    async def _commit_batch(self, drafts: Sequence[_Draft]) -> None:
+    async def _outcome_of(self, draft: _Draft, verb: str, name: str) -> None:
+        try:
+            await draft.ended.wait()
+        finally:
+            draft.is_abandoned = True  # matters only if the wait was cancelled
+        if isinstance(draft.error, OSError):
+            raise self._to_target_error(draft.error, verb, name)
+        if draft.error is not None:
+            raise draft.error
+
+    def _commit_steps(self, cleanup: ExitStack, drafts: Sequence[_Draft]) -> Iterator[Callable[[], None]]:
         """Like `_commit`, but each step is done for all files before the next step begins."""
-        operation = None
         open_folders: _OpenFolders = {}
         synced_by: _SyncedFolders = {}
+        yield partial(self._write_batch, cleanup, drafts)
+        # Sync in reverse order: the last file's writeback ends last, so the others are then quick.
+        yield partial(_for_all, partial(_try_step, _sync_and_close), drafts[::-1])
+        yield partial(_for_all, partial(_try_step, partial(self._rename, open_folders)), drafts)
+        yield partial(_for_all, partial(_sync_folders, synced_by), drafts[::-1])
+
+    async def _run_batch(
+        self,
+        steps: Callable[[ExitStack, Sequence[_Draft]], Iterator[Callable[[], None]]],
+        drafts: Sequence[_Draft],
+    ) -> None:
+        operation = None
         try:
             operation = _Operation(self._idle)
-            await operation.run(self._write_batch, operation.cleanup, drafts)
-            # Sync in reverse order: the last file's writeback ends last, so the others are then quick.
-            await operation.run(_for_all, partial(_try_step, _sync_and_close), drafts[::-1])
-            await operation.run(_for_all, partial(_try_step, partial(self._rename, open_folders)), drafts)
-            await operation.run(_for_all, partial(_sync_folders, synced_by), drafts[::-1])
+            for step in steps(operation.cleanup, drafts):
+                await operation.run(step)
         except Exception as error:  # noqa: BLE001 - the waiting tasks get it
             for draft in drafts:
                 draft.error = error.args[0] if isinstance(error, _DiskError) else error
@@ -361,37 +398,65 @@ class FolderStore:
     async def read(self, name: str, max_bytes: int) -> bytes:
         return await read_all(self.get(name), max_bytes, f"{self._path}/{name}")
 
-    async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+    async def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
+        root_before: os.stat_result | None = None
+
+        def steps(folders: Sequence[str]) -> Steps:
+            nonlocal root_before
+            if root_before is None:
+                with ExitStack() as cleanup:
+                    if not self._is_folder(cleanup, prefix):
+                        return
+                root_before = os.stat(self._root)
+            yield from read_window(self._root, folders)
+            if not os.path.isdir(self._root) or not os.path.samestat(root_before, os.stat(self._root)):
+                raise self._absent_error("went away while it was listed")
+
+        async def on_late() -> None:
+            assert retry is not None
+            await retry(self._to_target_error(TimeoutError(), "list", prefix))
+
         async with self._operation("list", prefix) as operation:
-            entries = operation.cleanup.enter_context(closing(self._walk(prefix)))
-            has_more = True
-            while has_more:
-                page, has_more = await operation.run(_next_page, entries)
-                operation.needs_cleanup = has_more
-                if page:
+            walk = Walk(
+                lambda folders: operation.pages(steps(folders), on_late if retry else None), self._spool
+            )
+            try:
+                async for page in walk.pages(prefix):
                     yield page
+                operation.needs_cleanup = False
+            finally:
+                await walk.close()
 
     async def folders(self, prefix: str) -> builtins.list[str]:
-        def list_folders(cleanup: ExitStack) -> builtins.list[str]:
-            return sorted(self._subfolders(prefix)) if self._is_folder(cleanup, prefix) else []
+        def steps() -> Generator[str | None, None, None]:
+            with ExitStack() as cleanup:
+                if self._is_folder(cleanup, prefix):
+                    yield from (
+                        child.name if child.is_folder else None for child in children(self._root, prefix)
+                    )
 
         async with self._operation("list", prefix) as operation:
-            return await operation.run_once(list_folders)
+            return sorted([name async for page in operation.pages(steps()) for name in page])
 
     async def delete(self, name: str) -> None:
-        def remove(cleanup: ExitStack) -> None:
-            *parents, file_name = _encoded_parts(name)
-            with suppress(*_ABSENT):
-                folder = self._open_below_root(cleanup, parents)
-                os.unlink(file_name, dir_fd=folder)
-                os.fsync(folder)  # pruning relies on the order of its deletions
-                with suppress(OSError):  # remove the folders above, up to the first that is not empty
-                    for part in reversed(parents):
-                        _change_folder(folder, b"..")
-                        os.rmdir(part, dir_fd=folder)
+        """Concurrent deletions share a disk flush."""
+        await self._deletions.wait_for_room()
+        self._refuse_if_stuck("delete", name)
+        self._deletions.add(file := _Draft(_encoded_parts(name), ExitStack()), DELETION_BYTES, None)
+        await self._outcome_of(file, "delete", name)
 
-        async with self._operation("delete", name) as operation:
-            await operation.run_once(remove)
+    def _deletion_steps(self, cleanup: ExitStack, files: Sequence[_Draft]) -> Iterator[Callable[[], None]]:
+        def unlink(file: _Draft) -> None:
+            with suppress(*ABSENT):
+                folder = self._open_below_root(cleanup, file.parts[:-1])
+                os.unlink(file.parts[-1], dir_fd=folder)
+                file.folder_fd = folder
+
+        yield partial(_for_all, partial(_try_step, unlink), files)
+        if unlinked := [file for file in files if file.folder_fd >= 0]:
+            # Pruning relies on the order of its deletions.
+            yield partial(_for_all, partial(_try_step, lambda file: os.fsync(file.folder_fd)), unlinked)
+            yield partial(_for_all, partial(_try_step, _remove_empty_folders), unlinked)
 
     async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
         """There is nothing to do: writers clean up INCOMING themselves."""
@@ -429,7 +494,7 @@ class FolderStore:
             await operation.run_once(self._probe)
 
     async def close(self) -> None:
-        await self._batches.finish(CLOSE_DEADLINE_S)
+        await asyncio.gather(self._batches.finish(CLOSE_DEADLINE_S), self._deletions.finish(CLOSE_DEADLINE_S))
 
     def _refuse_if_stuck(self, verb: str, name: str) -> None:
         self._stuck = [thread for thread in self._stuck if thread.is_alive()]
@@ -518,7 +583,7 @@ class FolderStore:
                     return False
             for part in parts:
                 _change_folder(folder, part)
-        except _ABSENT:
+        except ABSENT:
             return False
         return True
 
@@ -630,7 +695,7 @@ class FolderStore:
 
     def _open(self, cleanup: ExitStack, name: str) -> tuple[BinaryIO, int]:
         *parents, file_name = _encoded_parts(name)
-        with suppress(*_ABSENT):
+        with suppress(*ABSENT):
             if sys.platform == "win32":
                 folder, path, flags = None, os.path.join(self._root, *parents, file_name), os.O_RDONLY
                 mode = self._mode_by_path([*parents, file_name])
@@ -645,51 +710,6 @@ class FolderStore:
                 fd = os.open(path, flags, dir_fd=folder)
                 return cleanup.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
         raise TargetError(f"{self._path}/{name} is missing", "missing")
-
-    def _scan(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[bytes]]]:
-        """Yield the entries of a folder, except those that cannot belong to a backup."""
-        with (
-            suppress(*_ABSENT),
-            os.scandir(os.path.join(self._root, *prefix.encode().split(b"/"))) as entries,
-        ):
-            for entry in entries:
-                with suppress(UnicodeDecodeError):
-                    name = entry.name.decode()
-                    if not entry.is_symlink() and prefix + name not in ("lost+found", ".atoll/.incoming"):
-                        yield name, entry
-
-    def _walk(self, prefix: str) -> Generator[Entry | None, None, None]:
-        """Yield each file below `prefix`, and None in between, so that `_next_page` can check its time limit.
-
-        A folder with many subfolders is read twice, so that their names need not be kept in memory.
-        """
-        with ExitStack() as cleanup:
-            if not self._is_folder(cleanup, prefix):
-                return
-        root_before = os.stat(self._root)
-        stack: builtins.list[Iterator[str]] = [iter([prefix])]
-        while stack:
-            yield None
-            if (folder := next(stack[-1], None)) is None:
-                stack.pop()
-                continue
-            subfolders: builtins.list[str] = []
-            for name, entry in self._scan(folder):
-                if entry.is_file():
-                    with suppress(FileNotFoundError):
-                        status = entry.stat()
-                        yield Entry(folder + name, status.st_size, status.st_mtime_ns // 1000)
-                    continue
-                if len(subfolders) <= PAGE and entry.is_dir():
-                    subfolders.append(f"{folder}{name}/")
-                yield None
-            if subfolders:
-                stack.append(iter(subfolders) if len(subfolders) <= PAGE else self._subfolders(folder))
-        if not os.path.isdir(self._root) or not os.path.samestat(root_before, os.stat(self._root)):
-            raise self._absent_error("went away while it was listed")
-
-    def _subfolders(self, prefix: str) -> Iterator[str]:
-        return (f"{prefix}{name}/" for name, entry in self._scan(prefix) if entry.is_dir())
 
     def _probe(self, cleanup: ExitStack) -> None:
         """Create the backup's folders and test the file system. If that fails, remove the folders that were created."""
@@ -811,6 +831,13 @@ def _rmdir(path: bytes) -> None:
         os.rmdir(path)
 
 
+def _remove_empty_folders(deleted: _Draft) -> None:
+    with suppress(OSError):  # up to the first that is not empty
+        for part in reversed(deleted.parts[:-1]):
+            _change_folder(deleted.folder_fd, b"..")
+            os.rmdir(part, dir_fd=deleted.folder_fd)
+
+
 def _append(draft: _Draft, block: bytes) -> None:
     rest = memoryview(block)
     while rest:
@@ -903,9 +930,9 @@ def _sync_folders(synced_by: _SyncedFolders, draft: _Draft) -> None:
                 _change_folder(draft.folder_fd, b"..")
 
 
-def _next_page(entries: Iterator[Entry | None]) -> tuple[list[Entry], bool]:
+def _next_page(entries: Iterator[T | None]) -> tuple[list[T], bool]:
     """Collect entries for up to a second. Return them, and whether more may follow."""
-    page: list[Entry] = []
+    page: list[T] = []
     deadline = time.monotonic() + 1
     for entry in entries:
         if entry:

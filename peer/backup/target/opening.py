@@ -26,14 +26,14 @@ def open_store(
 ) -> Store:
     """Create a store without touching disk or network. Raises Invalid for malformed credentials.
 
-    The options apply to S3 only. `sockets` creates each socket, and may refuse an address (GUARD-1). `spool` is the
-    directory that buffers the upload parts of objects over 16 GB; the default is the system's temporary directory.
-    `clock_us` gives the time for signatures.
+    `spool` is a directory for temporary files: long listings of a folder, and upload parts of S3 objects over 16 GB,
+    which otherwise go to the system's. The other options apply to S3 only. `sockets` creates each socket, and may refuse
+    an address (GUARD-1). `clock_us` gives the time for signatures.
     """
     if address.folder:
         from peer.backup.target.folder_store import FolderStore
 
-        return FolderStore(address.folder)
+        return FolderStore(address.folder, spool)
     from peer.backup.target.s3_requests import BucketClient
     from peer.backup.target.s3_store import S3Store
 
@@ -41,14 +41,16 @@ def open_store(
     return S3Store(bucket, address.prefix, spool)
 
 
-def open_to_read(address: Address, credentials: Credentials | None, at_us: int | None = None) -> Store:
+def open_to_read(
+    address: Address, credentials: Credentials | None, at_us: int | None = None, spool: Path | None = None
+) -> Store:
     """Create the store for a restore or a check. With `at_us`, it shows an S3 target as it was then, by its own clock.
 
     Some S3 services hide certain file names, so the writer may have escaped them. `EscapingStore` undoes that."""
     from peer.backup.target.escaping import EscapingStore
 
     if at_us is None:
-        return EscapingStore(open_store(address, credentials), writes=False)
+        return EscapingStore(open_store(address, credentials, spool=spool), writes=False)
     if address.folder:
         raise Invalid(
             "a folder keeps no versions of its files; leave out --target-at, or give a snapshot of it as --from"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import builtins
 import posixpath
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple, Protocol
 from urllib.parse import quote, unquote, urlsplit
@@ -40,6 +40,10 @@ class TargetError(AtollError):
     ) -> None:
         super().__init__(message, code=code, status=status)
         self.cause: Cause = cause
+
+
+Retry = Callable[[AtollError], Awaitable[None]]
+"""Called after an error that may pass. It returns to have the work continue, or raises to give up."""
 
 
 class Entry(NamedTuple):
@@ -74,7 +78,10 @@ class Store(Protocol):
         """Return a complete file. A file larger than `max_bytes` is reported as `damaged`."""
 
     def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
-        """Yield pages of all files below `prefix`, in any order, but with the files of each leaf folder adjacent."""
+        """Yield pages of all files below `prefix`, in any order, but with the files of each leaf folder adjacent.
+
+        An empty page shows that a long listing still advances.
+        """
 
     async def folders(self, prefix: str) -> builtins.list[str]:
         """Return the folders directly below `prefix`, sorted, each with `prefix` and a final slash."""

@@ -13,14 +13,14 @@ import time
 import tracemalloc
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from peer.backup.target import folder_store
+from peer.backup.target import folder_store, folder_walk
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import TargetError
+from peer.jobs import sorting
 from tests import ROOT
 from tests.support.backup.scripted_store import blocks_of
 from tests.support.waiting import wait_until
@@ -109,8 +109,9 @@ def test_a_listing_whose_disk_goes_away_is_an_error(
         for name in ("a/1", "b/2"):
             await store.put(name, b"")
         async for _ in store.list(""):
-            root.rename(root.with_name("away"))
-            root.mkdir()
+            if not root.with_name("away").exists():
+                root.rename(root.with_name("away"))
+                root.mkdir()
 
     assert failure(main()).cause == "no-bucket"
 
@@ -130,9 +131,10 @@ def test_a_failing_disk_is_not_taken_for_one_without_the_file(
 def test_a_listing_does_not_skip_a_file_whose_size_cannot_be_read(
     store: FolderStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    entry = SimpleNamespace(is_file=lambda: True, stat=raising(errno.EIO))
-    monkeypatch.setattr(store, "_scan", lambda _: [("file", entry)])
-    assert "check the disk" in str(failure(names(store)))
+    asyncio.run(store.put("a/file", b""))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", raising(errno.EIO))
+        assert "check the disk" in str(failure(names(store, "a/")))
 
 
 def test_a_file_that_shrinks_while_it_is_read_is_damaged(store: FolderStore, root: Path) -> None:
@@ -302,7 +304,13 @@ def test_a_deletion_that_empties_a_folder_does_not_fail_a_write_into_it(
 
 
 @pytest.mark.slow
-def test_a_huge_folder_is_listed_in_flat_memory(store: FolderStore, root: Path) -> None:
+def test_a_huge_folder_is_listed_in_flat_memory(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(folder_walk, "WINDOW_FOLDERS", 200)
+    monkeypatch.setattr(folder_walk, "WINDOW_FILES", 200)
+    monkeypatch.setattr(sorting, "RUN_BYTES", 200_000)
+    store = FolderStore(str(root), root.parent)
     (first := root.with_name("first")).touch()
     for number in range(8000):
         (folder := root / f"{number:0250}").mkdir()

@@ -69,7 +69,7 @@ class Source:
         """With `target_at_us` (--target-at), a versioned S3 bucket is read as it was at that time."""
         self.address, self.target_at_us = address, target_at_us
         self._credentials = credentials
-        self._store = open_to_read(address, credentials, target_at_us)
+        self._store = open_to_read(address, credentials, target_at_us, spool_folder())
         self._lister = Lister(self._store, spool_folder())
         self._cipher = PLAIN
         self.caveats: Sequence[Caveat] = ()
