@@ -22,7 +22,7 @@ from peer.jobs.workers import Worker
 from peer.replication import meta
 from peer.replication.chunks.rows import BOTH
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, RowStore, durable, warm_rows
+from peer.replication.env import Awaited, Env, RowStore, durable, warm_rows
 from peer.replication.healing.storage import Records, Storage
 from peer.storage.records import Extent
 
@@ -51,6 +51,7 @@ class Adoption(Worker):
         self._store = store
         self._ended: Callable[[], None] | None = ended
         self._segments: list[int] | None = None
+        self._total = 0
         self._scan: tuple[Lease, Records] | None = None
         self.detail = {"adopted": 0, "known": 0}
 
@@ -64,6 +65,8 @@ class Adoption(Worker):
         if self._segments is None:
             await durable(self.env, partial(self._rows.commit, [meta.write(_KEY, b"1")]))
             self._segments = self._disk.segments()
+            self._total = len(self._segments)
+        self.set_progress(1 - len(self._segments) / self._total if self._segments else None)
         if not self._segments:
             if self._ended is not None:
                 await durable(self.env, partial(self._rows.commit, [meta.remove(_KEY)]))
@@ -86,8 +89,7 @@ class Adoption(Worker):
         try:
             if isinstance(found, AtollError):
                 raise found
-            for name, extent in found:
-                await self._adopt(name, extent)
+            await self._adopt(found)
         except AtollError:
             self._end_scan()  # the next step begins at the start of the segment
             raise
@@ -98,24 +100,33 @@ class Adoption(Worker):
             assert self._segments is not None
             self._segments.pop(0)
 
-    async def _adopt(self, name: bytes, extent: Extent) -> None:
-        """Make a row for one chunk, and wait until it is durable. A chunk that has a row, or is getting one, is only
-        counted. But a row that is damaged or marks the bytes as lost is replaced. Raises the error of a failed
-        commit."""
-        await warm_rows(self.env, self._rows, lambda: self._store.of(name).find(name))
-        named = self.env.future()
+    async def _adopt(self, records: list[tuple[bytes, Extent]]) -> None:
+        """Make rows for these records in one commit, and wait until it is durable. A chunk that has a row, or is getting
+        one, is only counted. But a row that is damaged or marks the bytes as lost is replaced."""
+        await warm_rows(
+            self.env, self._rows, lambda: [self._store.of(name).find(name) for name, _ in records]
+        )
+        with self._rows.together():
+            commits = [self._queue(name, extent) for name, extent in records]
+        # All must end before a retry, which would take a row that is being committed for a known one (ADOPT-1).
+        for result in [await commit for commit in commits]:
+            if isinstance(result, AtollError):
+                raise result
+            self.detail["adopted" if result else "known"] += 1
+
+    def _queue(self, name: bytes, extent: Extent) -> Awaited:
+        ended = self.env.future()
 
         def committed(result: bool | AtollError) -> None:
-            """Tell the chunk files if the record got a row, and let `_adopt` go on with the result."""
             if result is True:
                 self._disk.adopt(extent)
-            named.set_result(result)
+            ended.set_result(result)
 
-        self._store.of(name).damage.adopt(name, extent, committed)
-        result = await named
-        if isinstance(result, AtollError):
-            raise result
-        self.detail["adopted" if result else "known"] += 1
+        try:
+            self._store.of(name).damage.adopt(name, extent, committed)
+        except AtollError as error:
+            committed(error)
+        return ended
 
     def _end_scan(self) -> None:
         if self._scan is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
 
@@ -63,7 +64,9 @@ def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_writt
 
     async def scenario() -> None:
         disk, store = Disk(), Store()
-        rows = SimpleNamespace(cache=SimpleNamespace(cold=False), commit=lambda writes, told: told(None))
+        rows = SimpleNamespace(
+            cache=SimpleNamespace(cold=False), commit=lambda writes, told: told(None), together=nullcontext
+        )
         pool = BufferPool(1, chunk_bytes=4096)
         env: Any = SimpleNamespace(now=lambda: 0.0, future=asyncio.get_running_loop().create_future)
         storage: Any = SimpleNamespace(rows=rows, disk=disk, pool=pool)
