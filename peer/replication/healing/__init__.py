@@ -12,6 +12,7 @@ coder/          brings copies and fragments into the form that the epoch asks fo
 handoff         delivers hints: fetches what this peer missed while it was away
 scrub           reads everything on this peer's disks, and repairs what is damaged
 elevator        the order in which it reads: that of the disk
+bodies          the same for inline bodies
 indexing        builds the index of keys, and checks it against the rows
 adoption        makes new rows for chunks whose database was lost
 

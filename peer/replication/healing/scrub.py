@@ -12,8 +12,10 @@ rows        Each register's row, and the inline bytes beside it, are checked aga
 references  Each is checked against its checksum. A damaged one is taken from another owner, or dropped if all owners
             answered and none has it. Those to fragments follow, for which all members are asked.
 segments    Records that no row names are deleted. A crash between the removal of a row and the punching of its bytes leaves
-            such records, and so does a lost database. Before that the digests are built anew, because a row that has
-            vanished from the disk shows in no other way.
+            such records, and so does a lost database.
+
+The digests are built anew, because a row that has vanished from the disk shows in no other way. That of a partition follows
+the check of its rows, while these are cached.
 
 A pass is one stretch of work, so that the disk can rest until the next.
 
@@ -24,6 +26,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -47,9 +50,11 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.copying.reconcile import Dataset
 from peer.replication.env import Done, durable, read_rows
 from peer.replication.garbage.orphans import holders_of, live_sets
+from peer.replication.healing.bodies import BodyBatch
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.elevator import END, Position, RowKey, Sweep
 from peer.replication.healing.storage import Storage
+from peer.replication.keys import OBJECT
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row, decode_side
@@ -64,6 +69,7 @@ KEEP_EVERY_S = 10.0  # how often the position is made durable
 NEWEST = 3  # segments that are searched for records without a row after a start
 CHUNKS_A_STEP = 16
 ROWS_A_STEP = 256
+ROW_COST_BYTES = 8192  # a row that is not cached takes about as long as so many bytes of chunks
 SETTLED_A_STEP = 16
 AGAIN = Backoff(5.0, 3600.0)
 REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
@@ -103,6 +109,8 @@ class Scrub(Worker):
         self._scratch = storage.scratch
         self._scratch_failed = False  # in this pass
         self._sweep: Sweep | None = None
+        self._bodies: BodyBatch | None = None
+        self._row_count = 0  # the highest that the digests had in this pass
         self._store = store
         self._datasets = {COPIES: dataset} if fragments is None else {COPIES: dataset, FRAGMENTS: fragments}
         self._unreferenced = unreferenced
@@ -116,7 +124,9 @@ class Scrub(Worker):
         self.ended_us: int = self._notes.load(_ENDED, 0)
         """When the last pass ended; 0 if none has."""
         self._held_bytes, self._counted = storage.held_bytes, storage.counted
-        self._rebuilt = 0  # partitions whose digests this pass has built anew
+        self._digested: dict[str, Dataset] = {"rows": replica.register_dataset}
+        self._digested |= {tables.refs: one for tables, one in self._datasets.items()}
+        self._rebuilt = dict.fromkeys(self._digested, 0)  # partitions whose digests this pass has built anew
         self._kept_s = float("-inf")
         self._started = False
         self._bad_registers = replica.acceptor.bad
@@ -158,16 +168,42 @@ class Scrub(Worker):
         return min(max(self._not_before_s - self.env.now(), REST_LEAST_S), self.every_s)
 
     def passing(self) -> tuple[float, float] | None:
-        """(Part done, from 0 to 0.99; seconds taken) of the present pass; None between passes. The phases after the
-        chunks take little time, and count as nearly done."""
+        """(Part done, from 0 to 0.99; seconds taken) of the present pass; None between passes."""
         if self._replica.epochs.current is None or self._between_passes:
             return None
-        part = 1.0
+        self._row_count = max(self._row_count, sum(one.digests.rows for one in self._digested.values()))
+        rows_cost = self._row_count * ROW_COST_BYTES
+        chunks = 1.0 - rows_cost / max(
+            1, rows_cost + self._store.held_bytes + self._store.fragments.held_bytes
+        )
         if _PHASES[self._phase] in _RECORDS:
             position = self._position
             before = self._part_before(position.start)
-            part = before + position.part * (self._part_before(position.end) - before)
+            part = chunks * (before + position.part * (self._part_before(position.end) - before))
+        else:
+            part = chunks + (1.0 - chunks) * self._part_of_rows()
         return min(0.99, part), max(0.0, (self.env.wall_us() - self._began_us) / 1e6)
+
+    def _part_of_rows(self) -> float:
+        """How far the phases after the chunks are. Each table counts the same, and so do the inline bodies."""
+        tables = _ORDER[: 3 if self._store.fragments.in_use else 2]
+        passed = [self._passed(table, self._cursor) for table in tables]
+        bodies: float = passed[0]
+        if self._bodies is not None:
+            bodies -= (1.0 - self._bodies.part) * (bodies - self._passed("rows", self._bodies.start))
+        return (sum(passed) + bodies) / (len(tables) + 1) / (1 << self._replica.epoch.partition_power)
+
+    def _passed(self, table: str, cursor: bytes) -> int:
+        """How many partitions of a table lie before this cursor of the present phase; for registers, by their heads."""
+        phase, partitions = _PHASES[self._phase], 1 << self._replica.epoch.partition_power
+        if phase in _RECORDS:
+            return 0
+        if table != phase:
+            return partitions if _ORDER.index(table) < _ORDER.index(phase) else 0
+        number = (
+            int.from_bytes(cursor[:3]) - (OBJECT << 16) if table == "rows" else int.from_bytes(cursor[:2])
+        )
+        return max(0, min(number, partitions))
 
     def _part_before(self, row: RowKey) -> float:
         """About which part of all bytes the rows before this one name. A key begins with its partition, which is a hash."""
@@ -214,19 +250,17 @@ class Scrub(Worker):
         phase, began_s, bytes_before = _PHASES[self._phase], self.env.now(), self.bytes
         if phase in _RECORDS:
             await self._sweep_on()
-        elif phase != "segments":
-            read = partial(self._rows.scan, phase, self._cursor, KEYS_END, ROWS_A_STEP)
-            page: list[tuple[bytes, bytes]] = await read_rows(self.env, self._rows, read)
-            self.did(len(page), await self._check_page(phase, page))
-            if len(page) == ROWS_A_STEP:
-                self._cursor = page[-1][0] + b"\0"
-            else:
-                self._enter(self._after(phase))
         elif await self._rebuild_digests():
             return True
+        elif self._bodies is not None and not self._bodies.collecting:
+            await self._check_bodies(self._bodies)
+        elif phase != "segments":
+            await self._check_page(phase)
         else:
             await self._end_pass()
         self._not_before_s = began_s + (self.bytes - bytes_before) / self._limit
+        if await self._rebuild_digests():  # first, as the stored position also stands for them
+            return True
         if self._between_passes or self.env.now() >= self._kept_s + KEEP_EVERY_S:
             self._kept_s = self.env.now()
             await self._keep()
@@ -234,11 +268,11 @@ class Scrub(Worker):
 
     async def _end_pass(self) -> None:
         await self._delete_strays()
-        self._rebuilt = 0
         self.on_pass()
         self.ended_us = self.env.wall_us()
         await self._notes.keep_position(_ENDED, self.ended_us)
         self._enter(COPIES.chunks)
+        self._rebuilt, self._row_count = dict.fromkeys(self._digested, 0), 0
         self.detail["passes"] += 1
 
     def _enter(self, phase: str, cursor: bytes = b"") -> None:
@@ -253,7 +287,8 @@ class Scrub(Worker):
         return self._store.fragments if table in (FRAGMENTS.chunks, FRAGMENTS.refs) else self._store
 
     async def _keep(self) -> None:
-        await self._notes.keep_position(_KEY, [self._phase, self._cursor, self._began_us])
+        cursor = self._cursor if self._bodies is None else self._bodies.start  # SCRUB-3
+        await self._notes.keep_position(_KEY, [self._phase, cursor, self._began_us])
 
     async def _begin(self) -> None:
         """On a new disk, store from when the first pass is timed. Otherwise erase what the last process had deleted in its
@@ -262,40 +297,50 @@ class Scrub(Worker):
             await self._keep()
         else:
             await self._delete_strays(NEWEST)
+        self._rebuilt = {table: self._passed(table, self._cursor) for table in self._digested}
         self._started = True
 
     async def _rebuild_digests(self) -> bool:
-        """Build the digests of the next partitions anew, where there are any. Return whether partitions are left."""
-        replica, until_s = self._replica, self.env.now() + 0.05
-        datasets: list[Dataset] = [replica.register_dataset, *self._datasets.values()]
-        while self._rebuilt < 1 << replica.epoch.partition_power:
-            if self.env.now() > until_s:
-                return True
-            partition = self._rebuilt
-            for dataset in datasets:
-                before, sequence = dataset.digests.mark([partition]), self._rows.sequence
-                if before is not None:
-                    dataset.digests.drop(partition)
-                    await replica.copies.build(dataset, [partition])
-                    wrong = sequence == self._rows.sequence and dataset.digests.mark([partition]) != before
-                    if wrong and replica.acceptor.sums is not None:
-                        replica.acceptor.sums.drop(partition)
-            self._rebuilt += 1
+        """Build anew the digests of the next partitions that the pass has left behind. Return whether more are due."""
+        until_s = self.env.now() + 0.05
+        for table, dataset in self._digested.items():
+            while self._rebuilt[table] < self._passed(table, self._cursor):
+                if self.env.now() > until_s:
+                    return True
+                await self._rebuild_digest(dataset, self._rebuilt[table])
+                self._rebuilt[table] += 1
         return False
 
-    async def _check_page(self, phase: str, page: Sequence[tuple[bytes, bytes]]) -> int:
-        """Check a page of rows, and try to repair those that are damaged. Return the bytes to charge to the rate
-        limit."""
+    async def _rebuild_digest(self, dataset: Dataset, partition: int) -> None:
+        before, sequence = dataset.digests.mark([partition]), self._rows.sequence
+        if before is not None:
+            dataset.digests.drop(partition)
+            await self._replica.copies.build(dataset, [partition])
+            wrong = sequence == self._rows.sequence and dataset.digests.mark([partition]) != before
+            if wrong and self._replica.acceptor.sums is not None:
+                self._replica.acceptor.sums.drop(partition)
+
+    async def _check_page(self, phase: str) -> None:
+        """Check the next page of rows, and try to repair those that are damaged."""
+        read = partial(self._rows.scan, phase, self._cursor, KEYS_END, ROWS_A_STEP)
+        page: list[tuple[bytes, bytes]] = await read_rows(self.env, self._rows, read)
+        await (self._check_registers(page) if phase == "rows" else self._check_references(phase, page))
+        self.did(len(page), sum(len(key) + len(row) for key, row in page))
+        is_last = len(page) < ROWS_A_STEP
+        self._cursor = KEYS_END if is_last else page[-1][0] + b"\0"
+        if self._bodies is not None:
+            await self._bodies.collected(self.env.now(), is_last=is_last)
+        elif is_last:
+            self._enter(self._after(phase))
+
+    async def _check_references(self, phase: str, page: Sequence[tuple[bytes, bytes]]) -> None:
         store = self._store_with(phase)
-        if phase == "rows":
-            return await self._check_registers(page)
         damaged = [key for key, row in page if not _is_intact(decode_reference, key, row)]
         self.detail["references"] += len(page)
         for key in damaged:
             self.detail["bad_references"] += 1
             self._note_damaged(phase, key)
             await self._repair_reference(store, key)
-        return sum(len(key) + len(row) for key, row in page)
 
     # --- chunks
 
@@ -315,7 +360,7 @@ class Scrub(Worker):
         if await self._peek(sweep):
             self._cursor = sweep.position.encode()
             return
-        await self._drop_sweep()
+        await self._drop_sorted()
         if (end := sweep.position.end) == END:
             self._enter(_ORDER[0])
         else:
@@ -326,11 +371,11 @@ class Scrub(Worker):
             return await sweep.peek()
         except AtollError:
             self._scratch_failed = True
-            await self._drop_sweep()
+            await self._drop_sorted()
             raise
 
-    async def _drop_sweep(self) -> None:
-        self._sweep = None
+    async def _drop_sorted(self) -> None:
+        self._sweep = self._bodies = None
         if self._scratch is not None:
             await self._scratch.clear()
 
@@ -453,25 +498,47 @@ class Scrub(Worker):
 
     # --- registers
 
-    async def _check_registers(self, page: Sequence[tuple[bytes, bytes]]) -> int:
-        """Check the rows and inline bytes of these registers, note the damaged ones, and try to repair up to
-        SETTLED_A_STEP. Return how many bytes were read."""
-        size, damaged = await read_rows(self.env, self._rows, partial(self._checked, page))
+    async def _check_registers(self, page: Sequence[tuple[bytes, bytes]]) -> None:
+        """Check these rows, and add their inline bodies to the batch."""
+        for key, row in page:
+            try:
+                side_id = decode_row(key, row).side_id
+            except Corrupt:
+                self._replica.acceptor.found_bad(key)
+                continue
+            if side_id:
+                scratch = None if self._scratch_failed else self._scratch
+                self._bodies = self._bodies or BodyBatch(self._cursor, scratch, self.env.now())
+                self._bodies.add(side_id, key)
         self.detail["rows"] += len(page)
+        await self._repair_registers()
+
+    async def _check_bodies(self, batch: BodyBatch) -> None:
+        """Check the next inline bodies. After a failure their rows are collected again."""
+        try:
+            bodies = await batch.take(ROWS_A_STEP)
+            size, damaged = await read_rows(self.env, self._rows, partial(self._checked, bodies))
+        except AtollError:
+            self._cursor, self._scratch_failed = batch.start, True
+            await self._drop_sorted()
+            raise
+        self.did(0, size)
         for key in damaged:
             self._replica.acceptor.found_bad(key)
+        if len(bodies) < ROWS_A_STEP:
+            await self._drop_sorted()
         await self._repair_registers()
-        return size
 
-    def _checked(self, page: Sequence[tuple[bytes, bytes]]) -> tuple[int, list[bytes]]:
-        """The bytes of these registers, and the keys of the damaged ones."""
+    def _checked(self, bodies: Sequence[tuple[int, bytes]]) -> tuple[int, list[bytes]]:
+        """The bytes of these bodies, and the keys of the damaged ones. A row is read again only if its body fails, as it
+        may have been replaced."""
         size = 0
         damaged: list[bytes] = []
-        for key, row in page:
-            size += len(key) + len(row)
-            try:
-                size += self._check_register(key, row)
-            except Corrupt:
+        for side_id, key in bodies:
+            with suppress(Corrupt):
+                size += len(decode_side(key, self._rows.get("side", side_id) or b""))
+                continue
+            if not self._is_good(key):
                 damaged.append(key)
         return size, damaged
 
@@ -509,18 +576,14 @@ class Scrub(Worker):
             return False
         return True
 
-    def _check_register(self, key: bytes, row: bytes | None) -> int:
-        """Check a register's row, and the inline bytes beside it. Return the stored size of the inline bytes, 0 if
-        there are none. Raises Corrupt if a checksum fails, or if the inline bytes are missing and the row has not
-        changed."""
+    def _check_register(self, key: bytes, row: bytes | None) -> None:
+        """Raise Corrupt if a checksum fails, or if the inline bytes are missing and the row has not changed."""
         side_id = decode_row(key, row).side_id
         side = self._rows.get("side", side_id) if side_id else None
         if side is not None:
             decode_side(key, side)
-            return len(side)
-        if side_id and self._rows.get("rows", key) == row:
+        elif side_id and self._rows.get("rows", key) == row:
             raise Corrupt(f"the inline value of the metadata row {key.hex()} is missing")
-        return 0
 
     # --- known damage
 
