@@ -19,6 +19,8 @@ from peer.replication.value import decode_row
 FETCH_BYTES_MOST = 256 * 1024
 """The most bytes of rows in one answer. Four partitions are copied at once, and at 0.5 MB/s all four answers must
 arrive within `reconcile.ASK_S`. Far members are asked for less."""
+COLD_BODY_BYTES = 8 * 1024
+"""While rows are cold, an inline body counts as at least this. Each costs a seek, and the answer must still come in time."""
 SETTLE_S, SETTLE_TRIES = 1.0, 20  # how long, and in how many steps, to wait for this owner's accept
 _READ_ONLY = "this peer's disk is read-only; it cannot store missed writes"
 
@@ -82,12 +84,12 @@ class RegisterDataset:
         """Return (key, ballot, value, inline bytes | None) for the keys in their order, and stop once FETCH_BYTES_MOST
         is reached. The ballot is None if the row is damaged, and NONE (b"") if there is no row."""
         found: list[tuple[bytes, bytes | None, bytes, bytes | None]] = []
-        size = 0
+        size, least_bytes = 0, COLD_BODY_BYTES if self._rows.cache.cold else 0
         for key in keys:
             try:
                 accepted, side = self._acceptor.stored(key)
                 found.append((key, accepted.ballot, accepted.value, side))
-                size += len(accepted.value) + len(side or b"")
+                size += len(accepted.value) + (0 if side is None else max(len(side), least_bytes))
             except Corrupt:
                 found.append((key, None, b"", None))
             if size >= FETCH_BYTES_MOST:

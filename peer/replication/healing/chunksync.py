@@ -5,6 +5,10 @@ If the chunk is quarantined or lost, the reference counts as absent, so the next
 
 A reference is fetched only if a head names its attempt. So an owner that was away while the others dropped a reference
 does not bring it back, and puts in progress are not disturbed.
+
+COPY-6  While rows are not cached, each head costs a seek. So of many lacking references, as in a rebuild, only a sample
+    is looked up. If all of it is named, the others are fetched, too, and left to the garbage collector (GARBAGE-4). One
+    whose fetch fails is looked up before it counts as missing.
 """
 
 from __future__ import annotations
@@ -33,6 +37,8 @@ AT_ONCE = 4
 """Chunks that one peer fetches at once. This is as many as a peer has buffers for sending, and a third of its buffers
 for receiving."""
 MISSING_MOST = 10_000
+MANY, SAMPLE = 64, 16
+"""For COPY-6. However much garbage a source offers, on average at most 2.3 % of its offer is fetched in vain."""
 _PRESENT = b""
 
 
@@ -61,6 +67,9 @@ class ChunkDataset:
         self._missing: dict[bytes, float] = {}  # chunks that no member could send -> when they were requested
         self.are_coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
         """For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
+        self.rows_are_cold: Callable[[], bool] = lambda: False
+        self.on_many: Callable[[], None] = lambda: None
+        """Called for each reference that is written under COPY-6."""
         self.fetched = 0
         """How many chunks it has fetched or rebuilt."""
         self.restoring = 0
@@ -147,7 +156,11 @@ class ChunkDataset:
         Always returns [], as nothing has to be settled. Raises Full or ReadOnly if this peer's disk refuses a write,
         and Unavailable if the head of a reference cannot be read now."""
         there = [(key, back) for key, back in found if back is not None]
-        wanted = await self._attempts.wanted([(back, key[NAME_END:]) for key, back in there])
+        pairs = [(back, key[NAME_END:]) for key, back in there]
+        many = self.rows_are_cold() and len({key[:NAME_END] for key, _ in there}) >= MANY
+        # References are in the order of hashes, so evenly spaced ones are a fair sample (COPY-6).
+        assumed = many and all(await self._attempts.named(pairs[:: len(pairs) // SAMPLE]))
+        wanted: Sequence[bool | None] = [True] * len(pairs) if assumed else await self._attempts.wanted(pairs)
         named = []
         for one, answer in zip(there, wanted, strict=True):
             if answer:
@@ -157,7 +170,7 @@ class ChunkDataset:
         named = await self.needed(named)
         self.restoring += len(named)
         try:
-            await self._throttle.each(named, lambda one: self._try_reference(*one, pulled), AT_ONCE)
+            await self._throttle.each(named, lambda one: self._try_reference(*one, pulled, assumed), AT_ONCE)
         finally:
             self.restoring -= len(named)
         if None in wanted:
@@ -171,17 +184,26 @@ class ChunkDataset:
         coded = await self.are_coded([(key[2:NAME_END], key[NAME_END:], back) for key, back in references])
         return [one for one, needless in zip(references, coded, strict=True) if not needless]
 
-    async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled) -> None:
+    async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled, assumed: bool) -> None:
         """As `write_reference`, but raises only Full and ReadOnly. After any other AtollError the
-        chunk is counted as missing, in `pulled` and in `missing`."""
+        chunk is counted as missing, in `pulled` and in `missing`. `assumed`: its head was not looked up."""
         pulled.bytes += len(key) + len(back)
+        was_missing = key[2:NAME_END] in self._missing
         try:
             await self.write_reference(key, back, pulled)
         except (Full, ReadOnly):
             raise
         except AtollError as error:
-            self._note_missing(key[2:NAME_END])
-            pulled.missing += self._may_come(error)
+            if assumed and await self._attempts.wanted([(back, key[NAME_END:])]) == [False]:
+                self._check_reference(key, back)
+                if not was_missing:  # the rebuild of a fragment notes its own failure
+                    self._missing.pop(key[2:NAME_END], None)
+            else:
+                self._note_missing(key[2:NAME_END])
+                pulled.missing += self._may_come(error)
+        else:
+            if assumed:
+                self.on_many()
 
     def _may_come(self, error: Exception) -> bool:
         """Whether a change of the ring should wait for a chunk whose fetch failed with this error."""
