@@ -11,7 +11,7 @@ The peer cannot serve or stay a member without them, so they must not be paused:
     tls port, stalled clients, housekeeping, cycles, twin
 They report on the peer, also while its workers are paused or have not started:
     vitals, journal, health journal, history, growth, events, supervisor, alerts, old seals, links, restores
-They end when their one task is done:
+They end when their one task is done (census shows its progress beside the workers):
     census, count misplaced bytes, widened denies, first user, encryption, leave, damaged database, cluster key, zone
 The worker `backup` shows the queue of this loop and of the leaders that it starts, and its pause holds back their copying:
     backups

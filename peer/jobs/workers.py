@@ -325,6 +325,8 @@ class Workers:
         self._all: dict[str, Worker] = {}
         self.known: dict[str, Worker] = {}
         """The workers that run, and those that will (`expect`)."""
+        self.also_shown: list[Callable[[], Status | None]] = []
+        """Long loops that take no commands, but are listed while they run."""
         self._states: dict[str, str] = {}
         self._paced: dict[str, int] = {}
         self._throttle = throttle
@@ -351,7 +353,8 @@ class Workers:
 
     def statuses(self) -> list[Status]:
         """The present state of each worker, for operators."""
-        return [self._status(worker) for worker in self._all.values()]
+        loops = [status for show in self.also_shown if (status := show())]
+        return [*map(self._status, self._all.values()), *loops]
 
     def _status(self, worker: Worker) -> Status:
         """The state of one worker, for operators."""

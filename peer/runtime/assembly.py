@@ -288,6 +288,8 @@ class Assembly:
         self.healing = Healing(
             self.replica, self.chunks, storage, NAMING, self.network.is_known_alive, self._end, options
         )
+        self.census.on_partition = self.healing.build_digest
+        self.healing.workers.also_shown.append(partial(self.census.status, replica))
         self.healing.eviction.host_of = lambda member: (address_of(member) or ("",))[0]
         self.compaction = Compaction(
             self.env,

@@ -13,6 +13,7 @@ CENSUS-4  Until all is counted, no segment is removed, scrub waits, and `status`
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -20,10 +21,11 @@ import msgpack
 
 from peer.errors import AtollError, Corrupt
 from peer.jobs.throttle import Throttle
+from peer.jobs.workers import Status
 from peer.replication import meta
 from peer.replication.chunks.rows import KEYS_END, LIVE, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, RowStore, Write, durable, read_rows
+from peer.replication.env import Env, Ring, RowStore, Write, durable, read_rows
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, described
 
@@ -49,6 +51,10 @@ class Census:
         self._earlier = 0  # the highest id of a segment of an earlier start
         self._kept = 0  # the id that is known to be durable
         self._lost = 0
+        self._read = 0  # rows
+        self._began_s = env.now()
+        self.on_partition: Callable[[ChunkStore, int], Awaitable[None]] | None = None
+        """Called after the rows of a partition came from the disk, so that others can read them while they are cached."""
 
     # --- the highest id (CENSUS-3)
 
@@ -104,16 +110,33 @@ class Census:
             await throttle.give_way(self._env.now() - began_s)
             await self._env.sleep(0)
 
+    def status(self, ring: Ring) -> Status | None:
+        """Its progress, to be shown among the workers; None unless it counts."""
+        if not self._cursors:
+            return None
+        partitions = 1 << ring.epoch.partition_power
+        left = [1.0 - _partition_at(cursor) / partitions for cursor in self._cursors.values()]
+        part = max(0.0, 1.0 - sum(left) / 2 if self._stores[1].in_use else 1.0 - left[0])
+        took_s = self._env.now() - self._began_s
+        rate = self._read / max(1.0, took_s)
+        return Status("census", "busy", 0, None, self._read, rate, 0, "", part=min(part, 0.99), pass_s=took_s)
+
     async def _next(self) -> None:
+        store, before = next(iter(self._cursors.items()))
         pages = [(store.tables.chunks, at, KEYS_END, ROWS_A_STEP) for store, at in self._cursors.items()]
         await read_rows(
             self._env, self._rows, self.step, touch=lambda: [self._rows.scan(*one) for one in pages]
         )
+        if self.on_partition is not None and self._rows.cache.cold:
+            for partition in range(_partition_at(before), _partition_at(self._cursors.get(store, before))):
+                with suppress(AtollError):  # it only saves seeks
+                    await self.on_partition(store, partition)
 
     def step(self) -> None:
         """Count the next rows."""
         store, cursor = next(iter(self._cursors.items()))
         page = self._rows.scan(store.tables.chunks, cursor, KEYS_END, ROWS_A_STEP)
+        self._read += len(page)
         for key, row in page:
             if key in self._ahead:
                 self._ahead.remove(key)
@@ -156,3 +179,7 @@ class Census:
                 log.error("the bytes of %s are gone: %s", described(key[2:]), why)
         if why is not None or state != LIVE:
             store.damage.found_damaged()
+
+
+def _partition_at(cursor: bytes) -> int:
+    return int.from_bytes(cursor[:2])

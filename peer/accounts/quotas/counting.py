@@ -12,7 +12,7 @@ from typing import Final
 from peer.jobs.workers import Worker
 from peer.objects.weights import weigh
 from peer.replication.env import read_rows
-from peer.replication.registers.sums import Sums
+from peer.replication.registers.sums import SLICE_ROWS, Sums
 from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL
 
@@ -29,6 +29,8 @@ class Counting(Worker):
         super().__init__(replica.env)
         self._replica = replica
         self._tag = -1
+        self._digests = replica.register_dataset.digests
+        self._digests.followers.append(self._follow)
 
     @property
     def sums(self) -> Sums | None:
@@ -69,13 +71,25 @@ class Counting(Worker):
         rows = done = 0
         for partition in [p for p in sums.todo if not self._replica.unclean(p)][:PARTITIONS_A_STEP]:
             while partition in sums.todo and rows < ROWS_A_STEP:
-                touch = partial(sums.touch, partition, partial(self._replica.rows.scan, "rows"))
-                rows += await read_rows(
-                    self.env, self._replica.rows, partial(self._count, partition), touch=touch
-                )
+                if self._replica.rows.cache.cold and not self._digests.ready(partition):
+                    await self._digests.build_slice(
+                        partition, self.env, self._replica.rows
+                    )  # calls `_follow`
+                    rows += SLICE_ROWS
+                else:
+                    rows += await self._count_slice(sums, partition)
             done += partition not in sums.todo
         self.did(done)
         return bool(done or rows)
+
+    async def _follow(self, partition: int, is_first: bool) -> None:
+        if not self.paused and (sums := self.sums) is not None and partition in sums.todo:
+            await self._count_slice(sums, partition)
+
+    async def _count_slice(self, sums: Sums, partition: int) -> int:
+        rows = self._replica.rows
+        touch = partial(sums.touch, partition, partial(rows.scan, "rows"))
+        return await read_rows(self.env, rows, partial(self._count, partition), touch=touch)
 
     def _count(self, partition: int) -> int:
         """Count the next rows of a partition, unless the ring has changed so that they must not be counted."""

@@ -17,11 +17,13 @@ from __future__ import annotations
 import sys
 import zlib
 from array import array
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from blake3 import blake3
 
+from peer.errors import AtollError
 from peer.replication.env import Env, RowStore, read_rows
 from peer.replication.keys import scan_ranges
 
@@ -30,6 +32,9 @@ SLICE_ROWS = 500
 
 Scan = Callable[[bytes, bytes, int], list[tuple[bytes, bytes | None]]]
 """(from key, to key, limit) -> [(key, version before any pending commit; None: there was no such row)]."""
+Follower = Callable[[int, bool], Awaitable[object]]
+"""(partition, whether this is its first slice). Reads a slice of the same rows for another purpose, while they are cached.
+It keeps its own cursor, so a call that is missed or fails only costs seeks."""
 
 
 def leaf_of(key: bytes) -> int:
@@ -74,6 +79,7 @@ class Digests:
         self._partition_of = partition_of
         self._counts = counts
         self._known: dict[int, _Partition] = {}
+        self.followers: list[Follower] = []
         self.changes = 0
         """Grows whenever a ready digest changes or is dropped."""
         self.rows = 0
@@ -179,23 +185,35 @@ class Digests:
     async def make_ready(self, partition: int, env: Env, rows: RowStore) -> None:
         """Build a digest in slices of SLICE_ROWS rows, unless it is ready. One that is dropped meanwhile is begun anew.
         Several callers may build the same digest at the same time; each then builds the next slice."""
-
-        def advance(cursor: bytes) -> None:
-            if (known := self._begin(partition)).cursor == cursor:  # else these rows were not fetched
-                self._slice(partition, known)
-
-        while (cursor := self._begin(partition).cursor) is not None:
-            touch = partial(scan_ranges, self._scan, self._ranges(partition), cursor, SLICE_ROWS)
-            await read_rows(env, rows, partial(advance, cursor), touch=touch)
+        while not self.ready(partition):
+            await self.build_slice(partition, env, rows)
             await env.sleep(0)
+
+    async def build_slice(self, partition: int, env: Env, rows: RowStore) -> None:
+        """One step of `make_ready`."""
+        ranges, cursor = self._ranges(partition), self._begin(partition).cursor
+        if cursor is None:
+            return
+
+        def advance() -> int:
+            known = self._begin(partition)
+            return (
+                self._slice(partition, known) if known.cursor == cursor else 0
+            )  # else these rows were not fetched
+
+        touch = partial(scan_ranges, self._scan, ranges, cursor, SLICE_ROWS)
+        if await read_rows(env, rows, advance, touch=touch):
+            for follow in self.followers:
+                with suppress(AtollError):
+                    await follow(partition, cursor == ranges[0][0])
 
     def _begin(self, partition: int) -> _Partition:
         if partition not in self._known:
             self._known[partition] = _Partition(self._ranges(partition)[0][0])
         return self._known[partition]
 
-    def _slice(self, partition: int, known: _Partition) -> None:
-        """Add up to SLICE_ROWS further rows to the digest, and move the cursor. With fewer, the digest is ready."""
+    def _slice(self, partition: int, known: _Partition) -> int:
+        """Add up to SLICE_ROWS further rows to the digest, and return how many. With fewer, the digest is ready."""
         assert known.cursor is not None
         rows, known.cursor = scan_ranges(self._scan, self._ranges(partition), known.cursor, SLICE_ROWS)
         for key, version in rows:
@@ -203,3 +221,4 @@ class Digests:
                 known.leaves[leaf_of(key)] ^= entry_of(key, version)
                 if self._counts(key):
                     self._count(known, 1)
+        return len(rows)

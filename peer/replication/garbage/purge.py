@@ -10,8 +10,8 @@ Listings have to skip tombstones. So a partition with more than `CROWDED` of the
 PURGE-1  If one owner has a floor, all owners had agreed to it. So every owner may adopt it at any later time, also one
     that has joined since: it holds only what it merged from those owners. The floor is sent again until all owners have
     it.
-PURGE-2  A partition is searched once. From then on its tombstones are noted as they are stored, unless there are more than
-    NOTED_MOST in all partitions together.
+PURGE-2  A partition is searched once, as a rule while its digest is built. From then on its tombstones are noted as they
+    are stored, unless there are more than NOTED_MOST in all partitions together.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from peer.replication import messages
 from peer.replication.ballot import NONE, ceiling
 from peer.replication.copying.digests import Digests
 from peer.replication.env import Cluster, Env, Reply, RowStore, answer_later, read_rows
-from peer.replication.keys import partition_in, ranges_of
+from peer.replication.keys import partition_in, ranges_of, scan_ranges
 from peer.replication.messages import ACK, REGISTERS, Ack, Failed, Items, NoRoom, R, Request, status_of
 from peer.replication.quorum import Poll
 from peer.replication.registers.acceptor import Acceptor, Stored
@@ -67,6 +67,7 @@ class _Noted:
 
     keys: set[bytes] = field(default_factory=set)
     whole: bool = False
+    cursor: bytes = b""  # the keys include all tombstones before it
 
 
 class Purge(Worker):
@@ -93,11 +94,13 @@ class Purge(Worker):
         self._noted: dict[int, _Noted] = {}  # by partition (PURGE-2)
         self._noted_keys = 0
         acceptor.watchers.append(self._watch)
+        digests.followers.append(self._follow)
         self._next = _Wait(age_s, env.now(), env.now() + age_s)
         self._next_early = _Wait(early_s, env.now(), env.now() + early_s)
         self._counted = False  # whether tombstones from before the start have been counted
         self._early = False  # whether this pass is only for crowded partitions
         self._pass: deque[int] = deque()
+        self._pass_size = 0
         self._floor = self._began = NONE  # of this pass, and of the moment at which it began
         self._reported: dict[int, tuple[bytes, tuple[str, ...]]] = {}
         """By partition: its floor, and the owners, if all of them have adopted it."""
@@ -157,6 +160,7 @@ class Purge(Worker):
             self._begin(epoch)
         at_once = CROWDED_A_STEP if self._early else PARTITIONS_A_STEP
         some = [self._pass.popleft() for _ in range(min(at_once, len(self._pass)))]
+        self.set_progress(1 - len(self._pass) / self._pass_size if self._pass else None)
         agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
@@ -200,6 +204,7 @@ class Purge(Worker):
             self.detail["passes"] += 1
             self.detail["waiting"] = 0
         self._pass.extend(mine)
+        self._pass_size = len(mine)
 
     async def _is_crowded(self, partition: int) -> bool:
         """Whether a partition has more than CROWDED tombstones. This counts them in the rows until the answer is known,
@@ -294,16 +299,31 @@ class Purge(Worker):
                     self._noted_keys -= len(gone)
                 yield found
             return
-        for start, end in ranges_of(partition):
-            while start:
-                page = await read_rows(
-                    self.env, self._rows, partial(self._rows.scan, "rows", start, end, ROWS_A_SLICE)
-                )
-                found = _tombstones_in(page)
-                self._note(partition, [key for key, _ in found])
-                yield found
-                start = page[-1][0] + b"\0" if len(page) == ROWS_A_SLICE else b""
-        noted.whole = True
+        start: bytes | None = b""
+        while start is not None:
+            found, start = await self._search(partition, noted, start)
+            yield found
+
+    async def _follow(self, partition: int, is_first: bool) -> None:
+        noted = self._noted.setdefault(partition, _Noted()) if is_first else self._noted.get(partition)
+        if noted is not None and not noted.whole:
+            await self._search(partition, noted, noted.cursor)
+
+    async def _search(
+        self, partition: int, noted: _Noted, start: bytes
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+        """Note the tombstones in the slice at `start`. Return them, and where the next slice begins."""
+        scan = partial(
+            scan_ranges, partial(self._rows.scan, "rows"), ranges_of(partition), start, ROWS_A_SLICE
+        )
+        page, following = await read_rows(self.env, self._rows, scan)
+        found = _tombstones_in(page)
+        self._note(partition, [key for key, _ in found])
+        if following is None:
+            noted.whole = True
+        else:
+            noted.cursor = max(noted.cursor, following)
+        return found, following
 
     def _rows_at(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
         return [(key, row) for key in keys if (row := self._rows.get("rows", key))]

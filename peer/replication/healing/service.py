@@ -12,6 +12,7 @@ from peer.base.pace import longest
 from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
 from peer.replication.garbage.garbage import GRACE_S, PASS_EVERY_S, Garbage
 from peer.replication.garbage.purge import AGE_S, Purge
@@ -95,6 +96,8 @@ class Healing:
         replica.copies.add(CHUNKS, self.chunk_dataset)
         self.fragment_dataset = FragmentDataset(replica, chunks, self.attempts, self.garbage.check_reference)
         replica.copies.add(FRAGMENTS, self.fragment_dataset)
+        for dataset in (self.chunk_dataset, self.fragment_dataset):
+            dataset.rows_are_cold = lambda: rows.cache.cold
         self.handoff = Handoff(replica, chunks, self.chunk_dataset, self.fragment_dataset)
         self.anti_entropy = AntiEntropy(
             env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive, replica.former_owners
@@ -174,6 +177,15 @@ class Healing:
         for worker in self._after_adoption:
             self.workers.add(worker)
         self.coder.misplaced.follow()
+
+    async def build_digest(self, store: ChunkStore, partition: int) -> None:
+        """Build the digest of a store's references in a partition, if this peer compares it with others."""
+        replica, epoch = self._replica, self._replica.epoch
+        if store is not self._chunks.store:
+            if self.fragment_dataset.seat(partition):
+                await replica.copies.build(self.fragment_dataset, [partition])
+        elif partition < 1 << epoch.partition_power and {replica.me} < set(epoch.table.owners(partition)):
+            await replica.copies.build(self.chunk_dataset, [partition])
 
     # --- what happened
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -39,9 +40,13 @@ def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         store.quarantine(keys[16][2:], extent)
         counting.step()
         await asyncio.sleep(1)
-        assert files.counting
+        assert files.counting and 0 < counting.status(a.peer.replica).part < 0.9
+        monkeypatch.setattr(type(a.rows.cache), "cold", True)
+        counting.on_partition = AsyncMock()
         await counting.run(a.peer.replica.throttle)
         assert (files.counting, files.stats["live_count"], store.damaged) == (False, 17, 1)
+        counting.on_partition.assert_any_await(store, int.from_bytes(keys[8][:2]))
+        assert counting.status(a.peer.replica) is None
 
     try:
         simulate_stores(scenario)
