@@ -126,14 +126,15 @@ class Notes:
         """Return once the value is durable. Raises Full or another AtollError."""
         await durable(self._env, partial(self._rows.commit, [write(key, bytes(msgpack.packb(value)))]))
 
-    async def keep_position(self, key: bytes, position: Any) -> None:
-        """Store the position of a pass, unless it is stored already. If the commit fails, no error is raised: a
+    async def keep_position(self, key: bytes, position: Any) -> bool:
+        """Store the position of a pass, unless it is stored already. If the commit fails, return False: a
         restarted peer repeats a part of the pass."""
         packed = key, bytes(msgpack.packb(position))
         with suppress(AtollError):
             if packed != self._position:
                 await self.keep(key, position)
                 self._position = packed
+        return packed == self._position
 
 
 def _crc(key: bytes, value: bytes) -> bytes:

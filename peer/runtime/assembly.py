@@ -277,6 +277,7 @@ class Assembly:
             held_bytes=lambda: self.files.stats["live_bytes"],
             counted=lambda: not self.files.counting,
             scratch=ScratchFile(self._directory.segments_path, lambda: self.files.full),
+            walk_scratch=ScratchFile(self._directory.segments_path, lambda: self.files.full),
             floor_bytes=self._directory.floor_bytes,
         )
         options = HealingOptions(

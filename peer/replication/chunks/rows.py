@@ -54,6 +54,22 @@ def chunk_key(name: bytes, partition_power: int) -> bytes:
     return partition_of(name[-NAME_BYTES:], partition_power).to_bytes(2, "big") + name
 
 
+class RowKey(NamedTuple):
+    """A position in a pass over both stores. The rows of fragments follow those of copies."""
+
+    in_fragments: bool
+    key: bytes
+
+    def part_before(self, partition_power: int, copy_bytes: int, fragment_bytes: int) -> float:
+        """About which part of all bytes the rows before this one name. A key begins with its partition, which is a hash."""
+        part = min(1.0, int.from_bytes(self.key[:2]) / (1 << partition_power))
+        copies = 1.0 - fragment_bytes / max(1, copy_bytes + fragment_bytes)
+        return copies + part * (1.0 - copies) if self.in_fragments else part * copies
+
+
+END = RowKey(True, KEYS_END)
+
+
 def copy_key(key: bytes, tables: Tables) -> bytes:
     """The key of a row in `tables`, of a record or a reference, as it would be for a copy: without k and index."""
     return key[:2] + key[tables.name_end - NAME_BYTES :]

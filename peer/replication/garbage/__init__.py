@@ -3,6 +3,8 @@
 Start at `garbage`: its docstring says what may be deleted, and why no race deletes more.
 
 garbage         the worker: drops references, walks over all rows to find what was missed
+walk            the order in which it reads them, sorted by their heads
+batches         sizes messages so that a cold disk answers them in time
 audit           tells whether garbage may have gone unreported, so that the walk can rest otherwise
 survey          the same for older rings: whether any register in the cluster has changed
 orphans         deletes the chunks that no reference names: the only place where a chunk's intact bytes are deleted

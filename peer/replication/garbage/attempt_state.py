@@ -21,12 +21,14 @@ import contextlib
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.env import Cluster, Env, Reply
 from peer.replication.garbage.attempts import ASKED_MOST, OVER, coordinator_of
+from peer.replication.garbage.batches import Batches
 from peer.replication.keys import OBJECT, gate_key_of, partition_in
 from peer.replication.messages import NO_GATE, Items, Request, T
 from peer.replication.quorum import Send, ask
@@ -75,6 +77,7 @@ class AttemptStates:
         self._cluster = cluster
         self._registers = registers
         self._stored = stored
+        self._batches = Batches(env, PAIRS_MOST, ASK_S)
         self._attempt_in = naming.attempt_in
         self._elsewhere = naming.elsewhere
         self._first_row = naming.first_row
@@ -137,16 +140,20 @@ class AttemptStates:
         (`names`). None if that owner failed or refused."""
         found: dict[Pair, bool | None] = dict.fromkeys(pairs)
         batches: dict[str, list[Pair]] = {}
+        asked: dict[int, str] = {}  # by partition
         for pair in found:
-            order = self._cluster.prefer(self._informed_owners(partition_in(pair[0])))
-            batches.setdefault(order[0], []).append(pair)
+            if (partition := partition_in(pair[0])) not in asked:
+                asked[partition] = self._cluster.prefer(self._informed_owners(partition))[0]
+            batches.setdefault(asked[partition], []).append(pair)
+
+        async def request(member: str, some: Sequence[Pair]) -> bool:
+            message = messages.Named(self._cluster.tag, some)
+            reply = await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
+            found.update(zip(some, reply or (), strict=reply is not None))
+            return reply is not None
+
         for member, batch in batches.items():
-            for at in range(0, len(batch), PAIRS_MOST):
-                some = batch[at : at + PAIRS_MOST]
-                message = messages.Named(self._cluster.tag, some)
-                reply = await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
-                if reply is not None:
-                    found.update(zip(some, reply, strict=True))
+            await self._batches.send(member, batch, partial(request, member))
         return [found[pair] for pair in pairs]
 
     def _informed_owners(self, partition: int) -> Sequence[str]:

@@ -11,13 +11,13 @@ GARBAGE-2  A chunk's row is deleted only in a turn of the event loop in which no
 
 The coordinator that replaced a head tells the owners at once which references to delete. It keeps that list only in
 memory, so a crash, an owner out of reach or a full queue can lose entries. The **walk** finds what was missed: it reads
-all references and all chunks of this peer. Its position is durable.
+all references and all chunks of this peer. It takes at most half of the time while other work waits.
 
 GARBAGE-3  A pass of the walk reads all rows, unless the epoch is the same as when the last such pass began and no peer has
     had a lapse since (`audit`). Otherwise it reads only the rows that were doubted when they were last checked.
 GARBAGE-4  Each reference that is written, and each chunk that loses one, is checked as in the walk a moment later, while
     its pages are still in the cache. A reference for which this peer would get no report stays doubted. If too many rows
-    are written or doubted, the next pass reads all.
+    are written or doubted, the next pass reads all. So does the first pass after a rebuild (`expect_many`).
 
 These races are safe:
 
@@ -43,24 +43,27 @@ These races are safe:
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections import Counter, OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from itertools import islice, takewhile
 from typing import Any
 
 from peer.errors import AtollError
+from peer.jobs.sorting import Scratch
 from peer.jobs.workers import Worker
-from peer.replication import messages, meta
+from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, chunk_key, copy_key, split_names
+from peer.replication.chunks.rows import BOTH, NAME_END, chunk_key, copy_key, split_names
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.audit import Audit
-from peer.replication.garbage.orphans import FragmentOrphans, Orphans, told_of
+from peer.replication.garbage.batches import Batches
+from peer.replication.garbage.orphans import ORPHANS_MOST, FragmentOrphans, Orphans, told_of
+from peer.replication.garbage.walk import Reference, Walk, WalkLimits
 from peer.replication.messages import ACK, Ack
 from peer.replication.quorum import Round
 from peer.storage.records import NAME_BYTES
@@ -68,10 +71,8 @@ from ring.members import LEAVING
 
 GRACE_S = 300.0
 PASS_EVERY_S = 3600.0
-PAGE_ROWS = 1_000
-PAGE_EVERY_S = 0.5
 UNSURE_S = 60.0
-"""The pause after a pass of the walk in which an owner of heads did not answer."""
+"""The shortest pause after a pass of the walk in which an owner of heads did not answer."""
 RESUME_S = 300.0
 SETTLED_S = 10.0
 """By then most puts have committed their head, and most reports of garbage have arrived."""
@@ -85,7 +86,8 @@ FAILED_MOST = 1_000
 DOUBTED_MOST = 10_000
 RETRY_S = 30.0
 ASK_S = 5.0
-_WALK = b"garbage/walk"
+DRAIN_S = 5.0
+BULK_S = 60.0
 _TABLES = tuple(table for kind in BOTH for table in (kind.refs, kind.chunks))
 
 
@@ -121,7 +123,8 @@ class Garbage(Worker):
 
     def __init__(
         self, env: Env, rows: RowStore, cluster: Cluster, chunks: Chunks, states: AttemptStates, *,
-        grace_s: float = GRACE_S, pass_every_s: float = PASS_EVERY_S,
+        grace_s: float = GRACE_S, pass_every_s: float = PASS_EVERY_S, scratch: Scratch | None = None,
+        limits: WalkLimits | None = None,
     ) -> None:  # fmt: skip
         """Load the stored position of the walk, which goes on from there."""
         super().__init__(env)
@@ -141,10 +144,20 @@ class Garbage(Worker):
         self.fragment_orphans = FragmentOrphans(
             env, rows, cluster, chunks.store.fragments, states, self._drop, self.check_reference
         )
-        self._notes = meta.Notes(self.env, rows)
-        position: tuple[int, bytes] = self._notes.load(_WALK, (0, b""))
-        self._table, self._cursor = position
-        self._page_at_s = env.now()
+        self._drops = Batches(env, KEYS_A_MESSAGE, ASK_S)
+        self._walk = Walk(
+            env,
+            rows,
+            chunks.store,
+            scratch,
+            limits or WalkLimits(),
+            self._check_chunks,
+            self._check_collected,
+        )
+        self._page_at_s = self._yields_until_s = self._pass_began_s = self._rechecked_s = env.now()
+        self._deleted = 0  # when the walk last waited for room in the queues
+        self._bulk_until_s = -math.inf
+        self._has_unnoted = False
         self._unsure = False
         self._began: bytes | None = None
         """The survey when the last pass over all rows began; None if the next pass must read them all."""
@@ -155,7 +168,6 @@ class Garbage(Worker):
         self._dropping = 0  # calls of `_drop` that have not ended well
         self._store.on_write = self._store.fragments.on_write = self._written
         chunks.on_spare_copy = self._check_now
-        self._stored = position != (0, b"")  # whether the stored position is within a pass
         self._forgotten = 0
         self._missed_at_begin = self._missed_at_count = -1  # `forgotten` when a pass began; -1: no whole pass
         self._gives_away = False
@@ -314,11 +326,17 @@ class Garbage(Worker):
         """Have the next pass of the walk read all rows."""
         self._began = None
 
+    def expect_many(self) -> None:
+        """Leave the references that are written in the next BULK_S to one pass, which follows the last call. Checking
+        each as it comes would cost a rebuild one more seek for every chunk."""
+        self._bulk_until_s = self.env.now() + BULK_S
+
     def summary(self) -> tuple[Any, ...]:
         """What the next process needs to leave out the walk, and to let the other peers leave out theirs."""
         if self._replaced or self._dropping:
             self.audit.lapse()
-        began = self._began if (self._table, self._cursor) == (0, b"") else None
+        is_cut_off = self._walk.under_way and not self._walk.is_stored
+        began = None if is_cut_off or self._has_unnoted else self._began
         return began, [*self._noted, *self._again], self.audit.summary()
 
     def resume(self, summary: Sequence[Any]) -> None:
@@ -343,8 +361,7 @@ class Garbage(Worker):
         return min(self._page_at_s, orphans, doubts, failed, noted, self.audit.due_s())
 
     async def step(self) -> bool:
-        """Check some references and chunks, delete what is garbage, and continue the walk. Return whether there was
-        anything to do besides the walk."""
+        """Check some references and chunks, delete what is garbage, and continue the walk."""
         worked = await self._check_failed()
         worked = await self._drop_replaced() or worked
         worked = await self._check_doubted() or worked
@@ -359,7 +376,9 @@ class Garbage(Worker):
         self.detail.update(counts)
         worked = await self.audit.step() or worked
         worked = await self._check_noted() or worked
-        return await self._walk() or worked
+        if worked and self.env.now() < self._yields_until_s:
+            return True
+        return await self._continue_walk() or worked
 
     # --- checking and deleting references
 
@@ -452,39 +471,46 @@ class Garbage(Worker):
 
     async def _drop(self, keys: Sequence[bytes]) -> None:
         """Delete these references on this peer and on all owners and holders of their chunks. Those that gossip believes
-        dead are skipped. A failure sets `last_error`, and is neither raised nor retried: their walk finds them."""
+        dead are skipped. A failure sets `last_error`, and is not raised: their walk finds them."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
         untold = self.detail["untold"]
         self._dropping += 1
         for key in keys:
             for member in sorted(told_of(epoch, key) | {self._cluster.me}):
                 by_member.setdefault(member, []).append(key)
-        rounds = []
-        for member, batch in by_member.items():
-            for at in range(0, len(batch), KEYS_A_MESSAGE):
-                some = batch[at : at + KEYS_A_MESSAGE]
-                if self._cluster.may_be_alive(member):
-                    one = Round(
-                        self.env, self._cluster.send, messages.Drop(self._cluster.tag, some), 1, ASK_S
-                    )
-                    one.start([member])
-                    rounds.append(one)
-                else:
-                    self.detail["untold"] += len(some)
-        for one in rounds:
-            if not await one.future:
-                self.detail["untold"] += 1
-                self.last_error = one.summary()
+        await asyncio.gather(
+            *(self.env.spawn(self._report(*one), "report garbage") for one in by_member.items())
+        )
         self._dropping -= 1
         if self.detail["untold"] != untold:
             self.audit.lapse()
         self.did(len(keys))
 
+    async def _report(self, member: str, keys: Sequence[bytes]) -> None:
+        error = ""
+
+        async def request(some: Sequence[bytes]) -> bool:
+            nonlocal error
+            one = Round(self.env, self._cluster.send, messages.Drop(self._cluster.tag, some), 1, ASK_S)
+            if await one.start([member]):
+                return True
+            error = one.summary()
+            return False
+
+        if not self._cluster.may_be_alive(member):
+            self.detail["untold"] += len(keys)
+        elif not await self._drops.send(member, keys, request):
+            self.detail["untold"] += 1
+            self.last_error = error
+
     # --- rows that have changed (GARBAGE-4)
 
     def _written(self, table: str, key: bytes) -> None:
-        self._note(table, key, self._settled_s)
         store = self._store if table in _TABLES[:2] else self._store.fragments
+        if table == store.tables.refs and self.env.now() < self._bulk_until_s:
+            self._has_unnoted = True
+        else:
+            self._note(table, key, self._settled_s)
         orphans, chunk = self._orphans_in(store), key[: store.name_end]
         if orphans.waiting_bytes and (table == store.tables.chunks or orphans.owns(chunk)):
             orphans.expect(chunk, 0)  # it is deleted, or needed again
@@ -505,43 +531,56 @@ class Garbage(Worker):
         for row, _ in due:
             del self._noted[row]
             self._doubt(*row)  # until it is checked, which may fail
-        for table in _TABLES:
-            if keys := [key for (its_table, key), _ in due if its_table == table]:
-                await self._check_page(table, keys)
+        for store in (self._store, self._store.fragments):
+            if keys := [key for (table, key), _ in due if table == store.tables.refs]:
+                await self._check_references(store, keys)
+            if keys := [key for (table, key), _ in due if table == store.tables.chunks]:
+                await self._check_chunks(store, keys)
         return len(due) == NOTED_A_STEP
+
+    def _recheck(self) -> None:
+        self._rechecked_s = self.env.now()
+        for table, key in reversed(self._again):
+            self._note(table, key, 0.0)
 
     # --- the walk
 
-    async def _walk(self) -> bool:
-        """Check the next page of rows, if it is due, and store the position. A pass reads all references, then all
-        chunks, then the same for fragments. The next page has its own time: True is returned only if a pass
-        leaves its work to `_check_noted`."""
-        now = self.env.now()
+    async def _continue_walk(self) -> bool:
+        """Do the next page, if it is due. Return whether there is more to do at once."""
+        walk, now = self._walk, self.env.now()
         if now < self._page_at_s:
             return False
-        self._page_at_s = now + PAGE_EVERY_S
-        if (self._table, self._cursor) == (0, b"") and await self._is_needless():
-            self._end_pass(now + self.pass_every_s)
-            for table, key in reversed(self._again):
-                self._note(table, key, 0.0)
-            return bool(self._noted)
-        self._stored = self._stored or bool(self._cursor)
-        scan = partial(self._rows.scan, _TABLES[self._table], self._cursor, KEYS_END, PAGE_ROWS)
-        page = await read_rows(self.env, self._rows, scan)
-        if not await self._check_page(_TABLES[self._table], [bytes(key) for key, _ in page]):
-            self._unsure = True
-        self.detail["walked"] += len(page)
-        if len(page) == PAGE_ROWS:
-            self._cursor = page[-1][0] + b"\0"
-        else:
-            self._table, self._cursor = (self._table + 1) % max(len(self._tables), self._table + 1), b""
-            if self._table == 0:
-                self._end_pass(now + min(self.pass_every_s, UNSURE_S if self._unsure else math.inf))
-                self._unsure = False
-        if self._cursor or self._stored:  # a pass of one page a table is not worth a write
-            self._stored = (self._table, self._cursor) != (0, b"")
-            await self._notes.keep_position(_WALK, [self._table, self._cursor])
-        return False
+        if walk.under_way and self._is_draining():
+            self._page_at_s = now + DRAIN_S
+            return False
+        self._page_at_s = now + (0.0 if self._rows.cache.cold else walk.limits.page_every_s)
+        if not walk.under_way:
+            self._pass_began_s = self._rechecked_s = now
+            if await self._is_needless():
+                self._end_pass(now + self.pass_every_s)
+                self._recheck()
+                return bool(self._noted)
+        elif now >= self._rechecked_s + self.pass_every_s:
+            self._recheck()  # doubted rows do not wait for the end of a long pass
+        await walk.step()
+        took_s = self.env.now() - now
+        self._yields_until_s = self.env.now() + took_s
+        self.detail["walked"] = walk.walked
+        self.set_progress(walk.part(self._cluster.epoch.partition_power) if walk.pages > 2 else None)
+        if not walk.under_way:
+            pause_s = max(UNSURE_S, now - self._pass_began_s) if self._unsure else math.inf
+            self._end_pass(now + min(self.pass_every_s, pause_s))
+            self._unsure = False
+        return self._page_at_s <= self.env.now()
+
+    def _is_draining(self) -> bool:
+        """Whether the next page could overflow a queue, which costs another pass, and deletions are making room."""
+        orphans = max(len(self.orphans), len(self.fragment_orphans))
+        room = min(DOUBTED_MOST - len(self._doubted), ORPHANS_MOST - orphans)
+        if room >= self._walk.limits.page_rows:
+            return False
+        before, self._deleted = self._deleted, self.detail["dropped"] + self.detail["removed"]
+        return self._deleted != before
 
     def _end_pass(self, next_s: float) -> None:
         self.detail["passes"] += 1
@@ -560,45 +599,67 @@ class Garbage(Worker):
             self.env, self._rows, lambda: all(self._rows.last(one) is None for one in self._tables)
         ):
             return True
-        found = await self.audit.survey()
+        # Ask twice, because one timeout must not cost a pass.
+        found = await self.audit.survey() or await self.audit.survey()
         before, self._began = self._began, found
+        requested |= self._has_unnoted and self.env.now() >= self._bulk_until_s
         if before is not None and before == found and not requested:
             return True
         self._again.clear()
+        self._has_unnoted = False
         return False
 
-    async def _check_page(self, table: str, keys: Sequence[bytes]) -> bool:
-        """Queue what may be garbage among these rows, and doubt it until the next pass; it is checked again before it is
-        deleted. A chunk is queued if it has no reference or this peer does not own it. A reference is queued if one
-        owner of its head says that its attempt is not named. Scrub handles damaged references. Return False if an owner
-        did not answer."""
-        store = self._store if table in _TABLES[:2] else self._store.fragments
-        if table == store.tables.chunks:
-            queue = self._orphans_in(store)
+    # --- what may be garbage is queued, and doubted until the next pass; it is checked again before it is deleted
 
-            def is_needless(chunk: bytes) -> bool:
-                needed = queue.owns(chunk) and store.referenced(chunk)
-                return not needed and self._rows.get(table, chunk) is not None
+    async def _check_chunks(self, store: ChunkStore, keys: Sequence[bytes]) -> None:
+        """Queue those that have no reference, or that this peer does not own."""
+        table, queue = store.tables.chunks, self._orphans_in(store)
 
-            needless = await read_rows(self.env, self._rows, lambda: list(filter(is_needless, keys)))
-            for chunk in keys:
-                self._again.pop((table, chunk), None)
-            for chunk in needless:
-                self._doubt(table, chunk)
-                if chunk not in queue:  # or a grace time longer than a pass would never end
-                    self.check(chunk)
-            return True
+        def is_needless(chunk: bytes) -> bool:
+            needed = queue.owns(chunk) and store.referenced(chunk)
+            return not needed and self._rows.get(table, chunk) is not None
+
+        needless = await read_rows(self.env, self._rows, lambda: list(filter(is_needless, keys)))
+        for chunk in keys:
+            self._again.pop((table, chunk), None)
+        for chunk in needless:
+            self._doubt(table, chunk)
+            if chunk not in queue:  # or a grace time longer than a pass would never end
+                self.check(chunk)
+
+    async def _check_references(self, store: ChunkStore, keys: Sequence[bytes]) -> None:
         backs = await read_rows(self.env, self._rows, lambda: list(map(store.back_of, keys)))
-        known = [(key, back) for key, back in zip(keys, backs, strict=True) if back is not None]
-        named = await self._states.named([(back, key[store.name_end :]) for key, back in known])
+        known = [
+            Reference(store, key, back) for key, back in zip(keys, backs, strict=True) if back is not None
+        ]
+        named = await self._named(known)
         for key in keys:
-            self._again.pop((table, key), None)
-        for (key, back), answer in zip(known, named, strict=True):
+            self._again.pop((store.tables.refs, key), None)
+        self._queue_unnamed(named)
+
+    async def _check_collected(self, references: Sequence[Reference]) -> None:
+        named = await self._named(references)
+        self._unsure |= None in named.values()
+        # One that was deleted since it was collected would look like a lost report, and cost every peer a pass.
+        unnamed = [reference for reference, answer in named.items() if answer is False]
+        if unnamed:
+            deleted = await read_rows(
+                self.env, self._rows, lambda: [one for one in unnamed if one.store.back_of(one.key) is None]
+            )
+            for reference in deleted:
+                del named[reference]
+        self._queue_unnamed(named)
+
+    async def _named(self, references: Sequence[Reference]) -> dict[Reference, bool | None]:
+        answers = await self._states.named([(back, key[store.name_end :]) for store, key, back in references])
+        return dict(zip(references, answers, strict=True))
+
+    def _queue_unnamed(self, named: dict[Reference, bool | None]) -> None:
+        for (store, key, back), answer in named.items():
             if not answer or self._cluster.me not in told_of(self._cluster.epoch, key):
-                self._doubt(table, key)
+                self._doubt(store.tables.refs, key)
             if answer is False:
                 self.check_reference(copy_key(key, store.tables), back)
-        return None not in named
 
     def _doubt(self, table: str, key: bytes) -> None:
         if len(self._again) < NOTED_MOST:

@@ -14,22 +14,12 @@ import struct
 from typing import NamedTuple
 
 from peer.jobs.sorting import Scratch, Sorter
-from peer.replication.chunks.rows import KEYS_END
+from peer.replication.chunks.rows import END, RowKey
 from peer.storage.records import Extent
 
 _ENTRY = struct.Struct(">IQI?35p")  # extent and name; sorts by place
 _PLACE_BYTES = 12
 _CURSOR = struct.Struct(">80s?80s12sf")
-
-
-class RowKey(NamedTuple):
-    """The rows of fragments follow those of copies."""
-
-    in_fragments: bool
-    key: bytes
-
-
-END = RowKey(True, KEYS_END)
 
 
 class Position(NamedTuple):

@@ -38,9 +38,11 @@ from peer.jobs.workers import Worker
 from peer.replication import messages, meta
 from peer.replication.chunks.rows import (
     COPIES,
+    END,
     FRAGMENTS,
     KEYS_END,
     LIVE,
+    RowKey,
     chunk_key,
     copy_key,
     decode_chunk_row,
@@ -52,7 +54,7 @@ from peer.replication.env import Done, durable, read_rows
 from peer.replication.garbage.orphans import holders_of, live_sets
 from peer.replication.healing.bodies import BodyBatch
 from peer.replication.healing.chunksync import ChunkDataset
-from peer.replication.healing.elevator import END, Position, RowKey, Sweep
+from peer.replication.healing.elevator import Position, Sweep
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
 from peer.replication.quorum import ask
@@ -206,11 +208,8 @@ class Scrub(Worker):
         return max(0, min(number, partitions))
 
     def _part_before(self, row: RowKey) -> float:
-        """About which part of all bytes the rows before this one name. A key begins with its partition, which is a hash."""
-        part = min(1.0, int.from_bytes(row.key[:2]) / (1 << self._replica.epoch.partition_power))
-        fragment_bytes = self._store.fragments.held_bytes
-        copies = 1.0 - fragment_bytes / max(1, self._store.held_bytes + fragment_bytes)
-        return copies + part * (1.0 - copies) if row.in_fragments else part * copies
+        power = self._replica.epoch.partition_power
+        return row.part_before(power, self._store.held_bytes, self._store.fragments.held_bytes)
 
     @property
     def _position(self) -> Position:

@@ -16,6 +16,7 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
 from peer.replication.garbage.garbage import GRACE_S, PASS_EVERY_S, Garbage
 from peer.replication.garbage.purge import AGE_S, Purge
+from peer.replication.garbage.walk import WalkLimits
 from peer.replication.healing.adoption import Adoption
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.chunksync import ChunkDataset
@@ -52,6 +53,7 @@ class HealingOptions:
     scrub_every_s: float = EVERY_S
     scrub_bytes_per_s: float | None = None
     evict_after_s: float | None = None  # as `after_s` of `Eviction`
+    walk_limits: WalkLimits | None = None
 
 
 class Healing:
@@ -83,6 +85,7 @@ class Healing:
         self.garbage = Garbage(
             env, rows, replica, chunks, self.attempts,
             grace_s=options.garbage_after_s, pass_every_s=options.garbage_every_s,
+            scratch=storage.walk_scratch, limits=options.walk_limits,
         )  # fmt: skip
         replica.acceptor.watchers.append(self.garbage.audit.watch)
         self.purge = Purge(

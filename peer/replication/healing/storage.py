@@ -74,3 +74,5 @@ class Storage:
     """For scrub alone."""
     floor_bytes: int = 0
     """The free space below which new chunks are refused (SEG-11)."""
+    walk_scratch: Scratch | None = None
+    """For the garbage walk."""

@@ -11,7 +11,8 @@ from peer.accounts.sweep import Rule, Sweep
 from peer.jobs.workers import Worker
 from peer.objects.damage_search import DamageSearch
 from peer.objects.lifecycle.upkeep import Upkeep
-from peer.replication.garbage.garbage import PAGE_EVERY_S, Garbage
+from peer.replication.garbage.garbage import Garbage
+from peer.replication.garbage.walk import WalkLimits
 from peer.replication.healing import antientropy
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.indexing import Indexing
@@ -50,7 +51,7 @@ def test_starts_during_a_pass_are_followed_by_one_more(make) -> None:
     async def passes_at_rest(worker: Worker) -> int:
         for _ in range(40):
             await worker.step()
-            await asyncio.sleep(PAGE_EVERY_S)
+            await asyncio.sleep(WalkLimits().page_every_s)
         return worker.detail.get("passes", 0) + worker.detail.get("walks", 0)
 
     async def scenario(world, store: Store) -> None:

@@ -451,21 +451,6 @@ def test_a_chunk_with_a_damaged_reference_still_counts_as_referenced() -> None:
     simulate_stores(scenario)
 
 
-def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
-    """Goal: after a restart the pass over all rows goes on at its stored position."""
-
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
-        one = Collected(a)
-        await until(lambda: one.garbage.detail["passes"] > 0)
-        one.garbage._table, one.garbage._cursor, one.garbage._page_at_s = 0, b"\x40", 0.0
-        await one.garbage.step()
-        assert (one.garbage._table, one.garbage._cursor) == (1, b"")
-        again = Collected(a)
-        assert (again.garbage._table, again.garbage._cursor) == (1, b"")
-
-    simulate_stores(scenario)
-
-
 def test_a_peer_outside_the_ring_cannot_write_and_its_attempts_count_as_over() -> None:
     """Goal (ATTEMPT-2): a peer that is no longer in its ring cannot write, so its unfinished puts are over and their chunks
     are removed."""

@@ -49,7 +49,7 @@ RECORDED = {
     "segments": "87742928",
     "references": "34aa7e3f",
     "fragments": "34aa7e3f",
-    "garbage": "c8c648e9",
+    "garbage": "994c1551",
     "registers": "34aa7e3f",
     "sums": "aec269d8",
     "purge": "102b02af",

@@ -14,10 +14,10 @@ import pytest
 from peer.base.buffers import Buffer
 from peer.errors import Corrupt, Full, Unavailable
 from peer.jobs import sorting
-from peer.replication.chunks.rows import KEYS_END, named_extents
+from peer.replication.chunks.rows import END, KEYS_END, RowKey, named_extents
 from peer.replication.env import durable
 from peer.replication.healing import scrub as scrub_module
-from peer.replication.healing.elevator import END, Position, RowKey, Sweep
+from peer.replication.healing.elevator import Position, Sweep
 from peer.replication.healing.scrub import Scrub
 from peer.replication.healing.storage import Storage
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions

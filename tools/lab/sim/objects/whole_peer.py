@@ -20,6 +20,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import named_extents
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempts import Attempts
+from peer.replication.garbage.walk import WalkLimits
 from peer.replication.healing.adoption import is_adopting
 from peer.replication.healing.departure import Evicted, Removed
 from peer.replication.healing.service import Healing, HealingOptions
@@ -28,6 +29,7 @@ from peer.replication.hints import Hints
 from peer.replication.timekeeper import Timekeeper
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.faults.survival import Survival
+from tools.lab.sim.machine.scratch import MemoryScratch
 from tools.lab.sim.objects.bulk import SimBulk
 from tools.lab.sim.objects.expiry import Expiry, JudgedUpkeep
 from tools.lab.sim.objects.extents import SimExtents
@@ -35,6 +37,14 @@ from tools.lab.sim.objects.margins import Margins
 from tools.lab.sim.objects.notified import Receiver
 
 INLINE_MAX = 24
+
+
+def _walk_of(member: str, boot: int) -> tuple[WalkLimits | None, MemoryScratch]:
+    """Most processes walk in tiny pages and runs, some with a scratch file that is full or damaged."""
+    rng = random.Random(f"{member} {boot}")
+    tiny = WalkLimits(page_rows=rng.choice((4, 16)), page_every_s=0.0, keep_every_pages=3, run_bytes=1000)
+    scratch = MemoryScratch(rng.choice((0, 2000, 1 << 30, 1 << 30)), rots=rng.random() < 0.2)
+    return tiny if rng.random() < 0.6 else None, scratch
 
 
 @dataclass(frozen=True)
@@ -82,14 +92,16 @@ class Store:
         bulk.listen(store)
         if margins is not None:
             margins.watch(peer, self.chunks)
+        limits, scratch = _walk_of(peer.id, replica.identity.boot)
         healing = HealingOptions(
             garbage_after_s=options.grace_s,
             garbage_every_s=options.pass_every_s,
             tombstone_age_s=options.purge_s,
             scrub_every_s=options.scrub_s,
             evict_after_s=peer.cluster.evict_after_s,
+            walk_limits=limits if options.pass_every_s <= 60 else None,  # rare passes keep the real pace
         )
-        storage, view = Storage(rows, self.files, self.pool), peer.believes_alive
+        storage, view = Storage(rows, self.files, self.pool, walk_scratch=scratch), peer.believes_alive
         self.healing = Healing(replica, self.chunks, storage, NAMING, view, self._removed, healing)
         if margins is not None:
             margins.watch_attempts(self.healing.attempts)
