@@ -202,8 +202,7 @@ class Copier:
         fresh = await self.lister.read(listing.name) if orphans else listing
         deleted = 0
         async for window in listing.windows():
-            for names_in_slot in window.prunable(pruning.horizon):
-                deleted += await pruning.delete(names_in_slot)
+            deleted += await pruning.each(window.prunable(pruning.horizon), pruning.delete)
         # Both listings return their orphans in sorted pages. Continue after the page that ends first, to skip no name.
         after = ""
         while orphans and (fresh_orphans := await fresh.orphans(pruning.horizon, after)):

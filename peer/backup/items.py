@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, Protocol
 
+from peer.backup.target.store import Retry
 from peer.errors import Unavailable
 
 NOTHING_NOTED: Final[Mapping[bytes, bytes]] = MappingProxyType({})
@@ -76,8 +77,10 @@ class Area(Protocol):
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         """Return when a version that `page` did not find was removed, or a later time."""
 
-    def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
-        """Yield (key, version), with the versions of a key adjacent. Like a bucket listing, this is not a snapshot."""
+    def scan(self, prefix: bytes = b"", retry: Retry | None = None) -> AsyncIterator[tuple[bytes, Item]]:
+        """Yield (key, version), with the versions of a key adjacent. Like a bucket listing, this is not a snapshot.
+
+        The catalog's areas are small, and ignore `retry`."""
 
 
 async def items_of(

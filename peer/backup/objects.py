@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from peer.backup.items import NOTHING_NOTED, Item, Page, VersionChanged, items_of
+from peer.backup.target.store import Retry, retried
 from peer.backup.version_states import state_of
 from peer.errors import Corrupt, NotFound, Unavailable
 from peer.objects import fields
@@ -162,7 +163,9 @@ class BucketArea:
         ballots, now_us = await self._in_bucket(read_ballots), self._replica.env.wall_us()
         return min(now_us, counter_of(max(ballots))) if ballots and all(ballots) else now_us
 
-    async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
+    async def scan(
+        self, prefix: bytes = b"", retry: Retry | None = None
+    ) -> AsyncIterator[tuple[bytes, Item]]:
         """Yield (key, version), the newest version of a key first.
 
         A version costs a request of its own only if its list of parts is too long to be stored in its head."""
@@ -174,12 +177,18 @@ class BucketArea:
             return bucket, await lister.run(*after)
 
         after: tuple[bytes, str] | None = (b"", "")
-        while after is not None and (listed := await self._in_bucket(partial(list_page, after=after))):
+        while after is not None:
+            if not (
+                listed := await retried(partial(self._in_bucket, partial(list_page, after=after)), retry)
+            ):
+                return
             bucket, page = listed
             now_us = self._replica.env.wall_us()
             for entry in page.entries:
-                version = Version(entry.head, None)
-                yield entry.key, await self._make_item(bucket, entry.key, version, now_us, is_scan=True)
+                make = partial(
+                    self._make_item, bucket, entry.key, Version(entry.head, None), now_us, is_scan=True
+                )
+                yield entry.key, await retried(make, retry)
             after = page.next
 
     async def _in_bucket(self, action: Callable[[Bucket], Awaitable[T]]) -> T | None:

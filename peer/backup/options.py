@@ -28,7 +28,7 @@ class Options:
     """The pause between two copies of one key: a second per `rest_files` files that the key has at the target, but at most
     `max_rest_s`. Each copy adds files and must list all earlier ones, so a key that changes constantly is slowed down."""
     compare_s: float = 86_400.0
-    """How often a comparison runs."""
+    """How often a comparison runs, unless its listing is slow (`comparison.interval_s`)."""
     check_s: float = 7 * 86_400.0
     """How often files are read back from the target and verified."""
     journal_bytes: int = 8 << 20
@@ -36,7 +36,7 @@ class Options:
     backlog: int = 50_000
     """The most keys that the leader queues. Further changes are left to a comparison."""
     groups: int = 1 << 16
-    """A comparison divides the keys into this many groups, and compares one checksum per group."""
+    """A comparison divides the keys into this many groups, and sorts only those whose group's checksum differs."""
     sample: int = 200
     sample_bytes: int = 1 << 30
     """A check reads back about `sample` keys, but starts no further key after this many bytes."""

@@ -49,7 +49,7 @@ from peer.replication.messages import ACK, Ack, Answer, BackupPullOk, Failed, It
 from peer.replication.quorum import Poll, call
 from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
-from peer.reports.backups import FILLING, BackupReport, CheckReport, SettingsReport
+from peer.reports.backups import FILLING, BackupReport, CheckReport, ComparisonReport, SettingsReport
 
 log = logging.getLogger(__name__)
 
@@ -139,7 +139,7 @@ class Backups:
         self._options = options
         self.table = BackupTable(replica)
         self.known: dict[str, Backup] = {}
-        self.worker = BackupWorker(replica, options, self._backlog_size)
+        self.worker = BackupWorker(replica, options, self._backlog_size, self._comparisons)
         self.restores = RestoreMonitor(replica, rows, objects.buckets)
         self._journal = Journal(replica.env, options.journal_bytes)
         self._local: dict[str, _LocalState] = {}
@@ -297,6 +297,10 @@ class Backups:
             if comparison.plan.why == "check" or comparison.check["found"]:
                 report["checking"] = comparison.check.copy()
                 break
+
+    def _comparisons(self) -> list[ComparisonReport]:
+        leaders = (local.leader for local in self._local.values() if local.leader is not None)
+        return [comparison.report for leader in leaders for comparison in leader.comparisons]
 
     def _backlog_size(self) -> int:
         return sum(len(local.leader.backlog) for local in self._local.values() if local.leader is not None)

@@ -33,6 +33,7 @@ from peer.replication.env import Cancellable, Reply
 from peer.replication.messages import Items
 from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
+from peer.reports.backups import ComparisonReport
 
 UNKNOWN, RUNNING, DONE, LARGER, FAILED = range(5)
 """The first element of an order's outcome. UNKNOWN means that the order was not attempted."""
@@ -152,12 +153,19 @@ class BackupWorker(Worker):
     name = "backup"
     every_s = rest_most_s = 60.0  # the pause when idle, which a leader's poll cuts short
 
-    def __init__(self, replica: Replica, options: Options, backlog_size: Callable[[], int]) -> None:
-        """`backlog_size()` counts the keys that wait in the backups that this peer leads."""
+    def __init__(
+        self,
+        replica: Replica,
+        options: Options,
+        backlog_size: Callable[[], int],
+        comparisons: Callable[[], Sequence[ComparisonReport]] = tuple,
+    ) -> None:
+        """`backlog_size()` counts the keys that wait in the backups that this peer leads. `comparisons()` are theirs."""
         super().__init__(replica.env)
         self._replica = replica
         self._options = options
         self._backlog_size = backlog_size
+        self._comparisons = comparisons
         self._sessions: dict[int, _Session] = {}
         self._small_reads = asyncio.Semaphore(MAX_SMALL_READS)
 
@@ -167,6 +175,16 @@ class BackupWorker(Worker):
             for session in self._sessions.values()
             for orders in (*session.queues, *session.running)
         )
+
+    def passing(self) -> tuple[float, float] | None:
+        """That of the comparison which ends last. The seconds are chosen to give its own estimate of the time left."""
+        estimates = [
+            (report["left_s"], report["part"]) for report in self._comparisons() if "left_s" in report
+        ]
+        if not estimates:
+            return None
+        left_s, part = max(estimates)
+        return part, left_s * part / (1 - part)
 
     def slowed_by(self) -> str:
         if any(session.instance.is_limited() for session in self._sessions.values()):

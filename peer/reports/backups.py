@@ -56,6 +56,11 @@ class ComparisonReport(TypedDict):
     done_keys: int
     """Of `keys`, those that are at the target now."""
     done_bytes: int
+    part: NotRequired[float]
+    """An estimate of how much is done, from 0 to 1. It can fall once the differences are known."""
+    left_s: NotRequired[float]
+    advanced_us: NotRequired[int]
+    """When the comparison last got further than before. Work that is repeated after an error does not count."""
 
 
 class SettingsReport(TypedDict):

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from typing import Any
 from unittest.mock import patch
 
-from peer.backup.target.store import TargetError
+import pytest
+
+from peer.backup.leader.comparison import LISTING_KEY
+from peer.backup.target.store import TargetError, retried
+from peer.errors import Unavailable
 from peer.jobs.clocks import Clocks
+from peer.objects.versions.listing import VersionLister
 from peer.reports.backups import CheckReport
 from tests.support.backup.schedules import ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
@@ -77,3 +83,50 @@ def test_nothing_is_pruned_before_the_cautious_time_has_come() -> None:
         assert len(contents(world, 0)) == 1
 
     run(schedule, keep_s=10)
+
+
+@pytest.mark.parametrize(
+    ("fault", "lasts_s", "listings"),
+    [("target", 5, 1), ("cluster", 5, 1), ("target", 60, 2), ("unplugged", 5, 2)],
+)
+def test_a_slow_comparison_shows_its_progress_and_outlasts_a_passing_error(
+    fault: str, lasts_s: int, listings: int
+) -> None:
+    list_target, list_cluster = MemoryStore.list, VersionLister.run
+
+    async def schedule(world: BackupWorld) -> None:
+        now, began, parts = asyncio.get_running_loop().time, [], []
+
+        def is_failing() -> bool:
+            return bool(began) and 0 <= now() - began[0] - 20 < lasts_s
+
+        async def fail() -> None:
+            if is_failing() and fault != "cluster":
+                raise TargetError("it fails", "slow" if fault == "target" else "no-bucket")
+
+        async def slow(store: MemoryStore, prefix: str, retry: Any = None) -> AsyncIterator[Any]:
+            if prefix == "extra-b/" and retry:  # the simulator lists without one
+                began.append(now())
+                await asyncio.sleep(20.1)
+                yield []
+                parts.append(world.backups[world.leader().name].worker.passing()[0])
+                await retried(fail, retry)
+            async for page in list_target(store, prefix, retry):
+                yield page
+
+        async def unavailable(*arguments: Any) -> Any:
+            if is_failing() and fault == "cluster":
+                raise Unavailable("a peer is slow")
+            return await list_cluster(*arguments)
+
+        await put(world, 1)
+        assert await world.until_complete()
+        first = await checked(world)
+        with patch.object(MemoryStore, "list", slow), patch.object(VersionLister, "run", unavailable):
+            await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+            await world.nemesis.until(lambda: report(world)["checked"] != first, 200.0)
+        assert report(world)["checked"] != first and len(began) == listings and 0 < parts[0] < 1
+        stored = await (peer := world.leader()).request(lambda: world.backups[peer.name].table.progress(NAME))
+        assert 20 <= stored.more[LISTING_KEY][0] < 25, "in virtual time, without the outage"
+
+    run(schedule)

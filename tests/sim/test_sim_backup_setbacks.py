@@ -318,7 +318,7 @@ def test_a_key_that_its_buckets_listing_lacks_is_not_copied(own_listing_shows: b
     """Goal (BACKUP-1): the backup fails and names it, at ever longer pauses, until the target lists it."""
     hidden, listing, asked = f"{BUCKETS[1]}/1@/", MemoryStore.list, list[str]()
 
-    async def hiding(store: MemoryStore, prefix: str) -> AsyncIterator[list[Entry]]:
+    async def hiding(store: MemoryStore, prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
         asked.append(prefix)
         shows = own_listing_shows and prefix == hidden
         async for page in listing(store, prefix):

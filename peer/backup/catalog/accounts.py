@@ -54,6 +54,7 @@ from peer.backup.catalog.common import (
 )
 from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import ACCOUNTS
+from peer.backup.target.store import Retry
 from peer.base.caches import remember
 from peer.notifications import targets
 from peer.objects.callers import ID_BYTES
@@ -191,7 +192,9 @@ class AccountsArea:
                     return reader.changed_us
         return self._replica.env.wall_us()  # for example, a link still exists, but its bucket was deleted
 
-    async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
+    async def scan(
+        self, prefix: bytes = b"", retry: Retry | None = None
+    ) -> AsyncIterator[tuple[bytes, Item]]:
         buckets: OrderedDict[str, Bucket | None] = OrderedDict()
 
         async def find_bucket(name: str) -> Bucket | None:

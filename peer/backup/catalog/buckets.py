@@ -18,6 +18,7 @@ from peer.access.rules import PRINCIPALS
 from peer.backup.catalog.common import CatalogState, RowReader, catalog_item, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import BUCKETS
+from peer.backup.target.store import Retry
 from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS
 from peer.errors import Unavailable
@@ -95,7 +96,9 @@ class BucketSettingsArea:
         await reader.bucket(key.decode(errors="replace"))
         return reader.changed_us
 
-    async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
+    async def scan(
+        self, prefix: bytes = b"", retry: Retry | None = None
+    ) -> AsyncIterator[tuple[bytes, Item]]:
         async for key, _ in rows_in(self._replica, bucket_names(self._replica.epoch.partition_power), prefix):
             for item in await self.read(key):
                 yield key, item

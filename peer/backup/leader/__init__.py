@@ -27,6 +27,9 @@ interruptions       records at the target when the backup was interrupted or beh
 register            stores the progress in the cluster, for the next leader
 failures            tracks why the backup is not advancing, for status
 comparison          compares cluster and target in full, and verifies files
+comparison_listing  records the target's listing, so that one is enough
+comparison_merge    sorts both sides, to find the keys that differ
+comparison_progress  estimates the time left
 pruner              deletes old files from the target during a comparison
 inventory_writer    writes the list of the files that the target should have
 listing_check       checks that the target lists the files that it has accepted

@@ -1,19 +1,19 @@
 """Compares all keys of the cluster with the files at the backup's target (its storage), and has the differences copied.
 
 The backup's leader normally learns of changes from the peers' journals. It runs a comparison to fill a **gap**, where the
-journals have missed changes. It also runs one daily, and one for each **check**, which additionally reads files back. If a
+journals have missed changes. It also runs routine ones, and one for each **check**, which also reads files back. If a
 key differs although it has not changed, the target has lost a file. The leader then withdraws its **claim** that the
 backup is complete.
 
 At the target, each key has a folder of files, inside an **area**: a bucket, `.buckets` or `.accounts`. The steps are:
 
-1. List both sides of each area. Each version's digest is added to (cluster) or subtracted from (target) one of a fixed
-   number of checksums, chosen by the key's folder. So memory use is constant, and the listings need no common order.
+1. List and record both sides of each area. Each version's digest is added to (cluster) or subtracted from (target) one of
+   a fixed number of checksums, chosen by the key's folder. So the listings need no common order.
 2. During that listing, prune expired files, and pick the folders to read back.
-3. List again only the areas that differ. Where a shared checksum is not zero, compare its keys one by one. For each key
+3. Replay the areas that differ. Where a shared checksum is not zero, sort and compare its keys. For each key
    that differs, put an `Order` to copy it into the leader's backlog, where it becomes a job.
 4. Make sure that the target lists the keys that were copied. Some S3 stores accept names that they then hide.
-5. Write a new inventory, the list of the files that the target should have.
+5. Write a new inventory, the list of the files that the target should have, from the same recording.
 
 After a forced recovery, the cluster may have lost objects. The backup is then `held` until an operator confirms (BACKUP-3):
 it records no deletion and prunes nothing, and differences are expected.
@@ -32,19 +32,22 @@ from zlib import crc32
 
 from peer.backup.copier import MAY_BE_LOST, Damage, lacks_an_earlier_state
 from peer.backup.instance import BackupInstance
+from peer.backup.leader.comparison_listing import CHECKSUM_MASK, FolderSummary, TargetListing
+from peer.backup.leader.comparison_merge import KeySummary, merged
+from peer.backup.leader.comparison_progress import BYTES_PER_WORK, JOB_WORK, ComparisonProgress
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.leader.listing_check import ListingCheck, UnlistedKeys
 from peer.backup.leader.pruner import Pruner, PruningLeader, has_prunable_files, target_full_failure
 from peer.backup.options import Options
 from peer.backup.records import Backup, Progress
-from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES, Listing
 from peer.backup.target.marks import ROOT, Pruning
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse_name
-from peer.backup.target.store import TargetError
+from peer.backup.target.recordings import BufferedScratch, Recording
+from peer.backup.target.store import TargetError, retried
 from peer.backup.worker import Order, lane_of
 from peer.base.times import SECOND_US
-from peer.errors import Invalid
+from peer.errors import AtollError, Invalid, Unavailable
 from peer.objects.heads import Bucket
 from peer.objects.names import check_bucket_name
 from peer.replication.keys import OBJECT, Space, partition_in
@@ -53,11 +56,11 @@ from peer.reports.backups import CheckReport, ComparisonReport
 
 log = logging.getLogger(__name__)
 
-CHECKSUM_MASK: Final = (1 << 64) - 1
 MAX_OPEN_JOBS: Final = 5000
 MAX_REMEMBERED_FOLDERS: Final = 50_000
-"""Beyond this number, folders with a nonzero checksum are copied without being compared individually."""
 BATCH_SIZE: Final = 200
+DIFFERENCES_AT_ONCE: Final = 1000
+"""Unless a gap is being filled, each such batch waits for a round."""
 CONCURRENCY: Final = 4
 TIME_SLICE_S: Final = 0.02
 CHANGED_FILTER_SIZE: Final = 1 << 20
@@ -65,6 +68,11 @@ MAX_FINDINGS: Final = 20
 REPORTED_KEY: Final = "reported"
 """The name under which the leader remembers the damaged files that checks have reported and cannot repair."""
 MAX_REPORTED: Final = 1000
+LISTING_KEY: Final = "listing"
+"""The leader remembers [seconds, folders, keys] of the last listing of all areas."""
+INTERVAL_PER_LISTING: Final = 20
+MAX_INTERVAL_FACTOR: Final = 7
+PASSING_CAUSES: Final = ("unreachable", "unavailable", "slow", "throttled")
 
 
 class ComparisonPlan(NamedTuple):
@@ -83,6 +91,14 @@ class ComparisonPlan(NamedTuple):
         return self.why in ("first", "gap")
 
 
+def interval_s(options: Options, stored: Progress) -> float:
+    """Routine comparisons are daily, unless listing would then take over a twentieth of the time; but at least weekly."""
+    listing_s: int = (stored.more or {}).get(LISTING_KEY, [0])[0]
+    return min(
+        max(options.compare_s, INTERVAL_PER_LISTING * listing_s), MAX_INTERVAL_FACTOR * options.compare_s
+    )
+
+
 def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) -> ComparisonPlan | None:
     """Return the check or daily comparison that should begin now, if any."""
     last_check = cast(CheckReport | None, stored.checked)
@@ -92,7 +108,7 @@ def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) ->
     checked_us = last_check["ended_us"] if last_check else backup.created_us
     if abs(now_us - checked_us) >= options.check_s * SECOND_US:
         return ComparisonPlan("check", asked_us=answered_us)
-    if abs(now_us - stored.compared_us) >= options.compare_s * SECOND_US:
+    if abs(now_us - stored.compared_us) >= interval_s(options, stored) * SECOND_US:
         return ComparisonPlan("daily", asked_us=answered_us)
     return None
 
@@ -111,6 +127,9 @@ class LeaderView(PruningLeader, Protocol):
         """Wait until all changes so far have been read from the journals, or are known to be missed."""
 
     async def wait_while_paused(self) -> None: ...
+
+    async def back_off(self, activity: str, error: AtollError, previous_s: float) -> None:
+        """Show the error for a pause that is longer than `previous_s`. Then raise unless the target is present and ours."""
 
     def take_pruning_turn(self) -> bool:
         """Whether the target, which is full, is to be pruned now."""
@@ -131,16 +150,6 @@ class _Repairs(Enum):
 
 _Batch = list[tuple[Order, int | None]]
 """Orders, each with the size of its key, or with None if the key was seen only at the target."""
-
-
-class _KeySummary(NamedTuple):
-    """Totals over all versions of a key in the cluster."""
-
-    key: bytes
-    folder: str
-    checksum: int
-    size: int
-    versions: int
 
 
 def display_name(order: Order) -> str:
@@ -172,8 +181,25 @@ class Comparison:
         self.plan = plan
         now_us = self._env.wall_us()
         self.report = ComparisonReport(
-            why=plan.why, began_us=now_us, keys=0, bytes=0, listed=False, done_keys=0, done_bytes=0
+            why=plan.why,
+            began_us=now_us,
+            keys=0,
+            bytes=0,
+            listed=False,
+            done_keys=0,
+            done_bytes=0,
+            advanced_us=now_us,
         )
+        self._progress = ComparisonProgress(self._env, self.report)
+        self._last_listing: list[int] = list(remembered.get(LISTING_KEY, (0, 0, 0)))
+        self._other_s = 0.0
+        """Time that was not spent on listing: pauses, outages, pruning and reading back."""
+        self._folder_count = self._missing_keys = 0
+        self.scratch = BufferedScratch(target.copier.lister.scratch_file())
+        """Has the recordings. The caller clears it in the end."""
+        self._listing = TargetListing(target, self.scratch, self._yield_to_others, self._wait_out)
+        self._prunable_later: Recording[str] | None = None
+        """Collects the folders to prune, if the inventory must be renewed first (INVENTORY-4)."""
         self.check = CheckReport(
             all=plan.reads_all,
             asked_us=plan.asked_us,
@@ -212,7 +238,8 @@ class Comparison:
         # Damaged files that cannot be copied again, as hashes of their names: from earlier checks, and from this one.
         self._reported_before: set[int] = set(remembered.get(REPORTED_KEY, ()))
         self._unrepairable: set[int] = set()
-        self._has_compared = False
+        self._steps_to_compare: int | None = None
+        """Set once only the inventory is left."""
         self._listing_check = ListingCheck(target, now_us)
         if plan.fills_gap:
             self._block_claims()
@@ -222,6 +249,7 @@ class Comparison:
 
     def mark_changed(self, order: Order) -> None:
         """Record that a key has changed, so that a difference is not reported as a loss."""
+        self._listing.touch(order)
         if self._changed_filter:
             for folder in order.folders():
                 self._changed_filter[crc32(folder.encode()) % CHANGED_FILTER_SIZE] = 1
@@ -231,6 +259,7 @@ class Comparison:
         self._gap_areas |= areas
         if not areas:
             self._is_gap_everywhere = True
+            self._inventory.forget_listing()  # the target may have been away
 
     @property
     def can_be_dropped(self) -> bool:
@@ -260,18 +289,21 @@ class Comparison:
         return fields
 
     def to_remember(self) -> dict[str, list[int]]:
-        """Return the entry for `remembered` that keeps later checks from reporting the same damage again.
+        """Return the entries for `remembered`. One keeps later checks from reporting the same damage again.
 
         A check that has read all files drops the earlier damage that it did not see, since those files are gone."""
         unseen = set() if self.plan.reads_all else self._reported_before - self._unrepairable
         reported = [*sorted(self._unrepairable), *sorted(unseen)][:MAX_REPORTED]
-        return {REPORTED_KEY: reported} if self.plan.why == "check" else {}
+        return {LISTING_KEY: self._last_listing} | (
+            {REPORTED_KEY: reported} if self.plan.why == "check" else {}
+        )
 
     async def run(self) -> None:
         """Run all steps, and wait until each differing key is copied or keeps failing. Call it again after an error."""
-        if not self._has_compared:
+        self._progress.steps = self._steps_to_compare or 0
+        if self._steps_to_compare is None:
             await self._compare()
-            self._has_compared = True
+            self._steps_to_compare = self._progress.steps
         if not self.plan.areas:
             await self._inventory.write()
 
@@ -298,14 +330,9 @@ class Comparison:
             log.info("backup %s: unfinished uploads may stay at its target: %s", name, error)
 
     async def _compare(self) -> None:
-        """Run steps 1 to 4. The counters are reset first, because this may be a retry."""
-        target, report = self._target, self.report
-        self._began_s = self._env.now()
-        report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
-        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0, "known": 0})
-        self._sample, self._sample_candidates, self._unrecorded = [], 0, []
-        self._listing_check = ListingCheck(target, self._env.wall_us())
-
+        """Run steps 1 to 4."""
+        target = self._target
+        await self._reset()
         marks = await target.read_marks()
         # Pruning needs a time on which the machines agree. That is 0 until this peer has compared its clock.
         agreed_time_us = self._env.clocks.cautious_us()
@@ -313,27 +340,61 @@ class Comparison:
         if agreed_time_us and not target.held and not self.plan.areas and self.plan.why != "first":
             pruning = await self.pruner.begin(marks, agreed_time_us)
         checksums = array("Q", [0]) * self._options.groups
-        differing = [
-            area for area in await self._list_areas() if await self._scan_area(area, checksums, pruning)
-        ]
+        differing = await self._scan_areas(checksums, pruning)
         if pruning is not None:
             self.pruner.end_listing(pruning)
-        report["listed"], self.check["keys"] = True, report["keys"]
+            await self._renew_inventory_and_prune(pruning)
+        self.report["listed"], self.check["keys"] = True, self.report["keys"]
         if not target.held and not self.plan.areas:
-            await self.pruner.restore_reserve(pruning)  # a filler file, deleted when a full target needs room
+            await retried(partial(self.pruner.restore_reserve, pruning), self._wait_out)
         await self._read_sample()
 
-        for area in differing:
-            await self._copy_differences(area, checksums)
+        self._expect_jobs(max(self._missing_keys, len(checksums) - checksums.count(0)))
+        for area, keys in differing.items():
+            await self._copy_differences(area, keys, checksums)
         # If such a metadata file was lost, step 3 may report that. So these jobs, which replace it, come afterwards.
         for folder_name in self._unrecorded:
             await self._add_job(_order_for_folder(folder_name), size=None, repairs=_Repairs.NOTHING)
         if pruning is not None:
-            await self.pruner.finish(marks, pruning)
+            await retried(partial(self.pruner.finish, marks, pruning), self._wait_out)
         await self._wait_for_jobs(max_open=0)
-        if unlisted := await self._listing_check.find_unlisted(self._list_target):
+        if unlisted := await self._listing_check.find_unlisted(self._listing.list_touched):
             await self._withdraw_claim()
             raise UnlistedKeys(display_name(unlisted[0]), other_count=len(unlisted) - 1)
+
+    async def _reset(self) -> None:
+        """Forget what an earlier attempt has listed."""
+        await self.scratch.clear()
+        self._began_s, self._other_s = self._env.now(), 0.0
+        self.report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
+        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0, "known": 0})
+        self._sample, self._sample_candidates, self._unrecorded, self._prunable_later = [], 0, [], None
+        self._listing_check = ListingCheck(self._target, self._env.wall_us())
+        self._listing = TargetListing(self._target, self.scratch, self._yield_to_others, self._wait_out)
+        self._folder_count = self._missing_keys = self._progress.work = 0
+        _, folders, keys = self._last_listing
+        self._progress.expect(
+            0 if self.plan.areas else 2 * folders + keys
+        )  # the inventory is the second time
+
+    def _expect_jobs(self, count: int) -> None:
+        mean_bytes = self.report["bytes"] // max(1, self.report["keys"])
+        inventory_work = 0 if self.plan.areas else self._folder_count + self._missing_keys
+        self._progress.expect(count * (JOB_WORK + mean_bytes // BYTES_PER_WORK) + inventory_work)
+
+    async def _wait_out(self, error: AtollError) -> None:
+        """Return when the failed step may be repeated. If this raises, the comparison begins anew."""
+        began_s = self._env.now()
+        while _is_passing(error) and self._progress.is_worth_waiting(self._began_s):
+            stalled_s = self._env.now() - self._progress.stepped_s
+            try:
+                await self._leader.back_off(f"{self.plan.why} comparison", error, stalled_s / 4)
+            except AtollError as later_error:
+                error = later_error
+            else:
+                self._other_s += self._env.now() - began_s
+                return
+        raise error
 
     # --- listing both sides
 
@@ -361,88 +422,169 @@ class Comparison:
             return False  # somebody else's folder
         return self._target.catalog.wants(bucket_name)
 
-    async def _list_cluster(self, area: str) -> AsyncIterator[_KeySummary]:
-        summary: _KeySummary | None = None
-        async for key, item in self._target.area(area).scan():
-            checksum = self._target.copier.summand(area, key, item)  # the version's digest
-            if summary is not None and summary.key == key:
-                summary = _KeySummary(
-                    key,
-                    summary.folder,
-                    summary.checksum + checksum,
-                    summary.size + (item.size or 0),
-                    summary.versions + 1,
-                )
-            else:
+    async def _list_cluster(self, area: str) -> AsyncIterator[KeySummary]:
+        summary: KeySummary | None = None
+        async for key, item in self._target.area(area).scan(retry=self._wait_out):
+            if summary is None or summary.key != key:
                 if summary is not None:
                     yield summary
-                summary = _KeySummary(key, folder_of(area, key), checksum, item.size or 0, 1)
+                summary = KeySummary(folder_of(area, key), 0, key)
+            checksum = (summary.checksum + self._target.copier.summand(area, key, item)) & CHECKSUM_MASK
+            summary = KeySummary(
+                summary.folder, checksum, key, summary.size + (item.size or 0), summary.versions + 1
+            )
             await self._yield_to_others()
         if summary is not None:
             yield summary
 
-    async def _list_target(self, area: str) -> AsyncIterator[Listing]:
-        async for folder in self._target.copier.lister.listings_in(self._target.store.list(f"{area}/")):
-            if area != BUCKETS or self._is_backed_up(_bucket_of_settings(folder.name)):
-                yield folder
-            await self._yield_to_others()
+    def _is_compared(self, area: str, folder_name: str) -> bool:
+        return area != BUCKETS or self._is_backed_up(_bucket_of_settings(folder_name))
+
+    async def _list_for_inventory(self) -> AsyncIterator[FolderSummary]:
+        async for summary in self._listing.current():
+            self._progress.work += 1
+            yield summary
 
     async def _yield_to_others(self) -> None:
         """Let clients go first after each time slice (WORK-1, WORK-4). Also wait while the backup is paused."""
+        self._progress.step()
         if self._env.now() - self._slice_began_s >= TIME_SLICE_S:
+            self._progress.update_report()
+            paused_s = self._env.now()
             await self._env.sleep(0)
             await self._replica.throttle.give_way(TIME_SLICE_S)
             await self._leader.wait_while_paused()
             self._slice_began_s = self._env.now()
+            self._other_s += self._slice_began_s - paused_s
 
     def _checksum_index(self, folder: str) -> int:
         return crc32(folder.encode()) % self._options.groups
 
-    async def _scan_area(self, area: str, checksums: array[int], pruning: Pruning | None) -> bool:
-        """Run steps 1 and 2 for one area. Return whether its two sides differ."""
-        difference = keys = size = batch_files = 0
+    async def _scan_areas(
+        self, checksums: array[int], pruning: Pruning | None
+    ) -> dict[str, Recording[KeySummary]]:
+        """Run steps 1 and 2. Return the cluster's keys of each area whose two sides differ."""
+        if not self.plan.areas:
+            await self._inventory.use_listing(self._list_for_inventory)
+        areas, differing = await self._list_areas(), {}
+        if pruning is not None and await self._inventory.is_due_before(pruning.horizon):
+            self._prunable_later = Recording(
+                self.scratch, list[str], partial(self._list_prunable, areas, pruning)
+            )
+        for area in areas:
+            folders_before, bytes_before = self._folder_count, self.report["bytes"]
+            keys = Recording(self.scratch, list[KeySummary], partial(self._list_cluster, area))
+            at_target = await self._scan_target(area, checksums, pruning)
+            if (await self._scan_cluster(area, checksums, keys) - at_target) & CHECKSUM_MASK:
+                differing[area] = keys
+                self._missing_keys += max(0, keys.count - (self._folder_count - folders_before))
+            else:
+                self._count_done(keys.count, self.report["bytes"] - bytes_before)
+        if not self.plan.areas:
+            listing_s = int(self._env.now() - self._began_s - self._other_s)
+            self._last_listing = [listing_s, self._folder_count + self._missing_keys, self.report["keys"]]
+        return differing
+
+    async def _scan_target(self, area: str, checksums: array[int], pruning: Pruning | None) -> int:
+        total = batch_files = 0
         batch: list[Listing] = []
-        async for folder in self._list_target(area):
-            checksum, index = await folder.total(Folder.summand), self._checksum_index(folder.name)
+        async for folder, checksum in self._listing.record(area):
+            if not self._is_compared(area, folder.name):
+                continue
+            index = self._checksum_index(folder.name)
             checksums[index] = (checksums[index] - checksum) & CHECKSUM_MASK
-            difference -= checksum
-            if pruning is not None:
-                await self.pruner.note_uncovered(folder, pruning)
-            if not (must_read := await self._must_read(folder)):
-                await self._offer_to_sample(folder)
-            if must_read or (pruning is not None and await has_prunable_files(folder, pruning)):
+            total += checksum
+            self._folder_count += 1
+            self._progress.work += 1
+            if await self._examine(folder, pruning):
                 batch.append(folder)
                 batch_files += folder.files
-            else:
-                await self._note_unrecorded(folder)
             if len(batch) >= BATCH_SIZE or batch_files > MAX_FILES:
                 await self._verify_and_prune(batch, pruning)
-                batch_files = 0
+                batch, batch_files = [], 0
         await self._verify_and_prune(batch, pruning)
+        # The mount point of an absent disk looks like an empty area.
+        await retried(partial(self._target.require_writable, self._options.guard_s), self._wait_out)
+        return total
+
+    async def _examine(self, folder: Listing, pruning: Pruning | None) -> bool:
+        """Return whether the folder is to be read back or pruned."""
+        if pruning is not None:
+            await self.pruner.note_uncovered(folder, pruning)
+        if await self._must_read(folder):
+            return True
+        await self._offer_to_sample(folder)
+        if pruning is not None and await has_prunable_files(folder, pruning):
+            return True
+        await self._note_unrecorded(folder)
+        return False
+
+    async def _scan_cluster(self, area: str, checksums: array[int], keys: Recording[KeySummary]) -> int:
+        total = 0
         async for summary in self._list_cluster(area):
             index = self._checksum_index(summary.folder)
             checksums[index] = (checksums[index] + summary.checksum) & CHECKSUM_MASK
-            difference, keys, size = difference + summary.checksum, keys + 1, size + summary.size
+            total += summary.checksum
             self.report["keys"] += 1
             self.report["bytes"] += summary.size
-        if not difference:
-            self._count_done(keys, size)
-        return bool(difference)
+            self._progress.work += 1
+            await keys.add(summary)
+        await keys.end()
+        return total
 
     def _count_done(self, keys: int, size: int) -> None:
         self.report["done_keys"] = min(self.report["keys"], self.report["done_keys"] + keys)
         self.report["done_bytes"] = min(self.report["bytes"], self.report["done_bytes"] + size)
 
     async def _verify_and_prune(self, batch: list[Listing], pruning: Pruning | None) -> None:
-        async def process(folder: Listing) -> None:
-            if await self._must_read(folder):
-                await self._read_back(folder)
-            if pruning is not None and not self._target.held and await has_prunable_files(folder, pruning):
-                folder = await self.pruner.prune(folder, pruning)
-            await self._note_unrecorded(folder)
+        began_s, other_s = self._env.now(), self._other_s
+        to_read = [folder for folder in batch if await self._must_read(folder)]
+        await self._replica.throttle.each(to_read, self._read_back, CONCURRENCY)
+        to_prune = []
+        for folder in batch:
+            if pruning is None or not await has_prunable_files(folder, pruning):
+                await self._note_unrecorded(folder)
+            elif self._prunable_later is None:
+                to_prune.append(folder)
+            else:
+                await self._prunable_later.add(folder.name)
+        if pruning is not None:
+            await self._prune(to_prune, pruning)
+        self._other_s = other_s + self._env.now() - began_s
 
-        await self._replica.throttle.each(batch, process, CONCURRENCY)
-        batch.clear()
+    async def _prune(self, folders: list[Listing], pruning: Pruning) -> None:
+        async def prune(folder: Listing) -> None:
+            if not self._target.held:
+                await self._note_unrecorded(
+                    await retried(partial(self.pruner.prune, folder, pruning), self._wait_out)
+                )
+                self._progress.step()
+
+        if pruning.at_once == 1:
+            await self._replica.throttle.each(folders, prune, CONCURRENCY)
+        elif folders and not self._target.held:
+            await retried(partial(self._target.require_writable, self._options.guard_s), self._wait_out)
+            await pruning.each(folders, prune)
+
+    async def _renew_inventory_and_prune(self, pruning: Pruning) -> None:
+        if self._prunable_later is None or not self._prunable_later.count:
+            return
+        await self._prunable_later.end()
+        await retried(self._inventory.write, self._wait_out)
+        batch: list[Listing] = []
+        async for name in self._prunable_later.replay():
+            batch.append(await self._target.copier.lister.read(name, self._wait_out))
+            if len(batch) >= BATCH_SIZE or sum(folder.files for folder in batch) > MAX_FILES:
+                await self._prune(batch, pruning)
+                batch = []
+            await self._yield_to_others()
+        await self._prune(batch, pruning)
+
+    async def _list_prunable(self, areas: list[str], pruning: Pruning) -> AsyncIterator[str]:
+        for area in areas:
+            async for folder, _ in self._listing.listings(area):
+                if self._is_compared(area, folder.name) and await has_prunable_files(folder, pruning):
+                    yield folder.name
 
     async def _note_unrecorded(self, folder: Listing) -> None:
         if len(self._unrecorded) < MAX_OPEN_JOBS and not self._target.held and await folder.unrecorded():
@@ -450,70 +592,70 @@ class Comparison:
 
     # --- copying the differences
 
-    async def _copy_differences(self, area: str, checksums: array[int]) -> None:
+    async def _copy_differences(self, area: str, keys: Recording[KeySummary], checksums: array[int]) -> None:
         """Run step 3 for one area."""
-        target_checksums = await self._collect_target_checksums(area, checksums)
-        # If some folders did not fit, a key that is absent from `target_checksums` may be at the target after all.
-        known_to_differ = len(target_checksums) < MAX_REMEMBERED_FOLDERS
-        batch: _Batch = []
-        async for summary in self._list_cluster(area):
-            may_differ = checksums[self._checksum_index(summary.folder)] != 0
-            if not may_differ or target_checksums.pop(summary.folder, 0) == summary.checksum:
-                self._count_done(keys=1, size=summary.size)
-                continue
-            lane = lane_of(self._options, summary.size, summary.versions)
-            batch.append((Order(area, summary.key, lane=lane), summary.size))
-            if len(batch) >= BATCH_SIZE:
-                await self._flush(batch, known_to_differ=known_to_differ)
 
-        # The remaining folders exist only at the target. A folder's name has only the start of a long key, so
-        # finding that key takes a scan of the cluster. Such shortened folders share one order, and so one scan.
+        async def candidates() -> AsyncIterator[KeySummary]:
+            async for name, _, checksum in self._listing.replay(area):
+                if checksum and checksums[self._checksum_index(name)] and self._is_compared(area, name):
+                    yield KeySummary(name, -checksum & CHECKSUM_MASK)
+                await self._yield_to_others()
+            async for summary in keys.replay():
+                if checksums[self._checksum_index(summary.folder)]:
+                    yield summary
+                else:
+                    self._count_done(keys=1, size=summary.size)
+                await self._yield_to_others()
+
+        batch: list[KeySummary] = []
+        is_exact = True
+        async for summary, differs in merged(candidates, self.scratch):
+            is_exact = differs is not None
+            if differs is False:
+                self._count_done(keys=1, size=summary.size)
+            else:
+                batch.append(summary)
+            if len(batch) >= DIFFERENCES_AT_ONCE:
+                await self._flush(self._orders_for(area, batch), known_to_differ=is_exact)
+                batch = []
+            await self._yield_to_others()
+        await self._flush(self._orders_for(area, batch), known_to_differ=is_exact)
+
+    def _orders_for(self, area: str, summaries: list[KeySummary]) -> _Batch:
+        batch: _Batch = []
         shortened = []
-        for folder_name in target_checksums:
-            order = _order_for_folder(folder_name)
-            if order.by_folder:
-                shortened.append(folder_name)
-                continue
-            batch.append((order, None))
-            if len(batch) >= BATCH_SIZE:
-                await self._flush(batch, known_to_differ=known_to_differ)
+        for summary in summaries:
+            if summary.key is not None:
+                lane = lane_of(self._options, summary.size, summary.versions)
+                batch.append((Order(area, summary.key, lane=lane), summary.size))
+            elif (order := _order_for_folder(summary.folder)).by_folder:
+                shortened.append(summary.folder)
+            else:
+                batch.append((order, None))
+        # A folder's name has only the start of a long key, so finding that key takes a scan of the cluster. Such
+        # shortened folders share one order, and so one scan.
         for start in range(0, len(shortened), BATCH_SIZE):
             folder_names = "\n".join(shortened[start : start + BATCH_SIZE])
             batch.append((Order(area, folder_names.encode(), by_folder=True), None))
-        await self._flush(batch, known_to_differ=known_to_differ)
-
-    async def _collect_target_checksums(self, area: str, checksums: array[int]) -> dict[str, int]:
-        """Return the checksum of each folder that may differ. Folders beyond the limit get a job right away."""
-        target_checksums: dict[str, int] = {}
-        overflow: _Batch = []
-        async for folder in self._list_target(area):
-            may_differ = checksums[self._checksum_index(folder.name)] != 0
-            if not may_differ or not (checksum := await folder.total(Folder.summand)):
-                continue
-            if len(target_checksums) < MAX_REMEMBERED_FOLDERS:
-                target_checksums[folder.name] = checksum
-            else:
-                overflow.append((_order_for_folder(folder.name), None))
-                if len(overflow) >= BATCH_SIZE:
-                    await self._flush(overflow, known_to_differ=False)
-        await self._flush(overflow, known_to_differ=False)
-        return target_checksums
+        return batch
 
     async def _flush(self, batch: _Batch, *, known_to_differ: bool) -> None:
         """Move the batch into the backlog. Report a loss for each key that differs although it has not changed."""
         if batch and not self._is_gap_everywhere:
             await self._leader.wait_for_journals()  # a recent change may explain a difference
+        has_withdrawn = False
         for order, size in batch:
             if not self._is_unchanged(order):
                 repairs = _Repairs.NOTHING
             elif known_to_differ:
                 repairs = _Repairs.KNOWN_LOSS
                 self._add_finding(f"{display_name(order)}: the target has lost a file of it")
-                await self._withdraw_claim()
+                if not has_withdrawn:
+                    await self._withdraw_claim()
+                    has_withdrawn = True
             else:
                 repairs = _Repairs.SUSPECTED_LOSS
             await self._add_job(order, size, repairs)
-        batch.clear()
 
     def _is_unchanged(self, order: Order) -> bool:
         """Whether the key is known not to have changed in the cluster, so that the target should match it."""
@@ -543,9 +685,13 @@ class Comparison:
         """`wrote` is None if the job keeps failing."""
         self._open_jobs -= 1
         self._job_ended.set()
+        self._listing.touch(order)
         if wrote is None:
             self.check["uncopied"] += 1
             return
+        self._progress.work += JOB_WORK + (size or 0) // BYTES_PER_WORK
+        self._progress.step()
+        self._progress.update_report()
         if repairs is _Repairs.KNOWN_LOSS:
             self.check["mended"] += 1
         elif repairs is _Repairs.SUSPECTED_LOSS and wrote and self._is_unchanged(order):
@@ -624,7 +770,7 @@ class Comparison:
     async def _read_sample(self) -> None:
         async def read(name: str) -> None:
             if self.check["read_bytes"] < self._options.sample_bytes:
-                await self._read_back(await self._target.copier.lister.read(name))
+                await self._read_back(await self._target.copier.lister.read(name, self._wait_out))
 
         await self._replica.throttle.each(self._sample, read, CONCURRENCY)
 
@@ -632,12 +778,13 @@ class Comparison:
         """Verify a key's files and report damage. Files of its current state are copied again."""
         await self._leader.wait_while_paused()
         try:
-            verified = await self._target.copier.verify(folder)
+            verified = await retried(partial(self._target.copier.verify, folder), self._wait_out)
         except TargetError as error:
             if error.cause != "archived":
                 raise
             self.check["unread"] += 1
             return
+        self._progress.step()
         self.check["read_keys"] += 1
         self.check["read_bytes"] += verified.size
         if not (damaged := self._filter_new_damage(verified.damaged)):
@@ -665,6 +812,10 @@ class Comparison:
         if len(new) < len(damaged):
             self.check["known"] += 1
         return new
+
+
+def _is_passing(error: AtollError) -> bool:
+    return error.cause in PASSING_CAUSES if isinstance(error, TargetError) else isinstance(error, Unavailable)
 
 
 def _bucket_of_settings(folder_name: str) -> str:

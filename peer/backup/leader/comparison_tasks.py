@@ -41,6 +41,7 @@ from peer.backup.target.names import ACCOUNTS
 from peer.backup.worker import GLOBAL_CAUSES
 from peer.base.backoff import Backoff
 from peer.base.times import SECOND_US
+from peer.errors import AtollError
 
 log = logging.getLogger("peer.backup.leader.driver")  # the name appears in logs, so it must not change
 
@@ -143,6 +144,12 @@ class ComparisonTasks:
         )
 
     async def _run(self, comparison: Comparison, first_round: int) -> None:
+        try:
+            await self._repeat_until_done(comparison, first_round)
+        finally:
+            await comparison.scratch.clear()
+
+    async def _repeat_until_done(self, comparison: Comparison, first_round: int) -> None:
         activity, backoff_s = comparison.plan.why, 0.0
         while True:
             try:
@@ -230,6 +237,15 @@ class ComparisonTasks:
         while self.claims.gaps.gap != EVERYTHING and self._caught_up_round <= current_round:
             self._wake_journal_waiters.clear()
             await self._wake_journal_waiters.wait()
+
+    async def back_off(self, activity: str, error: AtollError, previous_s: float) -> None:
+        self.failures.record_error(activity, error)
+        try:
+            await self.retries.back_off(previous_s, self._options.max_retry_s)
+            await self.target.require_writable(max_age_s=0)
+            await self.claim_task.monitor.check_witnesses()  # a rollback opens a gap, for the next comparison
+        finally:
+            self.failures.clear(activity)
 
     async def wait_while_paused(self) -> None:
         """Wait while backups are paused. Then refresh this peer's bandwidth limit, since the caller is about to read."""

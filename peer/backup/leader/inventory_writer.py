@@ -19,12 +19,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from peer.backup.instance import BackupInstance, BucketNotCovered
 from peer.backup.items import items_of
+from peer.backup.leader.comparison_listing import TargetListing
 from peer.backup.options import Options
 from peer.backup.target import inventory
 from peer.backup.target.folders import Horizon
 from peer.backup.target.inventory import Line
-from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
+from peer.backup.target.inventory_check import FolderLines, InventoryCheck, Loss
 from peer.backup.target.names import folder_of, key_of, slot_of
+from peer.backup.target.recordings import BufferedScratch
+from peer.backup.target.records import close_stream
 from peer.backup.target.store import TargetError
 from peer.base.times import SECOND_US, iso_time
 from peer.replication.env import Env
@@ -51,17 +54,28 @@ class InventoryWriter:
         self._report_loss = report_loss
         self._clock_offset_us = 0
         """The new inventory's time minus the monotonic clock. It lets `_line_for_loss` continue on the inventory's clock."""
+        self._listing: Callable[[], AsyncIterator[FolderLines]] | None = None
+        self._listed_us = self._listed_after_number = 0
 
-    async def renew_before_pruning(self, horizon: Horizon) -> None:
-        """Write a new inventory if pruning up to `horizon` would make the newest one stale (INVENTORY-4)."""
+    async def use_listing(self, listing: Callable[[], AsyncIterator[FolderLines]]) -> None:
+        """Write the next inventories from the caller's listing, which must begin after this call."""
+        inventories = await inventory.list_inventories(self._target.store)
+        self._listed_after_number = inventories[0].number if inventories else 0
+        self._listed_us = min(self._env.wall_us(), await self._target.store.now_us())
+        self._listing = listing
+
+    def forget_listing(self) -> None:
+        self._listing = None
+
+    async def is_due_before(self, horizon: Horizon) -> bool:
+        """Whether pruning up to `horizon` would make the newest inventory stale (INVENTORY-4)."""
         inventories = await inventory.list_inventories(self._target.store)
         if not inventories:
-            return
+            return False
         newest_us = inventories[0].time_us
         horizon_us = max(horizon.named_us, horizon.listed_us)  # the later of two clocks: cluster's, target's
         # An inventory that is dated in the future is renewed too, because it would never appear stale.
-        if newest_us <= horizon_us or newest_us > await self._target.store.now_us():
-            await self.write()
+        return newest_us <= horizon_us or newest_us > await self._target.store.now_us()
 
     async def write(self) -> None:
         """Compare the target's files with the previous inventory, report losses, and write the new inventory.
@@ -72,23 +86,33 @@ class InventoryWriter:
             return
         time_us = min(self._env.wall_us(), await store.now_us())
         self._clock_offset_us = time_us - round(self._env.now() * SECOND_US)
-        # The check reads the previous inventory and lists the target. `renews` makes it recheck doubtful listings.
-        check = InventoryCheck(store, pause=self._pause, renews=True, lister=self._target.copier.lister)
+        check = InventoryCheck(store, pause=self._pause, lister=self._target.copier.lister)
         await check.open()
         for error in check.unreadable:
             if error.cause == "damaged":
                 self._report_loss("", str(error))
+        # If somebody else has written an inventory since the listing began, its new files would seem lost.
+        is_in_order = (
+            check.number == self._listed_after_number and check.pruned_us < self._listed_us <= time_us
+        )
+        if self._listing and is_in_order:
+            listing, time_us = self._listing, self._listed_us
+        else:
+            self.forget_listing()
+            listing = TargetListing(self._target, BufferedScratch(None), self._pause, retry=None).current
+        lines = self._new_lines(check, check.run_with(listing))
         # The header says since when losses would have been noticed. Without a usable previous inventory, that is now.
         since_us = time_us if check.inventory is None or check.is_stale else check.since_us
         await self._require_own_target()
         try:
             nonce = self._env.rng.getrandbits(64)
-            await inventory.write(store, check.number + 1, time_us, nonce, since_us, self._new_lines(check))
+            await inventory.write(store, check.number + 1, time_us, nonce, since_us, lines)
         except TargetError as error:
             if error.cause != "full":
                 raise
             log.warning("backup %s: its target gets no new inventory: %s", self._target.backup.name, error)
             return
+        self._listed_after_number = check.number + 1
         await self._require_own_target()
         await inventory.delete_old(store, check.inventory)
 
@@ -102,13 +126,18 @@ class InventoryWriter:
         await check.open()
         await inventory.delete_old(self._target.store, check.inventory)
 
-    async def _new_lines(self, check: InventoryCheck) -> AsyncIterator[Line]:
-        async for result in check.run():
-            if isinstance(result, ListedFolder):
-                for line in result.lines:
-                    yield line
-            else:
-                yield await self._line_for_loss(result)
+    async def _new_lines(
+        self, check: InventoryCheck, results: AsyncIterator[FolderLines | Loss]
+    ) -> AsyncIterator[Line]:
+        try:
+            async for result in results:
+                if isinstance(result, Loss):
+                    yield await self._line_for_loss(result)
+                else:
+                    for line in filter(check.is_needed, result.lines):
+                        yield line
+        finally:
+            await close_stream(results)
 
     async def _line_for_loss(self, loss: Loss) -> Line:
         """Return the new line for a lost file (INVENTORY-3). Report the loss once copying can no longer repair it."""

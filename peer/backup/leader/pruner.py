@@ -29,6 +29,8 @@ RUN_TIMES_KEY: Final = "ran_us"
 RUN_TIMES_PER_RETENTION: Final = 8
 """At most this many runs are remembered for each retention period."""
 MAX_RUN_TIMES: Final = 2 * RUN_TIMES_PER_RETENTION
+FOLDER_DELETIONS: Final = 200
+"""Concurrent deletions in a folder share a disk flush. So this many keys, and versions of each, are pruned at once."""
 
 
 class PruningLeader(Protocol):
@@ -81,6 +83,7 @@ class Pruner:
         if is_local_folder:
             await self._remember_run_time(now_us)
         self._retention, self._has_uncovered = pruning.horizon, False
+        pruning.at_once = FOLDER_DELETIONS if is_local_folder else 1
         pruning.spared = self._leader.witnesses
         # If the target is too full for the mark, these are called in turn.
         pruning.room_makers = (
@@ -89,8 +92,6 @@ class Pruner:
             self._inventory.delete_previous,
         )
         await self._spare_possible_renames(pruning)
-        # The inventory, the list of the files that the target should have, must be newer than the horizon.
-        await self._inventory.renew_before_pruning(pruning.horizon)
         return pruning
 
     async def _remember_run_time(self, now_us: int) -> None:

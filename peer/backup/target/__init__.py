@@ -7,6 +7,7 @@ names                the folder of each key, and the names of the files in it
 folders              derives from those names a key's versions at any time, and what may be pruned
 listings             the same in bounded memory, for a key with very many files
 listing_database     the temporary database that holds such a long listing
+recordings           keeps a listing of many keys in a temporary file
 records              encodes the metadata of a version; reads and verifies metadata and contents
 marks                control files: the backup's id, its writer, its retention, and up to when it is complete
 serials              numbered files that show how far a cluster has written the backup

@@ -23,7 +23,7 @@ import msgspec
 
 from peer.backup.target.marks import CLAIMS, ROOT, TRIAL
 from peer.backup.target.records import close_stream
-from peer.backup.target.store import Entry, Store, TargetError, certificate_expiry_s
+from peer.backup.target.store import Entry, Retry, Store, TargetError, certificate_expiry_s
 
 ESCAPE_MARK: Final = f"{ROOT}names/escaped"
 _UPGRADE_NOTICE: Final = (
@@ -81,8 +81,8 @@ class EscapingStore:
                 return msgspec.json.encode(claim | {"buckets": claim["covered"]})
         return data
 
-    async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
-        async for page in self._store.list(await self._to_stored(prefix)):
+    async def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
+        async for page in self._store.list(await self._to_stored(prefix), retry):
             if any("uploads/" in entry.name or "versions/" in entry.name for entry in page):
                 page = [
                     entry._replace(name=name)

@@ -56,7 +56,7 @@ class Walk:
         self, read: Callable[[list[str]], AsyncIterator[list[Entry | Child]]], spool: Path | None
     ) -> None:
         self._read = read
-        self._scratch = ScratchFile(spool, lambda: _why_full(spool)) if spool else None
+        self._scratch = scratch_in(spool)
         self._unread: dict[bool, Sorter] = {}
         """The folders that are still to be read, by whether they are those of keys."""
 
@@ -107,8 +107,14 @@ async def _sorting(step: Awaitable[T]) -> T:
         raise TargetError(f"cannot sort the listing of the backup: {reason}") from error
 
 
+def scratch_in(spool: Path | None) -> ScratchFile | None:
+    return ScratchFile(spool, lambda: _why_full(spool)) if spool else None
+
+
 def _why_full(spool: Path) -> str | None:
-    return f"{spool} is nearly full" if shutil.disk_usage(spool).free < SCRATCH_RESERVE_BYTES else None
+    total, _, free = shutil.disk_usage(spool)
+    floor = min(total // 50, 4 << 30)  # below this, a data disk refuses puts (`datadir.floor_bytes`)
+    return f"{spool} is nearly full" if free < floor + SCRATCH_RESERVE_BYTES else None
 
 
 # --- the functions below block

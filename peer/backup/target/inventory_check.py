@@ -22,7 +22,8 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Final, NamedTuple
+from functools import partial
+from typing import Final, NamedTuple, Protocol, TypeVar
 from zlib import crc32
 
 from blake3 import blake3
@@ -33,10 +34,11 @@ from peer.backup.target.inventory import REMOVED, Inventory, Line, lines_of, sta
 from peer.backup.target.listings import Lister, Listing, Span
 from peer.backup.target.marks import read_pruned_us
 from peer.backup.target.names import is_area, is_folder
+from peer.backup.target.recordings import BufferedScratch, Recording
 from peer.backup.target.store import Entry, Store, TargetError
 
 MAX_HASHES: Final = 4_000_000
-"""Each takes 8 bytes. A larger inventory is checked in several passes, each of which lists the target again."""
+"""Each takes 8 bytes. A larger inventory is checked in several passes, whose lines wait in a scratch file."""
 MAX_CACHED_LINES: Final = 10_000
 """An inventory of up to this many lines is kept in memory, so it is downloaded only once."""
 PARALLEL_LISTINGS: Final = 8
@@ -56,10 +58,25 @@ class Loss(NamedTuple):
 
 
 class ListedFolder(NamedTuple):
-    """A key's folder as the listing showed it, and its lines for a new inventory."""
+    """A key's folder as the listing showed it, and its lines."""
 
     folder: Folder
     lines: list[Line]
+
+    @property
+    def name(self) -> str:
+        return self.folder.name
+
+
+class FolderLines(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def lines(self) -> list[Line]: ...
+
+
+Listed = TypeVar("Listed", bound=FolderLines)
 
 
 class _ExpectedLines:
@@ -83,7 +100,9 @@ class _ExpectedLines:
             self.count -= 1
         return offset >= 0
 
-    def mark_seen(self, folder: str) -> None:
+    def mark_seen(self, folder: str, lines: list[Line]) -> None:
+        for line in lines:
+            self.remove(line)
         offset, bit = divmod(crc32(folder.encode()) % (8 * len(self._seen_folders)), 8)
         self._seen_folders[offset] |= 1 << bit
 
@@ -101,8 +120,7 @@ class InventoryCheck:
     """One check of a target, the place where a backup is stored. Call `open`, then iterate over `run`.
 
     `prefixes` limits the check to some folders, none of which may contain another. `pause` is awaited between small
-    steps. Set `renews` if the yielded lines will form a new inventory. With a `lister` that can spill to disk, a folder
-    with very many files is yielded in pieces.
+    steps. With a `lister` that can spill to disk, a folder with very many files is yielded in pieces.
     """
 
     def __init__(
@@ -111,12 +129,10 @@ class InventoryCheck:
         prefixes: Sequence[str] = (),
         pause: Callable[[], Awaitable[None]] | None = None,
         *,
-        renews: bool = False,
         lister: Lister | None = None,
     ) -> None:
         self._store = store
         self._prefixes = tuple(prefixes)
-        self._renews = renews
         self._lister = lister or Lister(store)
         self._pause = pause or (lambda: asyncio.sleep(0))
         self.inventory: Inventory | None = None
@@ -158,37 +174,78 @@ class InventoryCheck:
                 return
         self.since_us, self._line_count, self._cached_lines = 0, 0, []
 
-    async def run(self) -> AsyncIterator[ListedFolder | Loss]:
+    def run(self) -> AsyncIterator[ListedFolder | Loss]:
         """Yield each listed folder and each loss. Raises TargetError if the inventory is deleted during the check."""
-        # By default, list each top-level folder that holds keys.
-        prefixes = self._prefixes or [name for name in await self._store.folders("") if is_area(name[:-1])]
+        return self.run_with(self._list_folders)
+
+    async def run_with(self, listing: Callable[[], AsyncIterator[Listed]]) -> AsyncIterator[Listed | Loss]:
+        """Like `run`, with a listing that began after the inventory was written. It is repeated only for lack of room."""
         passes = 1 + self._line_count // MAX_HASHES
-        for pass_index in range(passes):
-            expected = _ExpectedLines(self._line_count // passes)
-            async for lines in self._expected_lines(pass_index, passes):
+        scratch = BufferedScratch(self._lister.scratch_file())
+        listed_by_pass = [
+            Recording(scratch, list[tuple[str, list[Line]]], partial(_listed_in_pass, listing, index, passes))
+            for index in range(passes)
+        ]
+        try:
+            for index, inventory_lines in enumerate(await self._split_inventory(scratch, passes)):
+                expected = await self._load(inventory_lines, self._line_count // passes)
+                if index == 0:
+                    async for listed in listing():
+                        if later_pass := _pass_of(listed.name, passes):
+                            await listed_by_pass[later_pass].add((listed.name, listed.lines))
+                        else:
+                            expected.mark_seen(listed.name, listed.lines)
+                        yield listed
+                await listed_by_pass[index].end()
+                async for name, lines in listed_by_pass[index].replay():
+                    expected.mark_seen(name, lines)
+                    await self._pause()
+                async for loss in self._losses(inventory_lines, expected):
+                    yield loss
+                del expected  # before the next is loaded
+        finally:
+            await scratch.clear()
+
+    async def _split_inventory(self, scratch: BufferedScratch, passes: int) -> list[Recording[list[Line]]]:
+        by_pass = [
+            Recording(scratch, list[list[Line]], partial(self._expected_lines, index, passes))
+            for index in range(passes)
+        ]
+        if passes > 1:
+            async for lines in self._expected_lines(0, passes=1):
+                pages = defaultdict(list)
                 for line in lines:
-                    expected.add(line)
-            for prefix in prefixes:
-                async for listed in self._list_folders(prefix, pass_index, passes):
-                    expected.mark_seen(listed.folder.name)
-                    for line in listed.lines:
-                        expected.remove(line)
-                    yield listed
-            # Only hashes were kept, so read the inventory again to find the lines that they stand for.
-            if expected.count:
-                async for lines in self._expected_lines(pass_index, passes):
-                    missing = [line for line in lines if expected.remove(line)]
-                    for loss in await self._find_losses(missing, expected):
-                        yield loss
+                    pages[_pass_of(line.folder, passes)].append(line)
+                for index, page in pages.items():
+                    await by_pass[index].add(page)
+            for recording in by_pass:
+                await recording.end()
+        return by_pass
+
+    async def _load(self, pages: Recording[list[Line]], line_count: int) -> _ExpectedLines:
+        expected = _ExpectedLines(line_count)
+        async for lines in pages.replay():
+            for line in lines:
+                expected.add(line)
+            await self._pause()
+        return expected
+
+    async def _losses(self, pages: Recording[list[Line]], expected: _ExpectedLines) -> AsyncIterator[Loss]:
+        """Only hashes were kept, so read the inventory again to find the lines that they stand for."""
+        if expected.count:
+            async for lines in pages.replay():
+                for loss in await self._find_losses(
+                    [line for line in lines if expected.remove(line)], expected
+                ):
+                    yield loss
+                await self._pause()
 
     async def _expected_lines(self, pass_index: int, passes: int) -> AsyncIterator[list[Line]]:
         """Yield, in pages, the inventory lines that belong to this pass and whose files should still exist."""
 
         def select(lines: list[Line]) -> list[Line]:
             return [
-                line
-                for line in lines
-                if self._is_needed(line) and _is_in_pass(line.folder, pass_index, passes)
+                line for line in lines if self.is_needed(line) and _pass_of(line.folder, passes) == pass_index
             ]
 
         if self.inventory is None or self._line_count <= MAX_CACHED_LINES:
@@ -198,49 +255,17 @@ class InventoryCheck:
             yield select(lines)
             await self._pause()
 
-    def _is_needed(self, line: Line) -> bool:
+    def is_needed(self, line: Line) -> bool:
         """Whether a restore may need the file."""
         is_span_empty = line.has_ended_by(line.time_us)  # the next file has the same time
         return not is_span_empty and not line.has_ended_by(self.pruned_us)
 
-    async def _list_folders(self, prefix: str, pass_index: int, passes: int) -> AsyncIterator[ListedFolder]:
-        """List the folders below a prefix that belong to this pass."""
-        at_page_ends: set[str] = set()  # the folders that may continue on the next page
-
-        async def pages() -> AsyncIterator[list[Entry]]:
-            async for page in self._store.list(prefix):
-                if page and self._renews:
-                    last_name = page[-1].name
-                    at_page_ends.add(last_name[: last_name.rfind("/") + 1])
-                yield page
-
-        async for listing in self._lister.listings_in(pages()):
-            if _is_in_pass(listing.name, pass_index, passes):
-                async for folder, lines in self._pieces_of(listing, may_be_torn=listing.name in at_page_ends):
-                    yield ListedFolder(folder, [line for line in lines if self._is_needed(line)])
-            at_page_ends.discard(listing.name)
-            await self._pause()
-
-    async def _pieces_of(
-        self, listing: Listing, *, may_be_torn: bool
-    ) -> AsyncIterator[tuple[Folder, list[Line]]]:
-        """Yield the files of one folder and their lines, in pieces that fit in memory.
-
-        A listing is torn if pruning ran between two of its pages. It may then show an old record but not the removal
-        after it, so that a deleted version would enter the new inventory as current. A second listing exposes such a
-        record, because pruning deletes the record before the removal.
-        """
-        is_spilled = listing.in_memory is None
-        if is_spilled and not self._renews:
-            # These pieces may end within a slot, so memory is bounded even if a single slot is huge.
-            async for spans in listing.spans():
-                yield spans[0].folder, [_line_of(span) for span in spans]
-            return
-        # A window is a piece with complete slots, so it can be compared with the same slots of a second listing.
-        second_listing = await self._lister.read(listing.name) if may_be_torn else None
-        async for window in listing.windows():
-            confirmed = await second_listing.window(window.slots) if second_listing else window
-            yield window, [line for file, line in lines_of(window) if file in confirmed.entries]
+    async def _list_folders(self) -> AsyncIterator[ListedFolder]:
+        for prefix in self._prefixes or await area_prefixes(self._store):
+            async for listing in self._lister.listings_in(self._store.list(prefix)):
+                async for folder, lines in _pieces_of(listing):
+                    yield ListedFolder(folder, [line for line in lines if self.is_needed(line)])
+                await self._pause()
 
     async def _find_losses(self, missing: list[Line], expected: _ExpectedLines) -> list[Loss]:
         """Decide which missing files are lost. Their folders are listed again, and the pruned time is read only after
@@ -304,9 +329,30 @@ class InventoryCheck:
         return line.time_us <= self.pruned_us
 
 
+async def _pieces_of(listing: Listing) -> AsyncIterator[tuple[Folder, list[Line]]]:
+    """The pieces may end within a slot, so memory is bounded even if a single slot is huge."""
+    if listing.in_memory is not None:
+        yield listing.in_memory, [line for _, line in lines_of(listing.in_memory)]
+    else:
+        async for spans in listing.spans():
+            yield spans[0].folder, [_line_of(span) for span in spans]
+
+
 def _line_of(span: Span) -> Line:
     return Line(span.file.folder, span.file.slot, span.file.time_us, state_of(span.file), span.until_us)
 
 
-def _is_in_pass(folder: str, pass_index: int, passes: int) -> bool:
-    return passes == 1 or int.from_bytes(blake3(folder.encode()).digest(4)) % passes == pass_index
+def _pass_of(folder: str, passes: int) -> int:
+    return 0 if passes == 1 else int.from_bytes(blake3(folder.encode()).digest(4)) % passes
+
+
+async def _listed_in_pass(
+    listing: Callable[[], AsyncIterator[FolderLines]], pass_index: int, passes: int
+) -> AsyncIterator[tuple[str, list[Line]]]:
+    async for listed in listing():
+        if _pass_of(listed.name, passes) == pass_index:
+            yield listed.name, listed.lines
+
+
+async def area_prefixes(store: Store) -> list[str]:
+    return [name for name in await store.folders("") if is_area(name[:-1])]

@@ -23,10 +23,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from peer.backup.target.folder_walk import scratch_in
 from peer.backup.target.folders import Folder, Horizon, split_by_folder
 from peer.backup.target.listing_database import DATABASE_NAME, UNLISTED_SIZE, ListingDatabase
 from peer.backup.target.names import NULL, Content, Record, Removal
-from peer.backup.target.store import Entry, Store, TargetError
+from peer.backup.target.store import Entry, Retry, Store, TargetError
+from peer.jobs.sorting import Scratch
 
 MAX_FILES: Final = 10_000
 """A longer listing is spilled to disk. In memory, each file takes about 1 KB."""
@@ -251,10 +253,13 @@ class Lister:
         self._store = store
         self._spool = spool
 
-    async def read(self, name: str) -> Listing:
+    def scratch_file(self) -> Scratch | None:
+        return scratch_in(self._spool)
+
+    async def read(self, name: str, retry: Retry | None = None) -> Listing:
         spilled, entries = None, []
         try:
-            async for page in self._store.list(name):
+            async for page in self._store.list(name, retry):
                 entries += page
                 spilled = await self._spill(name, entries, spilled)
         except TargetError:

@@ -288,6 +288,9 @@ class Marks(NamedTuple):
         return Pruning(store, horizon, self.pruned_us)
 
 
+Item = TypeVar("Item")
+
+
 class Pruning:
     """One pruning run. It writes the `pruned/` mark before it deletes, so that pruned files are not mistaken for lost."""
 
@@ -300,6 +303,7 @@ class Pruning:
         self.room_makers: Sequence[Callable[[], Awaitable[None]]] = ()
         """Each frees space by deleting files that no restore needs. They are called in turn until the mark fits."""
         self.has_made_room = False
+        self.at_once = 1
         self._store = store
         self._pruned_us = pruned_us
         self._refused_in_a_row = 0
@@ -312,8 +316,7 @@ class Pruning:
         """Delete files in order, and stop at the first that is spared or refused. Return how many were deleted."""
         if not self.can_continue:
             return 0
-        if self._pruned_us < self.horizon.named_us:
-            await self._write_pruned_mark()
+        await self._write_pruned_mark()
         for count, name in enumerate(names):
             if name in self.spared():
                 return count
@@ -324,7 +327,21 @@ class Pruning:
             self._refused_in_a_row = 0
         return len(names)
 
+    async def each(self, items: Sequence[Item], prune: Callable[[Item], Awaitable[int | None]]) -> int:
+        """Prune `at_once` items at a time, and add up the results. An error is raised once the others have ended."""
+        total = 0
+        for start in range(0, len(items), self.at_once):
+            await self._write_pruned_mark()  # or each call would write it
+            calls = map(prune, items[start : start + self.at_once])
+            for result in await asyncio.gather(*calls, return_exceptions=True):
+                if isinstance(result, BaseException):
+                    raise result
+                total += result or 0
+        return total
+
     async def _write_pruned_mark(self) -> None:
+        if self._pruned_us >= self.horizon.named_us:
+            return
         name = f"{_PRUNED}{time_to_name(self.horizon.named_us)}"
         for make_room in self.room_makers:
             if await _put_unless_full(self._store, name, b""):

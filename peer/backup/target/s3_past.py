@@ -18,7 +18,7 @@ from xml.etree.ElementTree import Element
 from peer.backup.target.s3_faults import NOT_S3, Fault
 from peer.backup.target.s3_requests import BucketClient, Request
 from peer.backup.target.s3_store import S3Store
-from peer.backup.target.store import Entry, TargetError
+from peer.backup.target.store import Entry, Retry, TargetError
 
 MAX_CACHED_IDS: Final = 50_000
 """The version ids of this many listed files are cached. Reading any other file costs an extra listing."""
@@ -42,7 +42,7 @@ class PastStore(S3Store):
         self._at_us = at_us
         self._version_ids: dict[str, str] = {}
 
-    async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+    async def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
         with self._operation("list", prefix):
             async for page in self._list_past(prefix):
                 yield page

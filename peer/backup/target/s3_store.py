@@ -12,7 +12,7 @@ import itertools
 import shutil
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from datetime import datetime
 from html import escape
 from pathlib import Path
@@ -32,7 +32,7 @@ from peer.backup.target.s3_requests import (
     Response,
     wait_to_retry,
 )
-from peer.backup.target.store import Entry, read_all, split_name
+from peer.backup.target.store import Entry, Retry, read_all, retried, split_name
 
 PART_BYTES: Final = 8 << 20
 MAX_PART_BYTES: Final = 5 << 30
@@ -165,9 +165,9 @@ class S3Store:
     async def read(self, name: str, max_bytes: int) -> bytes:
         return await read_all(self.get(name), max_bytes, name)
 
-    async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+    async def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
         with self._operation("list", prefix):
-            async for files, _ in self._list_objects(prefix):
+            async for files, _ in self._list_objects(prefix, retry):
                 if files:
                     yield files
 
@@ -328,17 +328,22 @@ class S3Store:
         return response
 
     async def _list_objects(
-        self, prefix: str, **extra_query: str
+        self, prefix: str, retry: Retry | None = None, **extra_query: str
     ) -> AsyncIterator[tuple[builtins.list[Entry], builtins.list[str]]]:
         """Yield the files and the folders of each page."""
         markers = {"continuation-token": "NextContinuationToken"}
         async for page in self._list_pages(
-            "ListBucketResult", prefix, {"list-type": "2", **extra_query}, markers
+            "ListBucketResult", prefix, {"list-type": "2", **extra_query}, markers, retry
         ):
             yield page.files(), [page.name(item, "Prefix") for item in page.elements("CommonPrefixes")]
 
     async def _list_pages(
-        self, tag: str, prefix: str, query: dict[str, str], markers: dict[str, str]
+        self,
+        tag: str,
+        prefix: str,
+        query: dict[str, str],
+        markers: dict[str, str],
+        retry: Retry | None = None,
     ) -> AsyncIterator[_ListingPage]:
         """Yield the pages of any kind of S3 listing, and fail if the listing never ends.
 
@@ -349,8 +354,13 @@ class S3Store:
             query |= {"encoding-type": "url", "max-keys": str(PAGE)}
         empty_pages = 0
         checkpoint = None
+
+        async def fetch() -> tuple[Element, str]:
+            with self._operation("list", prefix) if retry else nullcontext():
+                return await _parse_xml(await self._bucket.call(Request("GET", query=query)), tag)
+
         for number in itertools.count(1):
-            root, namespace = await _parse_xml(await self._bucket.call(Request("GET", query=query)), tag)
+            root, namespace = await retried(fetch, retry)
             yield (page := _ListingPage(root, namespace, self._prefix, prefix))
             if root.findtext(f"{namespace}IsTruncated") != "true":
                 return

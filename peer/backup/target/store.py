@@ -10,11 +10,12 @@ import posixpath
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, Literal, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
 from peer.errors import AtollError, Invalid, invalid_argument
 
+T = TypeVar("T")
 Cause = Literal[
     "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
     "damaged", "archived", "refused", "other",
@@ -77,7 +78,7 @@ class Store(Protocol):
     async def read(self, name: str, max_bytes: int) -> bytes:
         """Return a complete file. A file larger than `max_bytes` is reported as `damaged`."""
 
-    def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+    def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
         """Yield pages of all files below `prefix`, in any order, but with the files of each leaf folder adjacent.
 
         An empty page shows that a long listing still advances.
@@ -105,6 +106,16 @@ class Store(Protocol):
         """Prepare a new target, or raise if it cannot hold a backup. Only this method creates a root folder."""
 
     async def close(self) -> None: ...
+
+
+async def retried(step: Callable[[], Awaitable[T]], retry: Retry | None) -> T:
+    while True:
+        try:
+            return await step()
+        except AtollError as error:
+            if retry is None:
+                raise
+            await retry(error)
 
 
 def certificate_expiry_s(store: Store) -> int:

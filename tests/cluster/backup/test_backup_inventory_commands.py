@@ -273,7 +273,7 @@ def test_a_content_that_arrives_behind_the_listing_is_not_lost(
 ) -> None:
     listing = FolderStore.list
 
-    async def early(self: FolderStore, prefix: str) -> Any:
+    async def early(self: FolderStore, prefix: str, retry: object = None) -> Any:
         async for page in listing(self, prefix):
             yield [one for one in page if prefix != "photos/" or "_content_" not in one.name]
 

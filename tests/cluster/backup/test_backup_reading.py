@@ -240,7 +240,7 @@ def test_a_listing_reads_one_key_of_each_subfolder(
 ) -> None:
     listed, real = [], FolderStore.list
 
-    def noting(store: FolderStore, prefix: str) -> Any:
+    def noting(store: FolderStore, prefix: str, retry: object = None) -> Any:
         listed.append(prefix)
         return real(store, prefix)
 

@@ -14,7 +14,7 @@ from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.names import folder_of, slot_of
 from peer.backup.target.records import read_content, read_record
-from peer.backup.target.store import Store
+from peer.backup.target.store import Retry, Store
 from peer.base.times import DAY_US
 from peer.replication.env import Env
 from tools.lab.sim.backup.target import MemoryStore
@@ -109,7 +109,9 @@ class CopierWorld:
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         return self.wall_us()
 
-    async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
+    async def scan(
+        self, prefix: bytes = b"", retry: Retry | None = None
+    ) -> AsyncIterator[tuple[bytes, Item]]:
         for key in sorted(key for key in self.keys if key.startswith(prefix)):
             for item in await self.read(key):
                 yield key, item

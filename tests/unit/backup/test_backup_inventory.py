@@ -15,9 +15,10 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from peer.backup.leader import comparison_listing
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import DEFAULT
-from peer.backup.target import inventory_check
+from peer.backup.target import inventory_check, recordings
 from peer.backup.target.folders import folders_in
 from peer.backup.target.inventory import INVENTORIES, list_inventories
 from peer.backup.target.inventory_check import InventoryCheck, Loss
@@ -27,7 +28,7 @@ from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US
 from peer.errors import Invalid
-from tests.support.backup.copier_world import ODD_KEYS, START_US, CopierWorld
+from tests.support.backup.copier_world import ODD_KEYS, SALT, START_US, CopierWorld
 from tests.support.effort import examples
 
 KEYS = (b"a", b"b/c", b"x" * 900)
@@ -71,9 +72,9 @@ class World(CopierWorld):
 
     async def begin_to_prune(self) -> None:
         marks = await Marks.read(self.store)
-        await self.inventory_writer.renew_before_pruning(
-            (await marks.begin_pruning(self.store, self.wall_us(), 0)).horizon
-        )
+        pruning = await marks.begin_pruning(self.store, self.wall_us(), 0)
+        if await self.inventory_writer.is_due_before(pruning.horizon):
+            await self.inventory_writer.write()
         await self.prune()
 
     async def losses(self) -> list[Loss]:
@@ -229,7 +230,7 @@ def test_a_folder_that_is_pruned_between_two_pages_raises_no_alarm() -> None:
         await (world := World()).play(steps)
         listing = world.memory.list
 
-        async def pruned_between(prefix: str) -> AsyncIterator[list[Entry]]:
+        async def pruned_between(prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
             async for page in listing(prefix):
                 yield page
                 if prefix == "photos/":
@@ -282,7 +283,7 @@ def test_an_interrupted_inventory_leaves_nothing_and_a_full_or_held_target_keeps
         await (world := World()).play([("put", b"a"), ("take", b"")])
         before = dict(world.memory.files)
         with (
-            patch.object(inventory_check, "lines_of", side_effect=TargetError("gone")),
+            patch.object(comparison_listing, "lines_of", side_effect=TargetError("gone")),
             pytest.raises(TargetError),
         ):
             await world.take()
@@ -311,12 +312,13 @@ def test_a_folder_has_an_inventory_of_odd_keys_that_tells_only_parts_of_names(tm
     asyncio.run(main())
 
 
-def peak_bytes(count: int) -> int:
+def peak_bytes(count: int, spool: Path) -> int:
     """Of an inventory that is held against one of so many keys."""
     world = World()
+    world.target.copier = world.copier_with(SALT, spool)
     listing = world.memory.list
 
-    async def many(prefix: str) -> AsyncIterator[list[Entry]]:
+    async def many(prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
         async for page in listing(prefix):
             yield page
         for start in range(0, count if prefix == "photos/" else 0, 500):
@@ -339,9 +341,12 @@ def peak_bytes(count: int) -> int:
 
 
 @pytest.mark.slow
-def test_memory_does_not_grow_with_the_keys() -> None:
-    with patch.multiple(inventory_check, MAX_HASHES=3001, MAX_CACHED_LINES=100):
-        assert peak_bytes(12_000) - peak_bytes(3000) < 9000 * 20
+def test_memory_does_not_grow_with_the_keys(tmp_path: Path) -> None:
+    with (
+        patch.multiple(inventory_check, MAX_HASHES=3001, MAX_CACHED_LINES=100),
+        patch.multiple(recordings, MEMORY_BYTES=0, BLOCK_BYTES=1000),
+    ):
+        assert peak_bytes(12_000, tmp_path) - peak_bytes(3000, tmp_path) < 9000 * 20
 
 
 async def say_pruned(world: World, until_us: int) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any
 from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
@@ -14,56 +13,18 @@ from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, marks
 from peer.backup.target.folders import Horizon
 from peer.backup.target.marks import Cover, KeepMark, Marks
-from peer.backup.target.names import LAST_US, Content, Record, parse_name
-from peer.base.times import DAY_US, SECOND_US
-from tests.support.backup.copier_world import CopierWorld
+from peer.backup.target.names import Content, Record, parse_name
+from peer.base.times import DAY_US
+from tests.support.backup.comparing import ComparedWorld
 
 KEY = b"a"
 
 
-class World(CopierWorld):
+class World(ComparedWorld):
     """Its target keeps a day."""
-
-    def now(self) -> float:
-        return self.now_us / SECOND_US
-
-    async def copy(self, data: bytes, key: bytes = KEY) -> None:
-        self.put(key, data)
-        await self.sync(key)
 
     def names(self, kind: type) -> list[str]:
         return sorted(name for name in self.memory.files if isinstance(parse_name(name), kind))
-
-    async def compare(self, *, cautious_us: int | None = None, is_folder: bool = False) -> None:
-        """A leader's daily comparison, for which all removals are covered."""
-
-        async def nothing() -> Any:
-            for one in ():
-                yield one
-
-        async def each(items: list[Any], act: Any, at_once: int) -> None:
-            for item in items:
-                await act(item)
-
-        self.clocks = SimpleNamespace(cautious_us=lambda: self.now_us if cautious_us is None else cautious_us)
-        replica: Any = SimpleNamespace(env=self, throttle=SimpleNamespace(each=each))
-        target: Any = SimpleNamespace(
-            store=self.store,
-            copier=self.copier,
-            held=False,
-            require_writable=AsyncMock(),
-            read_marks=lambda: Marks.read(self.store),
-            area=lambda _: self,
-            catalog=SimpleNamespace(areas=[], buckets=nothing, wants=bool),
-            backup=SimpleNamespace(name="offsite", keep_s=0, machine="nas" * is_folder),
-        )
-        lead = AsyncMock(
-            backlog=SimpleNamespace(orders=list, oldest_order=tuple, oldest_failure=tuple),
-            witnesses=list,
-            is_repairing=False,
-        )
-        lead.cover.return_value = Cover(LAST_US)
-        await Comparison(replica, DEFAULT, target, lead, ComparisonPlan("daily")).run()
 
 
 async def replaced_once() -> World:

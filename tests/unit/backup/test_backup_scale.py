@@ -51,12 +51,14 @@ class Sides:
         self.own_s = 0.0
         """The CPU time for making up the target's names."""
 
-    async def scan(self) -> AsyncIterator[tuple[bytes, Item]]:
+    async def scan(self, retry: object) -> AsyncIterator[tuple[bytes, Item]]:
         self.listings += 1
         for number in range(self.keys):
             yield b"photos/%07d.jpg" % number, ITEM
 
-    async def list(self, prefix: str) -> AsyncIterator[list[Entry]]:
+    async def list(self, prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
+        if prefix != "one/":  # the folder at the end of a page
+            return
         self.listings += 1
         content, record = CONTENT.name, RECORD.name
         for first in range(0, self.keys, 500):
@@ -77,8 +79,15 @@ def compare(sides: Sides) -> None:
         return SimpleNamespace(**fields)
 
     env = stub(now=lambda: 0.0, wall_us=lambda: TIME_US, clocks=stub(cautious_us=lambda: TIME_US))
-    copier = Copier(env, stub(), PLAIN, SALT)
-    target = stub(store=sides, area=lambda _: sides, copier=copier, read_marks=AsyncMock(), held=False)
+    copier = Copier(env, stub(list=sides.list), PLAIN, SALT)
+    target = stub(
+        store=sides,
+        area=lambda _: sides,
+        copier=copier,
+        read_marks=AsyncMock(),
+        require_writable=AsyncMock(),
+        held=False,
+    )
     replica, lead = stub(env=env, throttle=AsyncMock()), stub(backlog=stub(orders=list))
     comparison = Comparison(replica, DEFAULT, target, lead, ComparisonPlan("daily", frozenset({"one"})))
     asyncio.run(comparison.run())

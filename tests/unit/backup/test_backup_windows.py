@@ -160,7 +160,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(tmp_path: Path) -> None
     def count() -> None:
         counts.append(sum(type(one) in (Item, Entry, Record, Content) for one in gc.get_objects()))
 
-    async def pages(prefix: str) -> AsyncIterator[list[Entry]]:
+    async def pages(prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
         async for page in listed(prefix):
             yield page
         count()

@@ -22,7 +22,7 @@ HIDDEN = folder_of("site", b".uploads/z") + "file"
 
 
 class Hiding(MemoryStore):
-    async def list(self, prefix: str) -> AsyncIterator[list[Entry]]:
+    async def list(self, prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
         async for page in super().list(prefix):
             yield [one for one in page if not re.search(r"(^|/)\.uploads/|\.versions/", one.name)]
 

@@ -102,11 +102,11 @@ async def two_copiers(world: BackupWorld) -> None:
     assert env is not None
     listing = view.list
 
-    def stall(prefix: str) -> Any:
+    def stall(prefix: str, retry: Any = None) -> Any:
         if prefix == folder_of(VERSIONED, key.encode()):
             view.list = listing  # type: ignore[method-assign]
             env.pause()
-        return listing(prefix)
+        return listing(prefix, retry)
 
     view.list = stall  # type: ignore[method-assign]
     await world.versions.put("c1", leader, key)

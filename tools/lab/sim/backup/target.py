@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from peer.backup.target.store import Entry, TargetError, read_all
+from peer.backup.target.store import Entry, Retry, TargetError, read_all, retried
 
 BLOCK_BYTES = 1 << 16
 
@@ -98,17 +98,17 @@ class MemoryStore:
     async def read(self, name: str, max_bytes: int) -> bytes:
         return await read_all(self.get(name), max_bytes, name)
 
-    async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+    async def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
         assert not prefix or prefix.endswith("/"), prefix
         after, more = "", True
         while more:
-            await self._arrive("list")
+            await retried(lambda: self._arrive("list"), retry)
             names = sorted(name for name in self.files if name > after and name.startswith(prefix))
             page = [
                 Entry(name, len(self.files[name].data), self.files[name].modified_us)
                 for name in names[: self._page]
             ]
-            await self._answer()
+            await retried(self._answer, retry)
             more = len(names) > len(page)
             if page:
                 after = page[-1].name

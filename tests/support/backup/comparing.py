@@ -1,0 +1,100 @@
+"""Runs real comparisons over a `CopierWorld`, without a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+from peer.backup.leader.comparison import Comparison, ComparisonPlan
+from peer.backup.options import DEFAULT
+from peer.backup.target.marks import Cover, Marks
+from peer.backup.target.names import LAST_US
+from peer.backup.target.store import Store
+from peer.backup.worker import Order
+from peer.base.times import SECOND_US
+from tests.support.backup.copier_world import CopierWorld
+
+
+class ComparedWorld(CopierWorld):
+    def __init__(self, store: Store | None = None) -> None:
+        super().__init__(store=store)
+        self.options = DEFAULT
+        self.synced: list[str] = []
+        self.listed: Counter[str] = Counter()
+        """Both are of the last comparison."""
+        self._jobs: list[asyncio.Task[None]] = []
+        self._job_lock = asyncio.Lock()
+        list_store = self.store.list
+
+        def counting(prefix: str, *retry: Any) -> Any:
+            self.listed[prefix] += 1
+            return list_store(prefix, *retry)
+
+        self.store.list = counting
+
+    def now(self) -> float:
+        return self.now_us / SECOND_US
+
+    sleep = staticmethod(asyncio.sleep)
+
+    def call_later(self, delay_s: float, callback: Any) -> asyncio.TimerHandle:
+        return asyncio.get_running_loop().call_later(delay_s, callback)
+
+    async def copy(self, data: bytes, key: bytes = b"a") -> None:
+        self.put(key, data)
+        await self.sync(key)
+
+    def _add_job(self, order: Order, *_: object, watcher: Any) -> None:
+        async def job() -> None:
+            async with self._job_lock:
+                if order.by_folder:
+                    result = await self.copier.sync_folders(self, order.folders(), deletions=True)
+                else:
+                    result = await self.sync(order.key, distrusted=order.distrusted)
+            watcher(result.files > 0)
+
+        self.synced += order.folders()
+        self._jobs.append(asyncio.create_task(job()))
+
+    async def compare(
+        self, why: str = "daily", *, cautious_us: int | None = None, is_folder: bool = False
+    ) -> Comparison:
+        """All removals are covered."""
+
+        async def no_buckets() -> AsyncIterator[Any]:
+            for bucket in ():
+                yield bucket
+
+        async def each(items: list[Any], act: Any, at_once: int) -> None:
+            for item in items:
+                await act(item)
+
+        self.clocks = SimpleNamespace(cautious_us=lambda: self.now_us if cautious_us is None else cautious_us)
+        replica: Any = SimpleNamespace(env=self, throttle=AsyncMock(each=each))
+        target: Any = SimpleNamespace(
+            store=self.store,
+            copier=self.copier,
+            held=False,
+            require_writable=AsyncMock(),
+            read_marks=lambda: Marks.read(self.store),
+            area=lambda _: self,
+            catalog=SimpleNamespace(areas=[], buckets=no_buckets, wants=bool),
+            backup=SimpleNamespace(name="offsite", keep_s=0, machine="nas" * is_folder),
+        )
+        backlog = SimpleNamespace(
+            orders=list, oldest_order=tuple, oldest_failure=tuple, hold=bool, add=self._add_job
+        )
+        leader = AsyncMock(backlog=backlog, witnesses=list, is_repairing=False)
+        leader.cover.return_value = Cover(LAST_US)
+        self.synced.clear()
+        self.listed.clear()
+        comparison = Comparison(replica, self.options, target, leader, ComparisonPlan(why))
+        try:
+            await comparison.run()
+        finally:
+            await comparison.scratch.clear()
+        return comparison
