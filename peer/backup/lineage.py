@@ -11,6 +11,8 @@ LINEAGE-2  If the target's highest serial is not recorded, another copy of the c
     exception is a serial below all recorded ones: then the target is merely behind, and may be written.
 LINEAGE-3  An operator's confirmation writes a still higher serial, which stops all other copies from writing. That serial
     is recorded in the backup's settings, not in the ledger, and so counts only once those are committed.
+LINEAGE-4  A leader writes a serial before its first copy, and after a peer's clean restart. Otherwise a cluster could return
+    to a snapshot with saved journals (JOURNAL-3), and would never learn of what it has copied since.
 """
 
 from __future__ import annotations

@@ -141,7 +141,7 @@ class Backups:
         self.known: dict[str, Backup] = {}
         self.worker = BackupWorker(replica, options, self._backlog_size, self._comparisons)
         self.restores = RestoreMonitor(replica, rows, objects.buckets)
-        self._journal = Journal(replica.env, options.journal_bytes)
+        self.journal = Journal(replica.env, options.journal_bytes)
         self._local: dict[str, _LocalState] = {}
         self._old_members: set[str] = set()
         """Members that run a version of Atoll without backups."""
@@ -313,8 +313,8 @@ class Backups:
             self._refresh_needed.set()
         elif table == SYSTEM and is_heartbeat_row(row):
             self.restores.on_heartbeat()
-        elif self._journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
-            self._journal.note(row, ballot)
+        elif self.journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
+            self.journal.note(row, ballot)
 
     def _on_pull(self, message: messages.BackupPull, reply: Reply[BackupPullOk]) -> None:
         """Answer a leader's poll of the journal. The poll also carries the leader's claim."""
@@ -323,7 +323,7 @@ class Backups:
         for local in self._local.values():
             if local.scope == message.scope:
                 local.complete_us = message.complete_us
-        entries, cursor, end = self._journal.pull(Cursor(message.journal, message.number))
+        entries, cursor, end = self.journal.pull(Cursor(message.journal, message.number))
         reply(BackupPullOk(entries, *cursor, end))
 
     def _on_sync(self, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
@@ -358,7 +358,7 @@ class Backups:
         prefix = self.table.prefix
         with suppress(AtollError):
             stores_backup_row = bool(self._rows.scan("rows", prefix, prefix_end(prefix), 1))
-            if stores_backup_row:
+            if stores_backup_row or self.journal.id:  # a resumed journal stops if no backup is left
                 self._refresh_needed.set()
         next_refresh_s = 0.0
         while True:
@@ -447,7 +447,7 @@ class Backups:
             if local.instance is not None:
                 local.instance.backup = backup
         if not backups:
-            self._journal.stop()
+            self.journal.stop()
 
     def _stop_backup(self, local: _LocalState) -> None:
         self._resign(local)

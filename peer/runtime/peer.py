@@ -36,7 +36,7 @@ from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
 from peer.runtime.resignation import Resignation
-from peer.runtime.segment_check import open_segments
+from peer.runtime.segment_check import in_thread, open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.runtime.twin import Twin
 from peer.status.local.about import activity, watched
@@ -109,6 +109,7 @@ class Peer:
         LeftOut or Removed if it is no member any more.
         """
         config, parts = self._config, self._parts
+        await in_thread(partial(summary.resume_journal, parts, self._directory.rows_path))
         here = config.advertised_host, config.peer_port
         was_at = parts.book.be_at(here)
         before = self._replica.epochs.current
@@ -433,5 +434,7 @@ class Peer:
         await asyncio.to_thread(parts.disk.close)
         await asyncio.to_thread(parts.files.close)
         parts.rows.close()
+        if self.fatal is None or isinstance(self.fatal, advertise.Moved):  # also after a failed start
+            await asyncio.to_thread(summary.write_journal, parts, self._directory.rows_path)
         if self._ran and self.fatal is None:
             await asyncio.to_thread(summary.write, parts, self._directory.rows_path)

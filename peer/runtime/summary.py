@@ -4,6 +4,8 @@ SUMMARY-1  A summary is used only by software with the same FORMAT, and only if 
     and at the same commit. Otherwise everything is computed anew, in the background.
 SUMMARY-2  What it says of chunks is used only if every segment with chunks is there, and long enough.
 SUMMARY-3  A peer that knows of damage, or whose ring is changing, writes none.
+
+The journal of backups is kept in a second file. Only SUMMARY-1 applies to it.
 """
 
 from __future__ import annotations
@@ -16,12 +18,14 @@ from typing import Any, NamedTuple
 
 import msgpack
 
+from peer.backup.journal import SavedJournal
 from peer.runtime.assembly import Assembly
 from peer.storage.durable import write_file
 
 log = logging.getLogger(__name__)
 
 FILE = "summary"
+JOURNAL_FILE = "backup-journal"
 FORMAT = 1
 """Raise it when the shape or the meaning of anything that is saved here changes. That upgrade then reads all rows."""
 LEAST_BYTES = 1 << 20
@@ -73,6 +77,24 @@ def take(database: Path, sequence: int) -> Summary | None:
     """Remove the summary, and return it if SUMMARY-1 allows its use. Blocks."""
     fields = take_saved(database, sequence, FILE)
     return None if fields is None else Summary(*fields)
+
+
+def write_journal(parts: Assembly, database: Path) -> None:
+    """Save the journal of a peer whose database is closed (JOURNAL-3). Blocks; a failure is only logged."""
+    journal = parts.backups.journal.summary()
+    if journal is None or parts.rows.dead or parts.running.damage:
+        return
+    try:
+        save(database, parts.rows.sequence, JOURNAL_FILE, journal)
+    except OSError as error:
+        path = database.with_name(JOURNAL_FILE)
+        log.warning("cannot write %s, so backups may have to compare all keys: %s", path, error)
+
+
+def resume_journal(parts: Assembly, database: Path) -> None:
+    """Continue the saved journal, if SUMMARY-1 allows that. Call it before the first commit. Blocks."""
+    if fields := take_saved(database, parts.rows.sequence, JOURNAL_FILE):
+        parts.backups.journal.resume(SavedJournal(*fields))
 
 
 def save(database: Path, sequence: int, name: str, content: object) -> None:

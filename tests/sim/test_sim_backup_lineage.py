@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.backup.lineage import CONFIRMED, MAX_RECORDED, Lineage
+from peer.backup.lineage import MAX_RECORDED, Lineage
 from peer.backup.options import DEFAULT
 from peer.backup.target.folders import folders_in, read_folder
 from peer.backup.target.serials import SERIALS, Serial, read_serials
@@ -32,11 +32,6 @@ async def clone_claims(world: BackupWorld, time_us: int, claims: int = 1) -> Non
         await world.target.delete(last.name(cluster))
 
 
-async def confirm(world: BackupWorld) -> None:
-    serial = await ask(world, lambda _: lineage(world).confirm())
-    await world._set(world._backup._replace(created_us=serial.time_us, more={CONFIRMED: list(serial)}))
-
-
 @pytest.mark.parametrize(("claims", "locked"), [(1, True), pytest.param(500, False, marks=slow)])
 def test_no_peer_writes_after_a_clone_has_whatever_its_clock_said(claims: int, locked: bool) -> None:
     async def schedule(world: BackupWorld) -> None:
@@ -55,7 +50,7 @@ def test_no_peer_writes_after_a_clone_has_whatever_its_clock_said(claims: int, l
         leader.start()
         await world.nemesis.until(lambda: leader.serving, 30.0)
         held_us = world._true_us()
-        await confirm(world)
+        await world.confirm()
         assert await world.until_complete() and not report(world)["held"]
         folder = await read_folder(world.target, "extra-a/0@/")
         assert folder.at() and not folder.at(held_us - 5_000_000)
@@ -71,10 +66,10 @@ def test_a_clock_that_is_behind_the_target_cannot_confirm() -> None:
         await clone_claims(world, world._true_us() + 20_000_000)
         changes = len(world.target.log)
         with pytest.raises(Conflict, match="set the clock"):
-            await confirm(world)
+            await world.confirm()
         assert len(world.target.log) == changes
         await asyncio.sleep(30)
-        await confirm(world)
+        await world.confirm()
 
     run(schedule)
 
@@ -152,7 +147,7 @@ def test_a_start_of_all_peers_from_snapshots_changes_no_state_that_was_claimed()
             peer.start()
         assert not await world.until_complete(20.0)
         assert report(world)["held"] and len(world.target.log) == changes and not contents(world, 2)
-        await confirm(world)
+        await world.confirm()
         assert await world.until_complete() and contents(world, 2)
         assert await states(world, claimed_us) == claimed != await states(world, None)
 

@@ -16,11 +16,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+from peer.backup.instance import cause_of
 from peer.backup.options import Options
 from peer.backup.worker import (
     DONE,
@@ -128,6 +129,7 @@ class Backlog:
         on_done: Callable[[bool, Sequence[str]], None],
         batch_size: Callable[[int], int] = lambda _: 0,
         on_copied: Callable[[Job, OrderDone], None] = lambda *_: None,
+        prepare_target: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """The callbacks are:
 
@@ -137,6 +139,7 @@ class Backlog:
         - `batch_size(lane)` returns how many extra jobs a peer gets in order to write them as a batch.
         - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run. The
           witness files were written recently. If they vanish, the leader knows that the target was rolled back.
+        - `prepare_target()` precedes each poll. Until it has succeeded once, jobs fail with its error.
         """
         self._replica = replica
         self._env = replica.env
@@ -147,6 +150,7 @@ class Backlog:
         self._on_done = on_done
         self._batch_size = batch_size
         self._on_copied = on_copied
+        self._prepare_target = prepare_target
         self._jobs: dict[tuple[str, bytes, bool], Job] = {}
         """By `order[:3]`, which identifies the key: (area, key, by_folder). The oldest job comes first."""
         self._cooling_down: set[tuple[str, bytes, bool]] = set()
@@ -220,6 +224,8 @@ class Backlog:
             self._add_round(job, round)
             job.first_change_us = min(job.first_change_us, first_change_us)
             job.distrust(order.distrusted)
+            if noted and not job.is_urgent:
+                self._make_urgent(job)
         for row, ballot in (noted or {}).items():
             job.noted[row] = max(ballot, job.noted.get(row, b""))
         if watcher is not None:
@@ -228,6 +234,15 @@ class Backlog:
             self._refused_timers[job].cancel()
             self._retry(job)
         return True
+
+    def _make_urgent(self, job: Job) -> None:
+        """Let a key that a comparison has queued overtake the comparison's other keys."""
+        job.is_urgent = True
+        for peer in self._peers.values():
+            urgent, others = peer.queues[job.order.lane]
+            if job in others:
+                others.remove(job)
+                urgent.append(job)
 
     def _add_round(self, job: Job, round: int) -> None:
         """Make another round wait for an existing job."""
@@ -289,6 +304,9 @@ class Backlog:
                         break  # it can no longer copy anything
                     continue
                 tickets = tuple(peer.running)
+                if failure := await self._try_preparing():
+                    self._handle_outcomes(peer, tickets, [failure] * len(tickets))
+                    continue
                 message = messages.BackupSync(
                     self._replica.tag, *self._session, *self._limit_and_claim(), new_orders, tickets
                 )
@@ -309,6 +327,14 @@ class Backlog:
         for job in abandoned.values():
             job.peer_offset, job.is_running, job.rerun_round = job.peer_offset + 1, False, None
         self._reassign(peer, *abandoned.values())
+
+    async def _try_preparing(self) -> OrderFailed | None:
+        try:
+            if self._prepare_target is not None:
+                await self._prepare_target()
+        except AtollError as error:
+            return OrderFailed(cause_of(error), str(error))
+        return None
 
     def _start_jobs(self, peer: _PeerJobs) -> list[Any]:
         """Move jobs from the peer's queues to `running`, and return them in their wire format."""

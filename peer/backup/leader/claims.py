@@ -87,8 +87,11 @@ class ClaimTracker:
             case events.RoundBegan():
                 self.round += 1
             case events.JournalRead(member, cursor):
+                previous = self.journals.cursors.get(member, cursor)
                 self.journals.cursors[member] = cursor
-            case events.JournalBroke(member, cursor, now_s):  # it has lost unread entries, as in a restart
+                if previous.journal != cursor.journal:
+                    return [events.WriteSerial()]
+            case events.JournalBroke(member, cursor, now_s):  # it has lost unread entries, as in a crash
                 self.journals.record_break(member, cursor, now_s)
             case events.RoundEnded():
                 return self._end_round(event)

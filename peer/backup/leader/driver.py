@@ -71,6 +71,8 @@ class Leader:
         self.claims = ClaimTracker(host.options, stored, reported_us)
         self._schedule = self.claims.schedule
         """Decides which claims are written to the target: about one a minute while files are copied, and few otherwise."""
+        self._monitor = TargetMonitor(host.replica, host.options, target, stored.witnesses, self._dispatch)
+        """Detects a rollback of the target, by checking that it still has the **witnesses**: some recently written files."""
         self.backlog = Backlog(
             host.replica,
             host.options,
@@ -82,6 +84,7 @@ class Leader:
             on_done=self._on_job_done,
             batch_size=target.batched,
             on_copied=self._on_copied,
+            prepare_target=self._monitor.require_serial,
         )
         self.failures = FailureTracker(self._env, self.backlog, stored.failing)
         """Collects errors for the backup's status."""
@@ -91,8 +94,6 @@ class Leader:
         self._coverage = Coverage(host.options)
         """Is given the time of each round, change and copy. From those it works out which deletions a restore must ignore,
         because each may be half of a rename whose new name is not copied yet."""
-        self._monitor = TargetMonitor(host.replica, host.options, target, stored.witnesses, self._dispatch)
-        """Detects a rollback of the target, by checking that it still has the **witnesses**: some recently written files."""
         self._reader = JournalReader(
             host, target.scope, self.claims, changes, self._dispatch, self._enqueue_change
         )
@@ -172,6 +173,8 @@ class Leader:
                     self._comparison_tasks.on_caught_up()
                 case events.ExpectDifferences(areas):  # these areas have a new gap
                     self._comparison_tasks.expect_differences(areas)
+                case events.WriteSerial():
+                    self._monitor.is_serial_due = True
                 case events.WriteClaim(round):  # to the target
                     await self._claim_task.write_claim(round)
                 case events.StoreClaim(round):  # in the cluster

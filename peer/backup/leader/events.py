@@ -46,7 +46,7 @@ class JournalRead(Struct):
 
 
 class JournalBroke(Struct):
-    """A member's journal has lost unread entries, for example in a restart. It continues at `cursor`."""
+    """A member's journal has lost unread entries, for example in a crash. It continues at `cursor`."""
 
     member: str
     cursor: Cursor
@@ -138,6 +138,10 @@ class ExpectDifferences(Struct):
     areas: Areas
 
 
+class WriteSerial(Struct):
+    """Write a serial to the target soon, because a peer has continued a saved journal (LINEAGE-4)."""
+
+
 class WriteClaim(Struct):
     """Write the claim to the target. Then send ClaimWritten."""
 
@@ -155,5 +159,12 @@ class StoreWithdrawal(Struct):
 
 
 Action: TypeAlias = (
-    FillGap | CompareIfDue | CaughtUp | ExpectDifferences | WriteClaim | StoreClaim | StoreWithdrawal
+    FillGap
+    | CompareIfDue
+    | CaughtUp
+    | ExpectDifferences
+    | WriteSerial
+    | WriteClaim
+    | StoreClaim
+    | StoreWithdrawal
 )

@@ -2,7 +2,7 @@
 
 Each peer keeps a journal of the changes that it commits. The leader reads all journals in **rounds**, and has the changed
 keys copied to the backup. A write is committed by a majority of the peers that own its key, so a few unread journals do no
-harm. But journals are kept in memory, and a restart or an overflow **breaks** them. After a power cut, for example, all
+harm. But journals are kept in memory, and a crash or an overflow **breaks** them. After a power cut, for example, all
 are broken, and nobody knows which keys have changed.
 
 Such missed changes are a **gap**. It is **filled** by a comparison of the cluster with the backup, which finds the keys that
@@ -87,7 +87,7 @@ class GapTracker:
         if self._waiting_since_s is None:
             self._waiting_since_s = ended.began_s
         waited_s = ended.began_s - self._waiting_since_s
-        # Say that of three peers, A has restarted and B did not answer. If B answers soon, B and C have every change.
+        # Say that of three peers, A has crashed and B did not answer. If B answers soon, B and C have every change.
         silent_peers_would_suffice = self.journals.has_all_changes(ended.epoch, self.journals.trusted())
         keeps_waiting = silent_peers_would_suffice and waited_s < self._max_wait_s
         actions = [] if keeps_waiting else self.widen(EVERYTHING)

@@ -81,7 +81,7 @@ class JournalReader:
         if may_be_far_apart(
             [member.id for member in epoch.everybody], answered, replica.preference.round_trip_s
         ):
-            # A restarted peer's journal is relied on only in rounds that begin long enough after the restart (JOURNAL-2).
+            # A crashed peer's journal is relied on only in rounds that begin long enough after the restart (JOURNAL-2).
             # Distant peers acknowledge writes more slowly, so they need longer. Backdating the round has that effect.
             began_s -= MAX_GRACE_S
         return events.RoundEnded(epoch, set(answered), began_s, time_us)

@@ -9,6 +9,7 @@ leader keeps writing numbered files to the target (`lineage.advance`). An older 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
@@ -54,6 +55,22 @@ class TargetMonitor:
         self._last_check_s = -math.inf
         self._first_unchecked_s = math.inf
         """When the oldest unchecked witness was added; infinite if there is none."""
+        self.is_serial_due = False
+        """Set this to have the next `poll` write a serial."""
+        self._has_written_serial = False
+        self._serial_lock = asyncio.Lock()
+
+    async def require_serial(self) -> None:
+        """Write this leader's first serial, unless a claim has done so (LINEAGE-4)."""
+        if not self._has_written_serial:
+            await self._target.require_writable(max_age_s=self._options.guard_s)
+            await self._write_serial(only_first=True)
+
+    async def _write_serial(self, claim_us: int = 0, *, only_first: bool = False) -> None:
+        async with self._serial_lock:
+            if not (only_first and self._has_written_serial):
+                await self._target.lineage.advance(claim_us)
+                self._has_written_serial, self.is_serial_due = True, False
 
     def add_witnesses(self, names: Sequence[str]) -> None:
         """Add files that have just been copied."""
@@ -72,7 +89,7 @@ class TargetMonitor:
         if not await self.check_witnesses():
             return False
         earlier_witnesses = self.witnesses.names()
-        await target.lineage.advance(time_us)
+        await self._write_serial(time_us)
         claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.check_witnesses():
             # Rolled back just now, and the claim may have arrived after that.
@@ -99,7 +116,10 @@ class TargetMonitor:
             has_copied = self._first_unchecked_s < math.inf
             await self.check_witnesses()
             if has_copied:  # the target is newer than its last numbered file shows
-                await self._target.lineage.advance()
+                await self._write_serial()
+        if self.is_serial_due and self._has_written_serial:
+            await self._check_ownership(options.guard_s)
+            await self._write_serial()
 
     async def _check_ownership(self, max_age_s: float) -> None:
         """Raise unless the target is present and ours to write. A result of up to `max_age_s` ago is reused."""

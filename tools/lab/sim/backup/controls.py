@@ -11,12 +11,15 @@ from unittest.mock import AsyncMock, patch
 
 from peer.backup import takeover
 from peer.backup.copier import Copier
+from peer.backup.journal import Cursor, Journal, PullResult
 from peer.backup.leader.backlog import Backlog, Job
+from peer.backup.leader.claim_task import ClaimTask
 from peer.backup.leader.continuity import Continuity
 from peer.backup.leader.inventory_writer import InventoryWriter
+from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.objects import BucketArea
 from peer.backup.sync_pass import SyncPass
-from peer.backup.target.folders import Folder, Horizon
+from peer.backup.target.folders import Folder, Horizon, read_folder
 from peer.backup.target.inventory import INVENTORIES, Line
 from peer.backup.target.inventory_check import InventoryCheck, Loss
 from peer.backup.target.marks import Marks, Pruning
@@ -26,7 +29,7 @@ from peer.replication.messages import ACCEPT, BALLOT, READ
 from tools.lab.sim.backup.drill import Drill
 from tools.lab.sim.backup.world import ENGINE, BackupOptions, BackupWorld, run_backup_seed
 from tools.lab.sim.cluster.peers import SimPeer
-from tools.lab.sim.control import Control, Replaced, by_name
+from tools.lab.sim.control import Control, Replaced, answering, by_name, wrapped
 from tools.lab.sim.judges import linear
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.version_clients import VERSIONED
@@ -54,6 +57,47 @@ async def power_loss_after_a_put(world: BackupWorld) -> None:
     await _put(world)
     await world.nemesis.power_loss()
     await world.until_complete()
+
+
+async def restarts_after_a_put(world: BackupWorld) -> None:
+    """All peers restart twice before a put is copied."""
+    world.target.faults.down = True
+    await _put(world)
+    for _ in range(2):
+        await world.restart_cleanly(world.cluster.peers)
+    world.target.faults.down = False
+    await world.until_complete()
+
+
+def _without_saved_entries(pull: Callable[..., PullResult], journal: Journal, cursor: Cursor) -> PullResult:
+    result = pull(journal, cursor)
+    return result._replace(entries=[]) if result.entries and cursor.journal != journal.id else result
+
+
+async def snapshot_started_twice(world: BackupWorld) -> None:
+    """The stopped cluster's disks are copied. It starts, copies a new object, and is rolled back before its first claim."""
+    peers, folder, value = world.cluster.peers, folder_of(BUCKET, b"undone"), world.new_value(0)
+    await asyncio.gather(*map(world.stop_cleanly, peers))
+    snapshots = [peer.disk.copy() for peer in peers]
+    with patch.object(ClaimTask, "write_claim", answering(None)):
+        for peer in peers:
+            peer.start()
+        await world.nemesis.until(lambda: all(peer.serving for peer in peers), 10.0)
+        put = partial(world.stores[peers[0].name].objects.put, size=None, content_type=value)
+        await peers[0].request(lambda: put(BUCKET, b"undone", world.body(value)))
+        await asyncio.sleep(3.0)
+    for peer, snapshot in zip(peers, snapshots, strict=True):
+        peer.crash()
+        peer.disk = snapshot
+    for peer in peers:
+        peer.start()
+    if not await world.until_complete(10.0):
+        await world.confirm()
+        await world.until_complete()
+    if (await read_folder(world.target, folder)).at():
+        world.problems.append(
+            "BACKUP-6 broken: the backup is called complete with an object that was rolled back"
+        )
 
 
 async def slow_target(world: BackupWorld) -> None:
@@ -249,6 +293,14 @@ BACKUP_CONTROLS = by_name(
     _control(
         "any_journals", "a time is claimed although too few journals were continuous", power_loss_after_a_put,
         Replaced(Continuity, "has_all_changes", lambda *_: True),
+    ),
+    _control(
+        "saved_entries_skipped", "a change from before a clean stop is never copied", restarts_after_a_put,
+        wrapped(Journal, "pull", _without_saved_entries),
+    ),
+    _control(
+        "copied_before_serial", "a rollback to a snapshot with saved journals goes unnoticed", snapshot_started_twice,
+        Replaced(TargetMonitor, "require_serial", answering(None)),
     ),
     _control(
         "claim_unfinished", "a time is claimed while its keys are being copied", slow_target,

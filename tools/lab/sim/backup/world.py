@@ -1,7 +1,7 @@
 """One seeded run of whole peers that keep a backup: the run of `objects.world`, with all of `peer/backup` on top.
 
-In addition the target fails, a third bucket is deleted and made again, and an operator changes the keep. Judged: BACKUP-1,
-BACKUP-2 and BACKUP-5 (`judge`), and that the backup becomes complete when the faults are over.
+In addition the target fails, a third bucket is deleted and made again, and an operator changes the keep and restarts peers
+cleanly. Judged: BACKUP-1, BACKUP-2 and BACKUP-5 (`judge`), and that the backup becomes complete when the faults are over.
 """
 
 from __future__ import annotations
@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final, cast
 
 from peer.accounts.sealing import Sealer
+from peer.backup.lineage import CONFIRMED, Lineage
 from peer.backup.options import Options
 from peer.backup.records import Backup, Secrets, seal
 from peer.backup.service import Backups
@@ -63,7 +64,7 @@ TARGET_FAULTS: Final[dict[str, dict[str, Any]]] = {
 ENOUGH_BACKUP_SEEDS: Final = 40  # from here on, a zero is a failure
 EXPECTED_FAULTS: Final = (
     *TARGET_FAULTS, "bucket deleted", "keep changed", "crash", "power loss", "pause", "partition", "clock jump",
-    "false suspicion", "peer joins", "peer removed",
+    "false suspicion", "peer joins", "peer removed", "clean stop",
 )  # fmt: skip
 EXPECTED_SAFEGUARDS: Final = {
     "claims": "a later time was claimed, and the target was judged by it",
@@ -74,6 +75,8 @@ EXPECTED_SAFEGUARDS: Final = {
     "inventory checks": "the target was held against its inventory, while it was written and pruned",
     "losses noticed": "a record was taken from a copy of the target, and the inventory showed that",
     "leaders": "a peer took the lead",
+    "journals continued": "a peer started with the journal of its clean stop",
+    "journals outdated": "a saved journal was ignored, because the database had changed since",
 }
 
 
@@ -159,6 +162,32 @@ class BackupWorld(ObjectWorld):
         self.backups[peer.name] = Backups(
             replica, rows, objects, cast(Sealer, _Unsealed()), lambda *_: view, options=self.engine
         )
+        if peer.disk.saved is not None:  # it stays, as if a crash had undone its removal
+            sequence, journal = peer.disk.saved
+            self.counts["journals continued" if sequence == rows.sequence else "journals outdated"] += 1
+            if sequence == rows.sequence:
+                self.backups[peer.name].journal.resume(journal)
+
+    async def stop_cleanly(self, peer: SimPeer) -> None:
+        """Save the peer's journal and end its process, whatever requests and copies are under way."""
+        await self.nemesis.until(lambda: peer.rows is None or peer.rows.is_idle, 1.0, every_s=0.002)
+        if peer.rows is None or self.nemesis.holds_back(peer):
+            return
+        self.story.fault("clean stop", peer.name, "saves its journal")
+        if (journal := self.backups[peer.name].journal.summary()) and not peer.disk.full:
+            peer.disk.saved = peer.rows.sequence, journal
+        peer.crash()
+
+    async def restart_cleanly(self, peers: Sequence[SimPeer]) -> None:
+        """Stop and start these peers, each at a slightly different time."""
+
+        async def restart(peer: SimPeer) -> None:
+            await asyncio.sleep(self.nemesis.short_s(0.3))
+            await self.stop_cleanly(peer)
+            await asyncio.sleep(0.3 + self.nemesis.short_s(2))
+            self.nemesis.revive(peer)
+
+        await asyncio.gather(*map(restart, peers))
 
     def _on_serving(self, peer: SimPeer) -> None:
         store = self.stores[peer.name]
@@ -338,7 +367,7 @@ class BackupWorld(ObjectWorld):
         self.target.faults.__init__()  # type: ignore[misc]
 
     async def _work_under_faults(self) -> None:
-        others = [self._operator(), self._strike_target(), self._fleeting_client()]
+        others = [self._operator(), self._strike_target(), self._fleeting_client(), self._keep_restarting()]
         await asyncio.gather(super()._work_under_faults(), *others)
 
     async def _operator(self) -> None:
@@ -348,6 +377,22 @@ class BackupWorld(ObjectWorld):
         if self.chance.random() < 0.5:
             await asyncio.sleep(self.options.faulty_s * self.chance.random())
             await self.set_keep(self.chance.choice(KEEPS_S))
+
+    async def _keep_restarting(self) -> None:
+        await self._added.wait()
+        chance = self.stream("restarts")
+        while True:
+            await self.nemesis.until(lambda: self.stopping, chance.choice((0.3, 8.0, 15.0, 30.0)))
+            if self.stopping:
+                return
+            peers = self.cluster.peers
+            await self.restart_cleanly(chance.sample(peers, min(len(peers), chance.choice((1, 2, 9, 9)))))
+
+    async def confirm(self) -> None:
+        """End the hold of a backup that is newer than the cluster, as `atoll backup add --confirm` does."""
+        peer = self.leader()
+        serial = await peer.request(Lineage(peer.live_replica, self._backup, self.target).confirm)
+        await self._set(self._backup._replace(created_us=serial.time_us, more={CONFIRMED: list(serial)}))
 
     async def _strike_target(self) -> None:
         await self._added.wait()

@@ -129,13 +129,16 @@ class SimDisk:
         default_factory=dict
     )  # of the extents that are fragments: their headers
     at_floor: bool = False  # only the coder may append (SEG-11)
+    saved: tuple[int, Any] | None = (
+        None  # what a clean stop has left, after the `sequence` that it is valid for
+    )
 
     def copy(self) -> SimDisk:
         """An independent copy of the rows and chunk bytes. Faults such as `full` and `lying` are not copied."""
         tables = {name: OrderedRows(table) for name, table in self.tables.items()}
         return SimDisk(
             tables, self.sequence, self.format, extents=dict(self.extents), newest_segment=self.newest_segment,
-            sums=dict(self.sums),
+            sums=dict(self.sums), saved=self.saved,
         )  # fmt: skip
 
     def apply(self, group: Sequence[Write], least_format: int = 0) -> None:
@@ -248,6 +251,11 @@ class SimRows:
     def format(self) -> int:
         """The format version of the database (ROW-9)."""
         return self.disk.format
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every commit has been called back."""
+        return not (self._queue or self._writing) and self.sequence == self.disk.sequence
 
     @property
     def roomy(self) -> bool:
