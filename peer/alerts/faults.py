@@ -84,8 +84,8 @@ def _backup_faults(snapshot: Snapshot, reported: Collection[str]) -> set[str]:
     faults = set()
     for backup in snapshot.backups:
         faults |= {f"{warning['code']} {backup.name}" for warning in backup.alert_warnings()}
-        # Status does not call a stopped backup late, but it has not caught up either.
-        if backup.state in ("failing", "held") and f"backup_late {backup.name}" in reported:
+        # Status does not call a stopped or comparing backup late, but it has not caught up either.
+        if backup.state in ("failing", "held", "copying") and f"backup_late {backup.name}" in reported:
             faults.add(f"backup_late {backup.name}")
     return faults
 

@@ -2,6 +2,8 @@
 
 from typing import Final, NotRequired, TypedDict
 
+from peer.base.words import seconds_text
+
 FILLING: Final = 0.85
 """From this `used_part` on, status warns."""
 BEING_RESTORED: Final = "what is not yet restored of the bucket "
@@ -61,6 +63,11 @@ class ComparisonReport(TypedDict):
     left_s: NotRequired[float]
     advanced_us: NotRequired[int]
     """When the comparison last got further than before. Work that is repeated after an error does not count."""
+
+
+def progress_text(part: float, left_s: float | None) -> str:
+    done = f"{min(99, int(100 * part))} % done"
+    return done if left_s is None else f"{done}, about {seconds_text(left_s)} left"
 
 
 class SettingsReport(TypedDict):

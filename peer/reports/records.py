@@ -439,7 +439,7 @@ class BackupSummary(TypedDict):
     name: str
     state: BackupState
     """complete; partial: up to date, but it leaves something out; copying: all that the target lacks, as at
-    first; late; failing; held: it waits for an operator; damaged: the last check found something wrong."""
+    first or after a crash; late; failing; held: it waits for an operator; damaged: the last check found something wrong."""
     look: Severity
     told: str
     """What the state means here, as a sentence."""
@@ -491,6 +491,9 @@ class BackupComparison(TypedDict):
     """Whether `keys` and `bytes` are final."""
     done_keys: Count
     done_bytes: Count
+    part: NotRequired[Amount | None]
+    """An estimate of how much is done, from 0 to 1."""
+    left_s: NotRequired[Amount | None]
 
 
 class Backup(BackupSummary):
@@ -527,6 +530,8 @@ class Backup(BackupSummary):
     target_versions: NotRequired[bool]
     """Whether the target kept versions of its files when it was last tried. Then only its own rules free room there."""
     comparison: BackupComparison | None
+    compared: NotRequired[Time | None]
+    """When the last comparison of all keys with the target ended."""
     notes: NotRequired[list[Reason]]
     """About all backups together, as in `GET /v1/cluster`: not_backed_up names the buckets that none copies."""
     check: BackupCheck | None

@@ -23,7 +23,7 @@ from peer.base.remedies import PUBLIC_KEY
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
-from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
+from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport, progress_text
 from peer.reports.records import BackupState, BackupSummary, Reason, Severity
 from peer.reports.report import MachineReport, Report
 from peer.status.health_texts import remedy as standard_remedy
@@ -35,7 +35,7 @@ or its machine has left the cluster."""
 LATE_S: Final = 15 * 60
 """A backup is late if its claim is older than this."""
 FIRST_LATE_S: Final = 86_400
-"""Likewise while it has no claim, as during the first copy."""
+"""Likewise while it has no claim, as during the first copy, or while the claim waits for a comparison that advances."""
 AWAY_DAYS: Final = 14
 """For how long after its last claim a backup's disk may be unplugged without a warning, while another takes its place."""
 
@@ -176,8 +176,21 @@ class BackupHealth:
         self._waits_for = unwritable if self._cause in ("peers", "key") else ""
         if self._waits_for:
             self.problem = f"the backup waits for {unwritable}"
-        self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)
+        comparing = report["comparing"]
+        self._filling = comparing if comparing and comparing["why"] in ("first", "gap") else None
+        """The comparison that the next claim waits for."""
+        self._is_late = self.behind_s > self._allowed_lag_s()
         self._faults = self._find_faults()
+
+    def _allowed_lag_s(self) -> float:
+        # The lag is the claim's age, not the comparison's: comparisons that keep starting again must not hide it.
+        return FIRST_LATE_S if self._is_advancing() or not self.report["complete_us"] else LATE_S
+
+    def _is_advancing(self) -> bool:
+        """False for a leader before 0.30.0, which does not report that."""
+        return (
+            self._filling is not None and self._seconds_since(self._filling.get("advanced_us", 0)) <= LATE_S
+        )
 
     def _without_claim_since_us(self) -> int:
         """Return since when the backup has had no claim, as far as that is known.
@@ -222,13 +235,15 @@ class BackupHealth:
             action = f"Check the target, then run `atoll backup check {self.name} --all`."
             faults["damaged"] = _Fault(f"{damage}; {check['mended']:,} copied again", action)
         if self._is_late and not self.problem and not report["held"]:
-            delay = (
-                "it does not keep up with the changes"
-                if report["complete_us"]
-                else "copying everything takes long"
-            )
-            faults["late"] = _Fault(delay, _LATE_REMEDY.format(name=self.name))
+            faults["late"] = _Fault(self._describe_delay(), _LATE_REMEDY.format(name=self.name))
         return faults
+
+    def _describe_delay(self) -> str:
+        if not self.report["complete_us"]:
+            return "copying everything takes long"
+        if self._filling:
+            return "its search for missed changes has not ended"
+        return "it does not keep up with the changes"
 
     @property
     def _holds_deletions(self) -> bool:
@@ -335,7 +350,7 @@ class BackupHealth:
     def state(self) -> BackupState:
         if self._faults:
             return next(iter(self._faults))
-        if not self.report["complete_us"]:
+        if not self.report["complete_us"] or self.behind_s > LATE_S:
             return "copying"
         return "partial" if self.report["left_out"] else "complete"
 
@@ -436,6 +451,11 @@ class BackupHealth:
         match state:
             case "complete":
                 return "changes are copied as they happen", f"complete {ago}"
+            case "copying" if self.report["complete_us"]:
+                search = (
+                    f"new changes are copied while it searches for missed ones{self._describe_progress()}"
+                )
+                return search, f"copying: {search}; {self._describe_claim()}"
             case "copying":
                 return (
                     "all that the target lacks is being copied",
@@ -455,6 +475,11 @@ class BackupHealth:
         if state == "damaged":
             return description, f"damaged: {description}"
         return description, f"{state}: {description}; {self._describe_claim()}"
+
+    def _describe_progress(self) -> str:
+        if not self._filling or "part" not in self._filling:
+            return ""
+        return f" ({progress_text(self._filling['part'], self._filling.get('left_s'))})"
 
     def _caveats(self) -> Iterator[str]:
         if (settings := self.report.get("settings")) and settings["buckets"]:

@@ -143,7 +143,9 @@ def _whole(
         "comparison": comparing and {
             "keys": comparing["keys"], "bytes": comparing["bytes"], "listed": comparing["listed"],
             "done_keys": comparing["done_keys"], "done_bytes": comparing["done_bytes"],
+            "part": comparing.get("part"), "left_s": comparing.get("left_s"),
         },
+        "compared": iso_time(report["compared_us"]) if report["compared_us"] else None,
         "notes": notes,
         "check": _check(report),
     }  # fmt: skip

@@ -183,3 +183,11 @@ def test_a_machine_that_could_not_restart_is_told_once_and_stays_so_while_it_is_
     assert told < current_faults(cluster.told(), cluster.view.snapshot(), told)
     cluster.dead, cluster.more = set(), {}
     assert not current_faults(cluster.told(), cluster.view.snapshot(), told)
+
+
+def test_a_comparison_that_fills_a_gap_neither_begins_nor_ends_an_alert() -> None:
+    cluster, late = Cluster(1, 1, 1), BACKUP | {"complete_us": NOW_US - 10**10}
+    cluster.more["backups"] = [late]
+    told = cluster.faults()
+    cluster.more["backups"] = [late | {"comparing": {"why": "gap", "advanced_us": NOW_US}}]
+    assert not cluster.faults() and cluster.faults(told) == told

@@ -120,6 +120,15 @@ async def test_an_order_and_its_outcome_arrive_complete(world: World) -> None:
     assert world.copied == [(10, 15)] and world.backlog.first_open_round() is None
 
 
+@simulated
+async def test_changes_overtake_the_keys_of_a_comparison_also_if_it_has_queued_them(world: World) -> None:
+    for number in range(500):
+        world.backlog.add(Order("photos", b"%d" % number), None, 1, watcher=lambda _: None)
+    for key in (b"499", b"new"):
+        world.backlog.add(Order("photos", key), None, 2, {key: ceiling(1)})
+    assert {row for _ in range(3) for row in (await world.begun()).noted} == {b"499", b"new"}
+
+
 async def refuse(world: World, run: Run | None = None) -> None:
     (run or await world.begun()).end.set_exception(TargetError("too many parts", "refused"))
     await asyncio.sleep(0.9)

@@ -53,6 +53,40 @@ def test_a_journal_that_was_stopped_does_not_go_on() -> None:
     assert journal.pull(cursor).entries is None
 
 
+@settings(max_examples=60, deadline=None)
+@given(st.lists(st.tuples(st.integers(0, 8), st.integers(0, 4)), max_size=8))
+def test_a_cursor_continues_exactly_in_the_runs_that_descend_from_it(runs: list[tuple[int, int]]) -> None:
+    """Goal (JOURNAL-3): each run starts from any earlier snapshot, and goes on after its own snapshot was taken."""
+    env: Any = SimpleNamespace(rng=random.Random(2))
+    first = journal_of(6)
+    start = first.pull(Cursor()).next
+    cursors, snapshots = [start], [(first.summary(), [], {start: 0})]
+    for run, (parent, count) in enumerate(runs):
+        saved, rows, positions = snapshots[parent % len(snapshots)]
+        journal = Journal(env, 6 * (ENTRY_BYTES + len(BALLOT) + 4))
+        journal.resume(saved)
+        for number in range(count):
+            rows = [*rows, b"%2d%2d" % (run, number)]
+            journal.note(rows[-1], BALLOT)
+            cursors.append(journal.pull(Cursor()).next)
+            positions = positions | {cursors[-1]: len(rows)}
+        for cursor in cursors:
+            is_known = cursor in positions and len(rows) - positions[cursor] <= 6
+            expected = [BALLOT + row for row in rows[positions[cursor] :]] if is_known else None
+            assert journal.pull(cursor).entries == expected
+        snapshots.append((journal.summary(), rows, positions))
+        journal.note(b"lost", BALLOT)
+        cursors.append(journal.pull(Cursor()).next)
+
+
+def test_a_journal_that_is_off_saves_nothing_and_forgets_earlier_runs() -> None:
+    journal = journal_of(10)
+    cursor = journal.pull(Cursor()).next
+    journal.resume(journal.summary())
+    journal.stop()
+    assert journal.summary() is None and journal.pull(cursor).entries is None
+
+
 def joint(old: Epoch, new: Epoch) -> Epoch:
     return replace(new, kind="joint", number=old.number + 1, previous=old.table, previous_members=old.members)
 

@@ -13,6 +13,8 @@ from typing import Any
 import pytest
 
 import peer
+from peer.backup import journal, service
+from peer.backup.catalog import areas
 from peer.objects import weights
 from peer.objects.lifecycle import upkeep
 from peer.replication.copying import digests
@@ -41,8 +43,16 @@ CODE: dict[str, list[Any]] = {
     "purge": [purge.Purge.summary, purge.Purge.resume],
     "upkeep": [upkeep.Upkeep.summary, upkeep.Upkeep.resume, upkeep.Visited, upkeep.Changed],
     "misplaced": [misplaced.Misplaced.summary, misplaced.Misplaced.resume, misplaced.run_of],
+    "journal": [
+        journal.SavedJournal,
+        journal.Journal.summary,
+        journal.Journal.resume,
+        journal.split_entry,
+        service.Backups._on_row,
+        areas.key_of_row,
+    ],
 }
-"""By field of the summary: the code that decides its shape and meaning."""
+"""By field of the summary, and for the journal: the code that decides its shape and meaning."""
 RECORDED_FORMAT = 1
 RECORDED = {
     "held": "ceee08e3",
@@ -55,6 +65,7 @@ RECORDED = {
     "purge": "102b02af",
     "upkeep": "2726612a",
     "misplaced": "eff28b02",
+    "journal": "f0df57ec",
 }
 
 
@@ -70,7 +81,7 @@ def logic_of(code: Any) -> str:
 
 
 def checksums() -> dict[str, str]:
-    sources = {field: "".join(map(logic_of, CODE[field])) for field in summary.Summary._fields}
+    sources = {field: "".join(map(logic_of, CODE[field])) for field in (*summary.Summary._fields, "journal")}
     return {field: f"{zlib.crc32(source.encode()):08x}" for field, source in sources.items()}
 
 

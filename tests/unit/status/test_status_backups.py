@@ -19,6 +19,8 @@ from tools.cli.cluster import checkup, text
 
 CHECKED = {"ended_us": NOW - 7200 * S, "found": 0, "mended": 0}
 FAILS = {"problem": "cannot write photos/secret.jpg", "cause": "full"}
+GAP = {"why": "gap", "began_us": NOW - 950 * S, "advanced_us": NOW - S, "part": 0.42, "left_s": 1200.0}
+IN_GAP = {"complete_us": NOW - 960 * S, "comparing": GAP}
 
 
 @pytest.mark.parametrize(
@@ -31,6 +33,15 @@ FAILS = {"problem": "cannot write photos/secret.jpg", "cause": "full"}
         ({"complete_us": 0, "created_us": NOW - 90_000 * S}, "late", ["late"]),
         ({"complete_us": 0, "created_us": NOW - 90_000 * S, "compared_us": NOW - S}, "copying", []),
         ({"complete_us": NOW - 901 * S}, "late", ["late"]),
+        ({"comparing": GAP}, "complete", []),
+        (IN_GAP, "copying", []),
+        (IN_GAP | {"left_out": ["secret"]}, "copying", []),
+        (IN_GAP | {"complete_us": NOW - 86_401 * S}, "late", ["late"]),
+        (IN_GAP | {"comparing": GAP | {"advanced_us": NOW - 901 * S}}, "late", ["late"]),
+        (IN_GAP | {"comparing": GAP | {"why": "daily"}}, "late", ["late"]),
+        (IN_GAP | {"comparing": {"why": "gap", "began_us": NOW}}, "late", ["late"]),
+        (IN_GAP | FAILS | {"failing_since_us": NOW - S}, "failing", []),
+        (IN_GAP | FAILS | {"failing_since_us": NOW - 60 * S}, "failing", ["failing"]),
         ({"complete_us": NOW - 901 * S, "held": True}, "held", ["held"]),
         (FAILS | {"failing_since_us": NOW - 59 * S}, "failing", []),
         (FAILS | {"failing_since_us": NOW - 60 * S}, "failing", ["failing"]),
@@ -53,6 +64,14 @@ def test_states_and_warnings(changed: dict[str, Any], state: str, warned: list[s
     assert ("complete" in summary["message"]) == (summary["look"] == "fine") == (state == "complete")
     assert all(one["code"] in REMEDIES and "{" not in one["remedy"] for one in warnings)
     assert not any(name in f"{summary} {warnings}" for name in ("secret.jpg", "bucket secret"))
+
+
+def test_a_gap_shows_the_last_claim_and_the_progress() -> None:
+    summary = BackupHealth(report(**IN_GAP), NOW).summary()
+    assert summary["message"].endswith(
+        "(42 % done, about 20 min left); it has copied up to 2027-01-15T07:44:00Z"
+    )
+    assert summary["copied_up_to"] and summary["behind_s"] == 960
 
 
 def test_a_withdrawn_claim_is_told_but_not_made() -> None:

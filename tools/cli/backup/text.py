@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from peer.base.words import listed, names
 from peer.client.model import parse_time
+from peer.reports.backups import progress_text
 from tools.clikit.output import Column, count_text, size_text, time_text
 
 if TYPE_CHECKING:
@@ -35,10 +36,13 @@ def details(backup: Backup) -> Lines:
     lines += settings(backup)[1:]
     if backup["waiting"] or backup["comparison"] or not backup["copied_up_to"]:
         lines.append(("copying", copying(backup)))
+    if compared := backup.get("compared"):
+        lines.append(("compared", _time(compared)))
     lines += _many("left out", backup["left_out"])
     if why := backup["pruning_refused"]:
         lines.append(("old files", f"stay, as {why}"))
-    if backup["waiting"] and backup["state"] in ("late", "failing"):
+    is_filling_gap = backup["state"] == "copying" and backup["copied_up_to"]
+    if is_filling_gap or (backup["waiting"] and backup["state"] in ("late", "failing")):
         lines.append(
             (
                 "deletions",
@@ -93,8 +97,15 @@ def _known(keys: int) -> Lines:
     return [("known", text)] if keys else []
 
 
+def _progress(backup: Backup) -> list[str]:
+    comparison = backup["comparison"]
+    if comparison and (part := comparison.get("part")) is not None:
+        return [f"comparison {progress_text(part, comparison.get('left_s'))}"]
+    return []
+
+
 def copying(backup: Backup) -> str:
-    parts = []
+    parts = _progress(backup)
     if (one := backup["comparison"]) and one["listed"]:
         sizes = f"{size_text(one['done_bytes'])} of {size_text(one['bytes'])}"
         parts.append(f"{one['done_keys']:,} of {count_text(one['keys'], 'key')} are there ({sizes})")

@@ -140,13 +140,22 @@ function checked({ check }) {
 
 const timeOf = (/** @type {string | null} */ moment) => (moment ? exactly(Date.parse(moment)) : "");
 
+/** @param {Told} backup */
+function comparing({ comparison }) {
+  if (typeof comparison?.part !== "number") return "";
+  const done = `${Math.min(99, Math.floor(100 * comparison.part))} % done`;
+  return comparison.left_s === null ? done : `${done}, about ${duration(comparison.left_s)} left`;
+}
+
 /** The lines of a backup's card. Empty ones are hidden. @type {[string, (one: Told) => string][]} */
 const FACTS = [
   ["Goes to", (one) => (one.machine ? `${one.to} on ${one.machine}` : one.to)],
   ["Copied up to", (one) => timeOf(one.copied_up_to)],
   ["Was up to", (one) => timeOf(one.was_copied_up_to)],
   ["Copying", copying],
+  ["Comparing", comparing],
   ["Problem", (one) => one.problem],
+  ["Last compared", (one) => timeOf(one.compared)],
   ["Last check", checked],
   ["Found", (one) => one.check?.findings.join("; ") ?? ""],
   ["Buckets", (one) => one.buckets.join(", ") || "All, and the accounts"],

@@ -1,0 +1,77 @@
+"""Clean restarts of three peers with a backup (JOURNAL-3, LINEAGE-4), in simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from peer.backup.target.serials import read_serials
+from tests.support.backup.schedules import contents, put, report, run
+from tools.lab.sim.backup.world import BackupWorld
+
+
+async def all_serve(world: BackupWorld) -> None:
+    await world.nemesis.until(lambda: all(peer.serving for peer in world.cluster.peers), 30.0)
+
+
+def test_restarts_without_a_claim_between_them_need_no_comparison_but_a_crash_does() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        compared_us = report(world)["compared_us"]
+        world.target.faults.down = True
+        for number in range(3):
+            await put(world, number)
+            await world.restart_cleanly(world.cluster.peers)
+            await all_serve(world)
+        world.target.faults.down = False
+        assert await world.until_complete() and all(contents(world, number) for number in range(3))
+        assert report(world)["compared_us"] == compared_us and not report(world)["comparing"]
+        await put(world, 3)
+        await world.nemesis.power_loss()
+        assert await world.until_complete() and contents(world, 3)
+        assert report(world)["compared_us"] > compared_us
+
+    run(schedule)
+
+
+def test_a_leader_that_outlives_a_restart_writes_a_serial() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await asyncio.sleep(20)
+        before = await read_serials(world.target, world.cluster.epoch.cluster_id)
+        await world.restart_cleanly(
+            [next(peer for peer in world.cluster.peers if peer is not world.leader())]
+        )
+        await asyncio.sleep(8)
+        assert await read_serials(world.target, world.cluster.epoch.cluster_id) > before
+
+    run(schedule)
+
+
+@pytest.mark.slow
+def test_a_target_that_was_rolled_back_during_the_stop_is_filled_up() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        snapshot = dict(world.target.files)
+        await put(world, 0)
+        assert await world.until_complete()
+        await asyncio.gather(*map(world.stop_cleanly, world.cluster.peers))
+        world.target.files.clear()
+        world.target.files.update(snapshot)
+        for peer in world.cluster.peers:
+            peer.start()
+        assert await world.until_complete() and contents(world, 0)
+
+    run(schedule)
+
+
+@pytest.mark.slow
+def test_a_target_without_room_for_the_first_serial_is_reported_as_full() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        world.target.faults.full = True
+        await put(world, 0)
+        await world.restart_cleanly(world.cluster.peers)
+        await asyncio.sleep(30)
+        assert (report(world)["cause"], report(world)["waiting"]) == ("full", 1)
+        world.target.faults.full = False
+        assert await world.until_complete() and contents(world, 0)
+
+    run(schedule)
