@@ -329,6 +329,22 @@ def test_a_listing_that_cannot_be_whole_is_an_error(steps: list[Step]) -> None:
     assert isinstance(outcome(names, *steps)[0], TargetError)
 
 
+def test_a_listing_continues_with_the_page_that_failed() -> None:
+    causes = []
+
+    async def retry(error: TargetError) -> None:
+        causes.append(error.cause)
+
+    async def patiently(store: Store) -> list[str]:
+        return [entry.name async for page in store.list("a/", retry) for entry in page]
+
+    async def second_page(request: Heard) -> bytes:
+        return listing("a/y") if causes else refusal(503, "SlowDown")
+
+    found, heard = outcome(patiently, listing("a/x", token="t"), second_page)
+    assert (found, causes) == (["a/x", "a/y"], ["throttled"]) and "continuation-token=t&" in heard[-1].target
+
+
 def test_the_time_is_the_stores() -> None:
     async def dated(request: Heard) -> bytes:
         return reply(200, "<ListBucketResult/>", date=formatdate(1000, usegmt=True))
