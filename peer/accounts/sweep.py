@@ -153,6 +153,7 @@ class Sweep(PassWorker):
         rule = self._rules[self._rule]
         await warm_rows(self.env, self._replica.rows, partial(self._touch, rule, self._shard, self._row))
         await self._replica.throttle.each(self._examine(rule), self._do, AT_ONCE)
+        self.set_progress((self._rule + self._shard / SHARDS) / len(self._rules))
         return True
 
     def _touch(self, rule: Rule[Any], first: int, row: bytes) -> None:

@@ -74,6 +74,11 @@ def seconds_text(seconds: float | None, unknown: str = "?") -> str:
     return f"{seconds / 86_400:.0f} d"
 
 
+def progress_text(part: float | None, unknown: str = "") -> str:
+    """Rounded down, so that unfinished work never shows as 100 %."""
+    return unknown if part is None else f"{100 * part // 1:.0f} %"
+
+
 def size_text(size: float) -> str:
     """A number of bytes as the console shows it, rounded and in powers of 1,000: `4.2 GB`."""
     unit = 0

@@ -28,14 +28,22 @@ from peer.jobs.workers import Job, Worker
 from peer.objects.damage import AT_ONCE, Damage, Entry, Unsure, damaged_space
 from peer.objects.heads import INLINE, NAME_BYTES
 from peer.objects.keyrows import HeadRow, HistoryRow, read_row
+from peer.objects.weights import ALL_HEADS, ALL_HISTORY, ALL_KEPT, objects_here
 from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import KEYS_END, LIVE, ROWS_A_PAGE, decode_chunk_row, decode_reference
+from peer.replication.chunks.rows import (
+    KEYS_END,
+    LIVE,
+    ROWS_A_PAGE,
+    RowKey,
+    decode_chunk_row,
+    decode_reference,
+)
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, RowStore, read_rows
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.service import Healing
-from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
+from peer.replication.keys import HISTORY, OBJECT, SYSTEM, partition_in, prefix_end
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.replica import Replica
 from peer.reports.report import LossReport
@@ -70,6 +78,8 @@ class _Pass:
         self.error = ""
         self.unsure = 0
         """How many jobs of the last pass ended with Unsure."""
+        self.part: float | None = None
+        """How much of the running pass is done, if its jobs tell."""
 
     async def step(self) -> bool:
         if self._running is None:
@@ -89,9 +99,10 @@ class _Pass:
         except AtollError as error:
             self._error = str(error)
         except Exception:
-            self._running = None
+            self._running = self.part = None
             raise
-        self._running, self.error, self.unsure = None, self._error, self._unsure
+        self._running = self.part = None
+        self.error, self.unsure = self._error, self._unsure
         self.done_with = None if self.error else self._began_with
         rest_s = min(REST_MOST_S, REST_FACTOR * (self._env.now() - self._began_s))
         self._not_before_s = self._env.now() + max(rest_s, AGAIN_S if self.error else 0.0)
@@ -234,6 +245,7 @@ class DamageSearch(Worker):
         self._listed = self._count.total
         await self._replica.throttle.each(list(islice(self._suspects, JOBS_A_STEP)), self._examine, AT_ONCE)
         more = [await one.step() for one in self._passes]
+        self.set_progress(self._search.part if self._walk.part is None else self._walk.part)
         if self._walk.done_with == self._replica.tag:
             await self._end_walk()
         self.last_error = next((one.error for one in self._passes if one.error), "")
@@ -275,6 +287,9 @@ class DamageSearch(Worker):
     async def _search_jobs(self) -> AsyncIterator[Iterable[Job]]:
         for store in self._stores:
             async for page in self._pages(store.tables.chunks, b"", KEYS_END, ROWS_A_PAGE):
+                reached = RowKey(store is not self._chunks.store, page[0][0])
+                held = (one.held_bytes for one in self._stores)
+                self._search.part = reached.part_before(self._replica.epoch.partition_power, *held)
                 bad = [key for key, row in page if not _is_live(store, key, row)]
                 for at in range(0, len(bad) or 1, JOBS_A_STEP):
                     yield [partial(self._look_for, store, key) for key in bad[at : at + JOBS_A_STEP]]
@@ -309,6 +324,7 @@ class DamageSearch(Worker):
     async def _walk_jobs(self) -> AsyncIterator[Iterable[Job]]:
         self._walk_wanted |= self._take_request()  # until a walk has decided everything
         async for page in self._pages("rows", bytes((OBJECT,)), bytes((HISTORY + 1,)), JOBS_A_STEP):
+            self._walk.part = self._part_before(page[0][0])
             mine = ((row, intact_payload(row, stored)) for row, stored in page if self._own.is_mine(row))
             found = (read_row(row, payload) for row, payload in mine if payload is not None)
             yield [
@@ -316,6 +332,13 @@ class DamageSearch(Worker):
                 for one in found
                 if isinstance(one, HeadRow | HistoryRow) and (one.head.kind != INLINE or one.head.key_number)
             ]
+
+    def _part_before(self, row: bytes) -> float:
+        """All heads come first, then all of history, each by partition."""
+        count = partial(objects_here, self._replica.acceptor.sums)
+        heads, history = 1 + count(ALL_HEADS) + count(ALL_KEPT), count(ALL_HISTORY)
+        part = partition_in(row) / (1 << self._replica.epoch.partition_power)
+        return (part * heads if row[0] == OBJECT else heads + part * history) / (heads + history)
 
     async def _end_walk(self) -> None:
         self._walk.done_with, self._walk_wanted = None, False

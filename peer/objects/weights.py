@@ -26,7 +26,7 @@ from peer.objects.layout import saved_in
 from peer.objects.store import INLINE_MAX
 from peer.replication.ballot import BALLOT_BYTES, counter_of
 from peer.replication.keys import HISTORY, OBJECT, PART, UPLOAD
-from peer.replication.registers.sums import Weight
+from peer.replication.registers.sums import Sums, Weight
 from peer.replication.value import REMOVING, payload_of
 
 _WIDTHS: Final = {0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q"}
@@ -44,6 +44,11 @@ ALL_UPLOADS: Final = b"P"
 ALL_SAVED: Final = b"Z"
 ALL_INLINE: Final = b"I"
 """Versions whose bytes are in the database."""
+
+
+def objects_here(sums: Sums | None, label: bytes) -> int:
+    """How many objects with this label a peer has counted in its own rows so far."""
+    return 0 if sums is None else sums.of([label], lambda owners: True)[0][1]
 
 
 def bucket_label(bucket: bytes) -> bytes:

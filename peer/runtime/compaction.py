@@ -71,6 +71,7 @@ class Compaction(Worker):
         self._position: tuple[int, int] | None = None  # segment and offset
         self._scanned: set[int] = set()
         self._waiting = 0
+        self._bytes_before = self._bytes_after = 0  # `bytes` when this pass began, and when it will end
         self.report: CompactionReport | None = None
         """None if no segment waits."""
 
@@ -82,7 +83,10 @@ class Compaction(Worker):
 
     async def step(self) -> bool:
         if self._position is None:
-            return await asyncio.to_thread(self._choose)
+            if not (has_chosen := await asyncio.to_thread(self._choose)):
+                self._bytes_before = self.bytes
+                self.set_progress(None)
+            return has_chosen
         segment, offset = self._position
         if await asyncio.to_thread(lambda: self._files.full):  # clients have taken the room
             self._position = None
@@ -107,6 +111,7 @@ class Compaction(Worker):
         self._position = segment, extent.end
         self.last_error = ""
         self.did(1, extent.record_bytes)
+        self.set_progress((self.bytes - self._bytes_before) / max(1, self._bytes_after - self._bytes_before))
         await self._throttle.spend(2 * extent.record_bytes)
         return True
 
@@ -115,6 +120,7 @@ class Compaction(Worker):
         coarse = self._files.coarse()
         waiting = [segment for segment in wasteful(coarse) if segment not in self._scanned]
         self._waiting = len(waiting)
+        self._bytes_after = self.bytes + sum(coarse[segment][0] for segment in waiting)
         if not waiting:
             self.report = None
             return False

@@ -23,6 +23,7 @@ from tests.support.terminal.canned import (
     screen,
     tell,
 )
+from tools.cli.cluster.repair import COLUMNS
 from tui.app import TopApp
 from tui.background.workercommands import VERBS, outcome, question, rate_problem
 from tui.background.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total
@@ -101,6 +102,14 @@ def test_the_line_of_a_worker_sums_all_peers_and_shows_the_worst_state() -> None
     assert (entropy["state"], entropy["most/s"]) == ("✗ 1 failing", "none-5")
     assert entropy["last error"] == "peer-3: no majority of the owners answered"
     assert cells(lines[2])["state"] == "○ idle"
+
+
+def test_a_pass_shows_its_progress_and_time_left_here_and_in_repair_status() -> None:
+    walking, waiting = worker("garbage", 1, part=0.379, left_s=10_800.0), worker("garbage", 2, queue=5)
+    (line,) = lines_of(repair_of({"workers": [walking, waiting], "failed": []}), (), "", unicode=True)
+    assert (cells(line)["done"], cells(line)["left"]) == ("37 %", "3 h")
+    row = {column.title: column.text(walking) for column in COLUMNS}
+    assert (row["STATE"], row["PROGRESS"], row["LEFT"]) == ("busy", "37 %", "3 h")
 
 
 def test_an_unfolded_worker_has_a_line_for_each_peer_and_a_filter_keeps_matches() -> None:
@@ -230,7 +239,7 @@ def test_enter_unfolds_a_worker_space_folds_it_and_c_copies_all_columns() -> Non
         await tell(app, pilot)
         assert "  peer-3" in screen(app) and "hints on peer-2" in screen(app)
         await pilot.press("c")
-        assert "  peer-2\t● busy\t1,200\t75 s\t12/s\t\t2.0 KiB\t100 s\t" in app.clipboard
+        assert "  peer-2\t● busy\t1,200\t75 s\t12/s\t\t2.0 KiB\t-\t100 s\t" in app.clipboard
         await pilot.press("space")
         await tell(app, pilot)
         assert "  peer-3" not in screen(app) and "hints on 3 peers" in screen(app)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from peer.base.words import counted, rate_text
+from peer.base.words import counted, progress_text, rate_text
 from peer.status.verdict.work import LOOKS, kind_of, left_s
 from tui.clean import printable
 from tui.model import DASH, Look, age_words, colour_of, size_words
@@ -250,6 +250,7 @@ WORKER_COLUMNS: Sequence[Column[Line]] = (
     Column("rate", 7, 2, _of_ones(lambda reports: rate_words(total(one.get("rate") for one in reports))), right=True),
     Column("most/s", 7, 3, _of_ones(limits), right=True),
     Column("moved", 8, 5, _of_ones(_moved), right=True),
+    Column("done", 4, 1, _of_work(lambda work: progress_text(work["part"], DASH)), right=True),
     Column("left", 6, 1, _of_work(lambda work: age_words(work["left_s"])), right=True),
     Column("last error", 20, 6, _error, grows=True),
 )  # fmt: skip

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
+from peer.base.words import progress_text
 from tui.background.workers import look_of
 from tui.clean import clean, printable
 from tui.journal import Entry
@@ -175,7 +176,10 @@ def _workers(workers: Iterable[Worker]) -> list[Text]:
         return []
     lines = [
         Text(),
-        Text(f"{'Workers':<16}{'state':<9}{'queue':>9}{'oldest':>9}{'rate/s':>9}{'left':>9}", style="bold"),
+        Text(
+            f"{'Workers':<16}{'state':<9}{'queue':>9}{'oldest':>9}{'rate/s':>9}{'left':>9}{'done':>6}",
+            style="bold",
+        ),
     ]
     for one in listed:
         look = look_of(one["standing"])
@@ -183,6 +187,7 @@ def _workers(workers: Iterable[Worker]) -> list[Text]:
         line.append(f"{look.word:<9}", style=look.colour)
         for name in ("queue", "oldest_s", "rate", "left_s"):
             line.append(f"{_words(name, one.get(name)):>9}")
+        line.append(f"{progress_text(one.get('part'), DASH):>6}")
         if why := one["last_error"]:
             line.append(f"  {clean(why)}", style="red")
         lines.append(line)

@@ -29,6 +29,7 @@ class Counting(Worker):
         super().__init__(replica.env)
         self._replica = replica
         self._tag = -1
+        self._partitions = 0
         self._digests = replica.register_dataset.digests
         self._digests.followers.append(self._follow)
 
@@ -50,6 +51,7 @@ class Counting(Worker):
                 if self._replica.me in owners.everyone:
                     mine[partition] = owners.sets[0]
             sums.ring_changed(mine)
+            self._partitions = len(mine)
         return sums
 
     @property
@@ -80,6 +82,7 @@ class Counting(Worker):
                     rows += await self._count_slice(sums, partition)
             done += partition not in sums.todo
         self.did(done)
+        self.set_progress(1 - len(sums.todo) / self._partitions if sums.todo and (done or rows) else None)
         return bool(done or rows)
 
     async def _follow(self, partition: int, is_first: bool) -> None:

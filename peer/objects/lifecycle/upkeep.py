@@ -37,7 +37,7 @@ from blake3 import blake3
 
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, Unavailable
-from peer.jobs.workers import Job, PassWorker
+from peer.jobs.workers import NOTE_EVERY_S, Job, PassWorker
 from peer.objects.buckets import is_changing
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.backfill import checked_mark, is_plain
@@ -72,6 +72,7 @@ from peer.objects.store import Objects
 from peer.objects.versions.history import column_of, copy_of
 from peer.objects.versions.listing import VersionLister
 from peer.objects.versions.locks import Lock
+from peer.objects.weights import bucket_label, objects_here
 from peer.replication import meta
 from peer.replication.ballot import counter_of
 from peer.replication.env import RowStore, read_rows, warm_rows
@@ -181,6 +182,10 @@ class Upkeep(PassWorker):
         """The name after which the next page of buckets begins; None once all are listed."""
         self._visit: ExaminedBucket | None = None
         self._kept_s, self._kept_rows = self.env.now(), 0
+        self._visit_size = self._begun_size = (
+            0  # in keys: the present visit, and all that this pass has begun
+        )
+        self._shown_s = self.env.now()
         self._digests = replica.register_dataset.digests
         self._visited: dict[bytes, Visited] = {}  # by the bucket's id (UPKEEP-4)
         self._changed: dict[
@@ -257,6 +262,7 @@ class Upkeep(PassWorker):
 
     def _begin_pass(self) -> None:
         self._tag = self._replica.tag
+        self._begun_size, self._shown_s = 0, self.env.now()
 
     async def step(self) -> bool:
         """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
@@ -294,7 +300,26 @@ class Upkeep(PassWorker):
                 self._visited[visit.bucket.id] = Visited(mark, self._due_us)
         if self.env.now() >= self._kept_s + KEEP_EVERY_S and self.detail["rows"] != self._kept_rows:
             await self._keep()
+        if self.env.now() >= self._shown_s + NOTE_EVERY_S:
+            self._show_progress()
         return True
+
+    def _show_progress(self) -> None:
+        """Buckets count by their objects, unless they are known to need little or nothing."""
+        left: float = len(self._heads or ())
+        if self._visit is not None and self._heads is None:
+            present = self._at.row[PREFIX_BYTES - 2 : PREFIX_BYTES]
+            left = self._visit_size * sum(shard >= present for shard in self._mine) / max(1, len(self._mine))
+        total = self._begun_size + sum(map(self._expected_size, self._buckets))
+        self.set_progress((self._begun_size - left) / total)
+        self._shown_s = self.env.now()
+
+    def _expected_size(self, bucket: Bucket) -> int:
+        last, changed = self._visited.get(bucket.id), self._changed.get(bucket.id)
+        rests = last is not None and last.due_us > self.env.clocks.cautious_us()
+        if changed is not None and (rests or OBJECT not in changed.tables):
+            return 1 + len(changed.heads)
+        return 1 + objects_here(self._replica.acceptor.sums, bucket_label(bucket.id))
 
     async def _end(self) -> None:
         """End a pass: finish interrupted renames, delete the rows of deleted buckets that it found (`_strays`), and set
@@ -373,6 +398,8 @@ class Upkeep(PassWorker):
         else:
             return
         self._visited.pop(bucket.id, None)
+        self._visit_size = len(self._heads) if self._heads else self._expected_size(bucket)
+        self._begun_size += self._visit_size
         self._visit, self._mark = visit, None if _bucket_of(self._at.row) == bucket.id else mark
 
     def _mark_of(self, bucket: Bucket, rules: bytes | None) -> bytes:

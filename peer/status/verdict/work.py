@@ -47,12 +47,14 @@ def kind_of(workers: Sequence[Worker], failed: Sequence[Failure] = ()) -> Work:
     """Sum up the workers of one kind. `failed` are the peers that did not answer."""
     name, state = workers[0]["worker"], standing_of(workers)
     queues = [worker["queue"] for worker in workers if "queue" in worker]
+    # The queue of garbage waits for its grace time. It has no estimate, and must not hide that of another peer's walk.
+    walking = [worker for worker in workers if name == "garbage" and worker.get("part") is not None]
     return {
         "worker": name,
         **state,
         "queue": (max if name in SHARED_QUEUE else sum)(queues) if len(queues) == len(workers) else None,
         "part": min((part for worker in workers if (part := worker.get("part")) is not None), default=None),
-        "left_s": left_s(workers),
+        "left_s": left_s(walking or workers),
         "held_by": _obstacle(state["word"], workers, failed),
     }
 

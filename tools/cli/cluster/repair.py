@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from peer.base.bandwidths import bandwidth_text, parse_bandwidth
-from peer.base.words import listed, rate_text, seconds_text
+from peer.base.words import listed, progress_text, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
@@ -23,10 +23,16 @@ from tools.clikit.exits import PARTLY
 from tools.clikit.output import Column, clean, emit, size_text, time_text, write
 from tools.clikit.session import connect, note
 
+
+def _state(row: dict[str, Any]) -> str:
+    """A worker also reports "idle" between two steps of a pass."""
+    return "busy" if row.get("state") == "idle" and row.get("part") is not None else str(row.get("state"))
+
+
 COLUMNS = (
     Column("PEER", lambda row: str(row["node"].get("name", "?"))),
     Column("WORKER", lambda row: str(row.get("worker"))),
-    Column("STATE", lambda row: str(row.get("state"))),
+    Column("STATE", _state),
     Column("QUEUE", lambda row: str(row.get("queue")), right=True),
     Column("OLDEST", lambda row: seconds_text(row.get("oldest_s")), right=True),
     Column("DONE", lambda row: str(row.get("done")), right=True),
@@ -35,6 +41,7 @@ COLUMNS = (
         "MOST/S", lambda row: "" if row.get("per_second") is None else f"{row['per_second']:g}", right=True
     ),
     Column("MOVED", lambda row: size_text(row.get("bytes")), right=True),
+    Column("PROGRESS", lambda row: progress_text(row.get("part")), right=True),
     Column("LEFT", lambda row: seconds_text(row.get("left_s")), right=True),
     Column("LAST ERROR", lambda row: clean(str(row.get("last_error") or ""))),
 )
@@ -61,7 +68,7 @@ def repair() -> None:
 @lists
 @connects
 def repair_status() -> int:
-    """Show the workers of every peer that answers: queue, rate, time left and last error."""
+    """Show the workers of every peer that answers: queue, rate, progress, time left and last error."""
     with connect() as client:
         answer = client.workers()
         cluster = judged(client.cluster().raw) if current().output == "table" else None

@@ -41,8 +41,9 @@ export const WORK = {
     says: "A peer that lost its database reads its disk.",
     what: "segment",
   },
+  census: { title: "Counting stored data", says: "After a peer has crashed or lost its power.", what: "chunk" },
   compaction: { title: "Freeing space on btrfs", says: "Rewrites data that earlier versions stored.", what: "chunk" },
-  garbage: { title: "Deleting unused data", says: "Frees the bytes of deleted objects.", what: "chunk" },
+  garbage: { title: "Deleting unused data", says: "Finds and frees the bytes of deleted objects.", what: "chunk" },
   tombstones: {
     title: "Removing tombstones",
     says: "Removes the record of a deletion once all its owners have it.",
@@ -65,5 +66,5 @@ export const WORK = {
     what: "event",
   },
   sweep: { title: "Ending old sessions and links", says: "", what: "record" },
-  usage: { title: "Counting used space", says: "For quotas, and for the page People.", what: "object" },
+  usage: { title: "Counting used space", says: "For quotas, and for the page People.", what: "partition" },
 };

@@ -1,15 +1,20 @@
-"""WORK-6: a start during a pass is followed by one more pass, and no third."""
+"""A start during a pass is followed by one more pass, and no third (WORK-6). Long passes report their progress."""
 
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from peer.accounts.quotas import counting
 from peer.accounts.sweep import Rule, Sweep
-from peer.jobs.workers import Worker
+from peer.jobs.workers import Worker, Workers
+from peer.objects import damage_search
 from peer.objects.damage_search import DamageSearch
+from peer.objects.heads import ENABLED
+from peer.objects.lifecycle import upkeep as upkeep_module
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.replication.garbage.garbage import Garbage
 from peer.replication.garbage.walk import WalkLimits
@@ -83,3 +88,62 @@ def test_anti_entropy_compares_again_what_it_had_compared_before_the_start(monke
         assert a_pass > 1 and steps == 2 * a_pass
 
     simulate(scenario, 2)
+
+
+# --- progress
+
+
+class Resumed(Worker):
+    name = "resumed"
+
+    async def step(self) -> bool:
+        await self.env.sleep(1)
+        self.did()
+        self.set_progress(0.5 + self.done / 200)
+        return True
+
+
+def test_the_time_left_counts_neither_a_pause_nor_the_work_before_a_restart() -> None:
+    async def scenario(world, peer) -> None:
+        workers, worker = Workers(peer.env, peer.replica.notes, peer.replica.throttle), Resumed(peer.env)
+        workers.add(worker)
+        for _ in range(2):
+            await asyncio.sleep(30)
+            assert workers.statuses()[0].left_s == pytest.approx(100 - worker.done, rel=0.1)
+            await workers.pause([worker.name])
+            await asyncio.sleep(100)
+            assert workers.statuses()[0].left_s is None
+            await workers.resume([worker.name])
+
+    simulate(scenario, 1)
+
+
+@pytest.mark.parametrize("make", [damage, upkeep, sweep, None])
+def test_progress_grows_in_small_steps_and_ends_with_the_pass(make, monkeypatch) -> None:
+    monkeypatch.setattr(counting, "PARTITIONS_A_STEP", 1)
+    monkeypatch.setattr(damage_search, "JOBS_A_STEP", 2)
+    monkeypatch.setattr(upkeep_module, "SHARDS_A_STEP", 8)
+    monkeypatch.setattr("peer.accounts.sweep.SHARDS_A_STEP", 1)
+
+    async def parts_of(worker: Worker) -> list[float]:
+        parts = []
+        worker.start()
+        while await worker.step():
+            parts += (worker.passing() or ())[:1]
+            await asyncio.sleep(1)
+        assert worker.passing() is None
+        return parts
+
+    async def scenario(world, store: Store) -> None:
+        objects = objects_of(store)
+        for name in ("an-empty-one", "bucket", "last"):
+            await objects.buckets.create(name, 16 if name == "bucket" else 1)
+        await objects.buckets.set_versioning("bucket", ENABLED)
+        for number in range(40):
+            await put(objects, b"%d" % (number % 30), b"x")
+        parts = await parts_of(counting.Counting(store.peer.replica))
+        if make is not None:
+            parts = await parts_of(make(store))
+        assert all(0 <= after - before < 0.3 for before, after in pairwise([0, *parts, 1])), parts
+
+    simulate_stores(scenario, 1)
