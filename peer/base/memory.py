@@ -42,8 +42,12 @@ class Budget(NamedTuple):
             0, self.memory_bytes - SUPERVISOR_BYTES - self.peers * (IDLE_BYTES + self.scaled(LOAD_BYTES))
         )
 
+    @property
+    def least_bytes(self) -> int:
+        return BASE_BYTES + self.peers * DISK_BYTES
+
     def warnings(self) -> Iterator[str]:
-        if self.memory_bytes < (least := BASE_BYTES + self.peers * DISK_BYTES):
+        if self.memory_bytes < (least := self.least_bytes):
             yield (
                 f"Atoll may use only {self.memory_bytes // MB} MB of memory here, so the kernel may kill a peer"
                 f" under load; give the machine, container or service at least {least // MB} MB"

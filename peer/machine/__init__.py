@@ -26,6 +26,7 @@ Planning
     roster_check      compares the scans with the roster: which disks are present, and which are absent
     triage            decides which directories get a peer
     disk_sharing      finds directories that share a physical disk, and must not
+    database_moves    decides which existing databases move to `--rows`
     exclusions        the messages for directories that get no peer
     peer_options      builds the configuration of each peer
     zone              chooses the machine's zone

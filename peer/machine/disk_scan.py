@@ -11,6 +11,8 @@ import hashlib
 import json
 import os
 import shlex
+import threading
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -30,6 +32,8 @@ from peer.runtime.settings import damaged_message, remembered
 from peer.storage import datadir
 from peer.storage.datadir import DataDir, read_cluster_keys, read_json
 
+SCAN_TIMEOUT_S = 30.0
+"""A disk that is asleep needs ten seconds to spin up."""
 _NO_CLUSTER = Known("", ())
 _DISK_ERRNOS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.EUCLEAN, errno.EBADMSG)
 
@@ -137,6 +141,23 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
         return replace(scan, damage=f"{path} cannot be read: {error.strerror or error}")
     except StartupError as error:
         return replace(scan, damage=str(error))
+
+
+def scan_disks(machine: MachineConfig) -> dict[Path, DiskScan]:
+    """Scan all directories in parallel. A failing disk can block forever, so after a deadline it is reported as
+    damaged."""
+    disks = {path: DiskScan(damage=f"{path} does not answer") for path in machine.paths}
+
+    def scan_one(path: Path) -> None:
+        disks[path] = scan_disk(path, machine)
+
+    threads = [threading.Thread(target=scan_one, args=(path,), daemon=True) for path in disks]
+    for thread in threads:
+        thread.start()
+    deadline_s = time.monotonic() + SCAN_TIMEOUT_S
+    for thread in threads:
+        thread.join(max(0, deadline_s - time.monotonic()))
+    return dict(disks)
 
 
 def _permission_message(path: Path, participle: str, *, create: bool) -> str:

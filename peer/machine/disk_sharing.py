@@ -69,6 +69,17 @@ class DiskSharing:
         self._record(path, data_disks, rows_disks)
         return None
 
+    def check_rows(self, path: Path) -> Exclusion | None:
+        """Return why the database of one of the `members` must not be where its scan says."""
+        scan = self._members[path]
+        if self._must_separate_copies and not scan.mirrored_rows:
+            for other_path, other in self._members.items():
+                if other_path != path and {*_disks(other.location), *_disks(other.rows)} & {
+                    *_disks(scan.rows)
+                }:
+                    return exclusions.rows_share_disk(other_path, self._replicas, self._rows)
+        return None
+
     def _record(self, path: Path, data_disks: list[str], rows_disks: list[str]) -> None:
         self._data_on |= dict.fromkeys(data_disks, path)
         self._data_or_rows_on |= dict.fromkeys(data_disks + rows_disks, path)

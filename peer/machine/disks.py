@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import logging
 import os
-import tempfile
 from collections import Counter
 from collections.abc import Collection, Mapping
 from functools import partial
@@ -45,6 +44,7 @@ from peer.reports.disk_fault import DiskFault
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
+from peer.storage.relocation import new_folder
 
 __all__ = ["DiskPlan", "DiskScan", "MachinePlan", "make_plan", "prepare", "scan_disk"]
 
@@ -250,8 +250,8 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
     link.unlink(missing_ok=True)  # there may be a link whose target is lost
     if rows is not None and disk.peer is not None:
         _make_directories(rows)
-        # A random suffix: a replacement has the name of the dead disk, and must not get its database.
-        target = tempfile.mkdtemp(prefix=f"{disk.peer.name.replace(os.sep, '-')}.", dir=rows)
+        target = new_folder(rows, disk.peer.name)
+        target.mkdir(mode=0o700)
         sync_directory(rows)
         link.symlink_to(target)
     sync_directory(disk.path)

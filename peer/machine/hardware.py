@@ -48,6 +48,10 @@ def is_online(disk: str) -> bool:
     return os.path.isdir(_sysfs_path(disk)) and _read(_sysfs_path(disk) / "device/state") not in OFFLINE
 
 
+def is_solid_state(disk: str) -> bool:
+    return _read(_sysfs_path(disk) / "queue/rotational") == "0"
+
+
 def ext4_errors(device: str) -> str:
     """Return the count of errors that the kernel has recorded, or "" for another file system."""
     name = os.path.basename(os.path.realpath(_sysfs_path(device)))

@@ -141,6 +141,16 @@ def shared_pool(path: Path) -> str:
     return _pool(mount) if mount is not None and mount.kind in ("btrfs", "zfs") else ""
 
 
+def has_rows_on_ssd(directory: Path) -> bool:
+    """Whether a peer's database is on an SSD. A separate file system for it counts as one, because ZFS does not tell, and
+    virtual disks and USB bridges often claim to rotate."""
+    rows, segments = _first_mount(directory / "rows"), _first_mount(directory / "segments")
+    if rows is None or segments is None:
+        return False
+    disks = hardware.disks_below(devices_of(rows))
+    return _pool(rows) != _pool(segments) or all(map(hardware.is_solid_state, disks))
+
+
 def is_alone(path: Path) -> bool:
     """Whether a directory is all that its file system holds, as far as names tell. Reads only folders that have changed."""
     mount, real = _first_mount(path), Path(os.path.realpath(path))

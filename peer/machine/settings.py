@@ -30,7 +30,7 @@ class MachineConfig:
     join: tuple[tuple[str, int], ...] = ()
     """The machines of the cluster, each with its first peer port. They may include this one."""
     rows: Path | None = None
-    """A directory on a fast disk, for the databases of new peers."""
+    """A directory on a fast disk, for the databases. Existing ones move there only if the operator agrees."""
     trial: bool = False
     """Allow two copies of an object on one disk."""
     code: str = ""

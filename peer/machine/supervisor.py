@@ -39,6 +39,7 @@ from peer.errors import AtollError, StartupError, invalid_argument
 from peer.machine import disks, enrollment, network_identity
 from peer.machine.address import AdvertisedAddress
 from peer.machine.children import Child, Children, Task
+from peer.machine.disk_scan import SCAN_TIMEOUT_S
 from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
 from peer.machine.first_epoch import code_problem
 from peer.machine.outage import Outage
@@ -59,8 +60,6 @@ from peer.storage.durable import EXIT_IO_ERROR
 log = logging.getLogger("atoll.serve")
 
 TICK_S = 1.0
-SCAN_TIMEOUT_S = 30.0
-"""A disk that is asleep needs ten seconds to spin up."""
 JOB_TIMEOUT_S = 120.0
 LATE_S = 60.0
 """How long a starting machine waits for its other peers, once the first is ready."""

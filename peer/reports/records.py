@@ -653,7 +653,7 @@ class ClusterFacts(Health):
     """How to add a machine, as a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
-    stale_uploads and space_unexplained."""
+    stale_uploads, space_unexplained and databases_outgrow_memory."""
 
 
 class Cluster(ClusterFacts):

@@ -183,6 +183,13 @@ class MachineReport(TypedDict):
     """Whether `atoll setup` has restored this cluster as a drill, which has not ended."""
 
 
+class CacheReport(TypedDict):
+    memory_bytes: int
+    """Of its machine, container or service, when it started."""
+    database_bytes: int
+    """0 if its database is on an SSD, and so needs no cache."""
+
+
 class ContentReport(TypedDict):
     """Plain bytes of all buckets, in the partitions of which the peer is the first owner that it believes alive."""
 
@@ -333,6 +340,7 @@ class Report(TypedDict, total=False):
     """The size of the file system of its chunks."""
     file_system: str
     """The same for peers whose chunks lie on one file system; empty if that is not known."""
+    cache: CacheReport
     rows_apart: tuple[str, str] | None
     """File system and directory of its rows, if they lie on another disk than its chunks, and that is no mirror."""
     full: str

@@ -37,7 +37,7 @@ from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
 from peer.http.sharing import Seat, SharedPort
 from peer.jobs.workers import Worker
-from peer.machine.mounts import is_alone, shared_pool, shares_disk
+from peer.machine.mounts import has_rows_on_ssd, is_alone, shared_pool, shares_disk
 from peer.metrics.page import Metrics
 from peer.moves.service import Mover
 from peer.notifications.sender import Sender
@@ -363,6 +363,7 @@ class Assembly:
             healing=self.healing, address_of=self.network.address_of, journal=self.journal,
             requests=AllPorts((self.requests, self.s3_requests)), running=self.running,
             board=None if self._shared is None else self._shared.board, shared_pool=shared_pool, is_alone=is_alone,
+            rows_on_ssd=has_rows_on_ssd(self._directory.path),
         )  # fmt: skip
         self.about = partial(about, self.sources)
         self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)

@@ -117,6 +117,22 @@ def take_saved(database: Path, sequence: int, name: str) -> Any | None:
     return None
 
 
+def restamp(original: Path, copy: Path) -> None:
+    """Make the files of `save` valid for a verified copy of their folder, if they are valid for the `original` database.
+    The caller syncs them. Raises OSError."""
+    for path in copy.parent.iterdir():
+        if path.name.startswith(copy.name) or not path.is_file():
+            continue
+        stored = path.read_bytes()
+        if stored[:4] == _crc(stored[4:]):
+            with suppress(ValueError):  # another format
+                stamp, content = msgpack.unpackb(stored[4:], strict_map_key=False, use_list=False)
+                _, _, sequence, *_ = stamp
+                if stamp == _stamp(original, sequence):
+                    body = bytes(msgpack.packb([_stamp(copy, sequence), content]))
+                    path.write_bytes(_crc(body) + body)  # in place, which keeps its owner
+
+
 def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
     """Give the parts what they had computed, before anything is committed. `chunks`: whether SUMMARY-2 allows that for
     chunks, too."""

@@ -15,7 +15,7 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice, for_services
 from peer.status import distances, node_status, precautions
-from peer.status.capacity import explain, room, shortage
+from peer.status.capacity import explain, memory, room, shortage
 from peer.status.members import Snapshot
 from peer.status.placement.ringview import epoch_of
 from peer.status.reasons import hanging
@@ -194,5 +194,6 @@ def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
         facts["alerts"] = alerts
     if facts["verdict"] == "healthy":
         notes += precautions.missing_precaution_notes(snapshot)
+    notes += memory.memory_notes(snapshot)
     if notes:
         facts["notes"] = notes

@@ -24,12 +24,13 @@ Chunks:
 
 The disk:
     datadir             the data directory: lock, layout, checks at start-up
+    relocation          moves the database to another disk
     monitor             whether a disk is slow, or read-only
     rhythm              lets the writers of a hard disk share their flushes
     ballast             space that is given up when the disk is full, so that deletions still commit
     durable             atomic small files, directory syncs, and the end of the process when an fsync fails
     scratch             a temporary file, in which passes sort
-    syscalls            fallocate and statfs, which Python does not offer in the form needed
+    syscalls            system calls that Python does not offer in the form needed
     offline             a stopped peer's database and segments, read-only
 
 docs/internals/formats.md lists the files of a data directory.

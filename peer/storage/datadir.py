@@ -21,6 +21,7 @@ from peer.base.textfile import read_text
 from peer.errors import Invalid, StartupError
 from peer.storage.ballast import Ballast
 from peer.storage.durable import write_file
+from peer.storage.relocation import BALLAST, DATABASE, SPARE, discard_spare
 from peer.storage.syscalls import NO_ROOM_ERRNOS, file_system
 
 log = logging.getLogger(__name__)
@@ -44,7 +45,7 @@ MIRRORED_FILE = "mirrored"
 _OURS = {
     PID_FILE, PEER_FILE, KEY_FILE, ROOT_FILE, CLUSTER_FILE, RETURN_FILE, CA_FILE, "rows", "segments", "ballast",
 }  # fmt: skip
-OWN_FILES = (*sorted(_OURS), MACHINE_FILE, FAILED_FILE)
+OWN_FILES = (*sorted(_OURS), MACHINE_FILE, FAILED_FILE, SPARE)
 HARMLESS = {"lost+found", ".zfs", USE_FILE}
 """What an empty directory may hold."""
 _REMEDIES = {
@@ -95,7 +96,7 @@ class DataDir:
         # Removing the ballast must free space for rows, so it lies on their disk.
         rows = self.rows_path.parent
         place = path if _same_disk(path, rows) else rows
-        self.ballast = Ballast(place / "ballast", min(64 * MIB, floor_bytes(_total_bytes(rows)) // 4))
+        self.ballast = Ballast(place / BALLAST, min(64 * MIB, floor_bytes(_total_bytes(rows)) // 4))
         segments = path / "segments"
         self.segments_home = path if not is_dir(segments) or _same_disk(path, segments) else segments
         """The topmost of this peer's directories on the file system of the segments."""
@@ -127,6 +128,11 @@ class DataDir:
             for name in ("rows", "segments"):
                 (path / name).mkdir(mode=0o700, exist_ok=True)
             os.fsync(lock)
+            try:
+                discard_spare(path)
+            except OSError as error:
+                left = f"{path / SPARE}, which a move of the database has left, cannot be deleted: {error}"
+                concerns.append(Concern(left, "the next start tries again"))
             directory = DataDir(path, lock, [f"{one.message}; {one.remedy}" for one in concerns])
             if directory.ballast.measure() < START_BYTES:
                 directory.ballast.release()
@@ -189,7 +195,7 @@ class DataDir:
     @property
     def rows_path(self) -> Path:
         """The metadata database."""
-        return self.path / "rows" / "atoll.db"
+        return self.path / "rows" / DATABASE
 
     @property
     def lost_path(self) -> Path:

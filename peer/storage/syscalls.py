@@ -1,4 +1,4 @@
-"""fallocate(2) and statfs(2) by way of ctypes, and a few ioctls (Linux only).
+"""fallocate(2), statfs(2), syncfs(2) and renameat2(2) by way of ctypes, and a few ioctls (Linux only).
 
 Not `os.posix_fallocate`: where the file system cannot preallocate, it writes zeros instead, which takes seconds and
 wears the disk. Python has no function that punches holes.
@@ -26,6 +26,7 @@ FALLOC_FL_KEEP_SIZE = 0x01
 FALLOC_FL_PUNCH_HOLE = 0x02
 COPY_ON_WRITE = ("btrfs", "ZFS")
 _BTRFS_IOC_START_SYNC, _BTRFS_IOC_WAIT_SYNC = 0x80089418, 0x40089416
+_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 _FS_IOC_FIEMAP, _FIEMAP_EXTENT_SHARED = 0xC020660B, 0x2000
 _FIEMAP = struct.Struct("=QQIII4x40xI12x")
 """struct fiemap with one extent, of which only the flags are read."""
@@ -48,6 +49,27 @@ def fallocate(fd: int, offset: int, size: int, mode: int = 0) -> None:
 def punch_hole(fd: int, offset: int, size: int) -> None:
     """Return the range to the file system; it reads as zeros from then on. Raises OSError."""
     fallocate(fd, offset, size, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)
+
+
+def exchange(first: Path, second: Path) -> None:
+    """Exchange two names atomically. Raises OSError, with one of UNSUPPORTED_ERRNOS if the system cannot do it."""
+    if not hasattr(_libc, "renameat2"):
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+    if _libc.renameat2(_AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second), _RENAME_EXCHANGE) != 0:
+        error = ctypes.get_errno()
+        raise OSError(error, os.strerror(error), str(first))
+
+
+def sync_file_system(directory: Path) -> None:
+    """Make everything on the directory's file system durable. Raises OSError."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        if _libc.syncfs(fd) != 0:
+            error = ctypes.get_errno()
+            raise OSError(error, os.strerror(error), str(directory))
+        os.fsync(fd)  # before Linux 5.17, syncfs could hide an error
+    finally:
+        os.close(fd)
 
 
 def commit_btrfs(fd: int) -> None:

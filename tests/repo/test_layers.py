@@ -235,6 +235,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("tools", "peer.errors"),
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
+    "tools.cli.machine.move_databases": (
+        "tools",
+        "peer.errors",
+        "peer.machine",
+        "peer.runtime.summary",
+        "peer.storage",
+    ),
     # They check a file by the peers' own rules, before a peer runs.
     **{
         f"tools.cli.apply.{name}": ("tools", "peer", "ring.levels")

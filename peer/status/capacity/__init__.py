@@ -4,6 +4,7 @@ room      how much more data fits on each disk and in the cluster
 shortage  advises the operator on full disks
 space     breaks the size of the disks down into files, redundancy, free space and so on
 explain   adds titles and hints to that breakdown
+memory    notes databases that outgrow the memory
 forecast  estimates what a ring change writes, and the space and fault tolerance afterwards
 plans     adds an outlook to the plan of a ring change: how full the peers get, and what may fail
 """

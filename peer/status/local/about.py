@@ -107,6 +107,10 @@ def about(sources: Sources) -> Report:
         "used_bytes": chunk_stats.get("live_bytes", 0) + database_bytes,
         "disk_bytes": sources.directory.total_bytes,
         "file_system": pool_id(sources, sources.directory.segments_path),
+        "cache": {
+            "memory_bytes": sources.memory_bytes,
+            "database_bytes": 0 if sources.rows_on_ssd else database_bytes,
+        },
         "rows_apart": None
         if database_path is None
         else (pool_id(sources, database_path), str(database_path)),

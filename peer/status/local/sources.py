@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
+from peer.base import memory
 from peer.base.buffers import BufferPool
 from peer.base.machine import Board
 from peer.base.turns import Turns
@@ -139,6 +140,8 @@ class Sources:
     running: Running
     board: Board | None = None
     """Memory shared with this machine's supervisor and other peers; None unless this peer runs under `atoll serve`."""
+    memory_bytes: int = field(default_factory=memory.memory_bytes)
+    rows_on_ssd: bool = False
     shared_pool: Callable[[Path], str] = lambda path: ""
     """Names the btrfs or the ZFS pool of a path; "" on other file systems."""
     is_alone: Callable[[Path], bool] = lambda path: False

@@ -19,6 +19,7 @@ from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW
 from tests.support.faults.missing_syncs import without_sync
 from tests.support.s3.comparison import Account
+from tests.support.storage import moves
 from tests.support.storage.spindles import BUCKET, MKFS_OPTIONS, Nas, Spindle, nas, spindles
 from tests.support.waiting import wait_until
 
@@ -197,3 +198,51 @@ def test_peers_that_do_not_sync_lose_writes(tmp_path: Path, file_system: str) ->
             clients.wait_for(20)
         machine.start().wait_ready()
         assert lost(box.account, clients.acknowledged)
+
+
+@on_each_file_system
+@pytest.mark.parametrize("is_second", [False, True], ids=["folder", "link"])
+@pytest.mark.timeout(1200)
+def test_at_each_step_of_a_move_of_a_database(tmp_path: Path, file_system: str, is_second: bool) -> None:
+    """Before each cut, one of the disks has happened to write all that it had cached."""
+    with spindles(tmp_path / "spindles", [tmp_path / "hdd", tmp_path / "ssd"], file_system) as disks:
+        disk, home, former = places = [tmp_path / name for name in ("hdd/data", "ssd/new", "ssd/former")]
+        for attempt in count():
+            step, flushed = divmod(attempt, 2)
+            moves.reset(*places)
+            if is_second:
+                moves.move(disk, former)
+            for spindle in disks:
+                spindle.sync()
+            has_ended = not moves.interrupted(partial(moves.move, disk, home), step, moves.Killed())
+            disks[flushed].sync()
+            for spindle in disks:
+                spindle.cut_power()
+            for spindle in disks:
+                spindle.replug()
+            moves.start_and_check(*places)
+            assert not has_ended or (disk / "rows").resolve().parent == home
+            if has_ended and flushed:
+                break
+
+
+@on_each_file_system
+def test_in_a_move_of_crashed_databases(tmp_path: Path, file_system: str) -> None:
+    with (
+        spindles(tmp_path / "model", [tmp_path / "ssd"], file_system) as (ssd,),
+        nas(tmp_path, *CODED, file_system=file_system) as box,
+    ):
+        (machine,), clients = box.world.machines, Clients(box)
+        with clients.until_power_cut():
+            clients.wait_for(20)
+        machine.options += ["--rows", str(ssd.path), "--yes"]
+        machine.start()
+        wait_until((box.disks[1].path / "rows").is_symlink, "half of the databases have moved")
+        for disk in (ssd, *box.disks):
+            disk.cut_power()
+        machine.kill()
+        for disk in (ssd, *box.disks):
+            disk.replug()
+        clients.restart_and_check()
+        assert set(ssd.path.glob("m1*")) == {(disk.path / "rows").resolve() for disk in box.disks}
+        assert "under the new id" not in machine.log

@@ -222,6 +222,8 @@ class Edges:
         path = SimpleNamespace(isfile=self._exists, lexists=self._exists, expanduser=lambda _: HOME)
         os = SimpleNamespace(path=path, environ={}, umask=nothing)
         checked = SimpleNamespace(
+            move_plan=None,
+            check_rows=nothing,
             planned_ring=None,
             new_peers=[],
             directories=[],
@@ -428,7 +430,7 @@ class Edges:
         plan.state.edition = plan.kit.edition
         plan.state.save()
 
-    def _start(self, plan, directories) -> Host:
+    def _start(self, plan, directories, move_plan=None) -> Host:
         machine = self.machine
         plan.state.save()
         for name in filter(plan.secret_files.__contains__, SECRET_FILES):

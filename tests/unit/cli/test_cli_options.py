@@ -99,6 +99,7 @@ UNSEEN = (
     r"sim registers .* joiners_vote --messages",  # only one peer runs, so there are none
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
+    r"serve .* --(yes|no-input)",  # they need existing disks; see test_machine_database_moves.py
     r"serve .* --found",  # empty directories found anyway; for lines that were made for `peer`
     r"rm .*(-r|--recursive).* --force",  # concerns an empty folder
 )

@@ -19,7 +19,7 @@ from peer.runtime import settings
 from tools.cli.apply.command import apply_at_start, wishes
 from tools.cli.machine import braces
 from tools.cli.machine.peer_command import Given, Sectioned, peer_options
-from tools.clikit.common_options import Folder, current
+from tools.clikit.common_options import Folder, confirms, current
 from tools.clikit.config_file import defaults_for, read_config
 from tools.clikit.local_peer import local_client
 from tools.clikit.rules import excludes
@@ -55,7 +55,13 @@ class _Disk(Folder):
 @click.option(
     "--join", multiple=True, metavar="HOST,...", help="Host names of the cluster's machines, or of some."
 )
-@click.option("--rows", metavar="DIR", type=_Disk(), help="Keep the metadata of new disks here, on an SSD.")
+@click.option(
+    "--rows",
+    metavar="DIR",
+    type=_Disk(),
+    help="Keep the databases here, on an SSD; asks to move existing ones.",
+)
+@confirms
 @click.option("--trial", is_flag=True, help="For tests: allow several replicas on one disk.")
 @click.option(
     "--apply",
@@ -113,6 +119,8 @@ def serve(
     wished = wishes(apply, buckets) is not None
     listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
     # Imported here, so that other commands do not import a peer.
+    if rows is not None:
+        import_module("tools.cli.machine.move_databases").offer_move(machine)
     exit_code: int = import_module("peer.machine.supervisor").serve(
         machine,
         partial(_listed_in, file.path) if file is not None and listed else lambda: paths,

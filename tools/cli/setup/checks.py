@@ -30,7 +30,7 @@ from peer.backup.target.store import Address, Credentials
 from peer.base.addresses import covers
 from peer.base.memory import Budget, memory_bytes
 from peer.errors import Conflict, Invalid, StartupError, Unavailable
-from peer.machine import disks, network_identity
+from peer.machine import database_moves, disks, network_identity
 from peer.machine.admission import plan_arrivals
 from peer.machine.first_epoch import first_epoch
 from peer.machine.mounts import FSTAB, location_of, shares_disk
@@ -39,7 +39,8 @@ from peer.runtime import examine, preflight
 from peer.runtime.join import member_of
 from peer.runtime.mail import receivers_of
 from peer.runtime.settings import SMTP_LOG, PeerConfig
-from peer.storage.datadir import floor_bytes
+from peer.storage.datadir import HARMLESS, MIRRORED_FILE, floor_bytes
+from peer.storage.relocation import FOLDER_NAME
 from peer.tls.certificates import Pair, Unusable, context_of, names_in
 from ring.changes import Arrival, admitted, completed, rebalanced
 from ring.epoch import Epoch
@@ -85,6 +86,7 @@ class Preflight:
             raise Conflict(
                 "the cluster's format is newer than this version of Atoll; install the others' version"
             )
+        self.move_plan: database_moves.MovePlan | None = None  # with --rows
         disk_plan = self._check_disks()
         self.directories = [disk.path for disk in disk_plan.disks if disk.peer]
         self.new_peers = [disk.peer for disk in disk_plan.disks if disk.peer and disk.state == "new"]
@@ -153,7 +155,10 @@ class Preflight:
         if self.is_running:  # it is our own service that uses the disks
             scans = {path: replace(scan, in_use="") for path, scan in scans.items()}
         try:
-            disk_plan = disks.make_plan(machine, network_identity.find_identity(machine), scans, {})
+            identity = network_identity.find_identity(machine)
+            disk_plan = disks.make_plan(machine, identity, scans, {})
+            if rows := self._plan.answers.rows:
+                self.move_plan = database_moves.plan_moves(replace(machine, rows=rows), identity, scans)
         except (Invalid, StartupError) as error:
             # `atoll serve` suggests its flag, which setup does not have.
             raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.config_file}")) from None
@@ -284,6 +289,31 @@ class Preflight:
         if not folder.parent.is_dir():
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
 
+    def check_rows(self) -> None:
+        """Check what only setup knows about the directory of --rows. Without the flag, no database moves."""
+        plan = self._plan
+        if self.move_plan is None:
+            rows = plan.options.get("rows")
+            if rows and database_moves.outside(Path(rows), plan.host.disks):
+                self._warn(f"not all databases are in {rows}; to move them: sudo atoll setup --rows {rows}")
+            return
+        home = self.move_plan.home
+        self._check_mount(home, needs_own_disk=False)
+        # `trial` accepts a single SSD, but not a bare mount point.
+        if re.match("/(mnt|media)/", str(home)) and location_of(home).mount == Path("/"):
+            raise Invalid(f"{home} is on the system's disk; {_MOUNT_ADVICE}")
+        names = set(os.listdir(home)) - HARMLESS - {MIRRORED_FILE}
+        if home.stat().st_uid != system.user_id() and not all(map(FOLDER_NAME.fullmatch, names)):
+            raise Invalid(
+                f"{home} holds other files, but the user {system.USER} would own it; give an empty directory"
+            )
+        with suppress(OSError):  # a backup's disk has failed
+            if shares_disk(home, map(Path, plan.state.folders)):
+                self._warn(
+                    f"{home} shares a disk with a backup, so both can be lost at once; choose another disk"
+                )
+        plan.warnings += self.move_plan.warnings
+
     def check_replaceable(self, used_folders: Collection[str]) -> None:
         """Check that the service's disks can be replaced while it runs. The service's sandbox keeps a disk that is mounted
         directly below / open after `umount`. Such a *pinned* mount is refused, but gets only a warning if it is in use
@@ -306,7 +336,9 @@ class Preflight:
             for path, scan in host.disks.items()
         }
         if metadata_dir := plan.options.get("rows"):
-            is_used[Path(metadata_dir)] = host.member_dir is not None
+            is_used[Path(metadata_dir)] = host.member_dir is not None and (
+                not plan.answers.rows or metadata_dir == host.options.get("rows")
+            )
         for folder in plan.state.folders:
             is_used[Path(folder)] = folder in used_folders or os.path.exists(Path(folder, marks.MARKER))
         return is_used

@@ -58,6 +58,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     "--name",
     "--advertise",
     "--zone",
+    "--rows",
     "--tls-cert",
     "--tls-key",
     "--encrypt",
@@ -74,6 +75,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option("--name", metavar="HOST|URL", help="The name under which people reach it.  [its address]")
 @click.option("--advertise", metavar="ADDRESS", help="Its IP address for the other machines, as on a VPN.")
 @click.option("--zone", metavar="NAME", help="Machines that can fail together share one.  [the host name]")
+@click.option("--rows", metavar="DIR", type=Folder(), help="Move the databases to this directory on an SSD.")
 @click.option("--tls-cert", metavar="FILE", help="A certificate for that name.  [Atoll's own]")
 @click.option("--tls-key", metavar="FILE", help="The certificate's key.")
 @click.option("--encrypt/--no-encrypt", default=None, help="Encrypt all that is stored.  [yes]")
@@ -244,6 +246,7 @@ def _answers_from_flags(
         secrets, credentials=store_credentials(backup_credentials_file, backup_ca_file), **other_flags
     )
     answers.kit = answers.kit and answers.kit.expanduser().absolute()
+    answers.rows = answers.rows and Path(os.path.abspath(answers.rows))
     if alert:
         answers.secrets["alert"] = receivers(alert)
     if answers.identity:  # so far the name of a file

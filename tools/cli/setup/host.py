@@ -10,8 +10,6 @@ from __future__ import annotations
 import asyncio
 import shlex
 import socket
-import threading
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -22,10 +20,9 @@ from peer.base.addresses import address_text, is_own
 from peer.base.rootkey import ROOT_OFF
 from peer.client.sync import Client
 from peer.errors import AtollError
-from peer.machine.disk_scan import DiskScan, scan_disk
+from peer.machine.disk_scan import DiskScan, scan_disks
 from peer.machine.enrollment import newest_ring_at
 from peer.machine.settings import MachineConfig
-from peer.machine.supervisor import SCAN_TIMEOUT_S
 from peer.objects.encryption.masters import masters_in
 from peer.runtime import settings
 from peer.status.local.vpn import lan_addresses, vpn_of
@@ -127,7 +124,7 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
     configured = options.from_file(system.ETC / "atoll.toml") | variables
     configured_dirs = _expand_paths(map(Path, configured.get("data", ())))
     has_served = (system.STATE / "disks.json").exists()
-    disks = _scan_disks([*configured_dirs, *_expand_paths(directories)])
+    disks = scan_disks(MachineConfig(paths=(*configured_dirs, *_expand_paths(directories))))
     is_installed = has_served or any(disks[path].member for path in configured_dirs)
     if directories and not is_installed:
         disks = {path: disks[path] for path in _expand_paths(directories)}
@@ -244,20 +241,3 @@ def fetch_ring(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
 
 def _expand_paths(paths: Iterable[Path]) -> list[Path]:
     return [path.absolute() for pattern in paths for path in braces.paths(pattern)]
-
-
-def _scan_disks(paths: Sequence[Path]) -> dict[Path, DiskScan]:
-    """Scan all directories in parallel. A failing disk can block forever, so after a deadline it is reported as
-    damaged."""
-    disks = {path: DiskScan(damage=f"{path} does not answer") for path in paths}
-
-    def scan_one(path: Path) -> None:
-        disks[path] = scan_disk(path, MachineConfig(paths=tuple(paths)))
-
-    threads = [threading.Thread(target=scan_one, args=(path,), daemon=True) for path in disks]
-    for thread in threads:
-        thread.start()
-    deadline_s = time.monotonic() + SCAN_TIMEOUT_S
-    for thread in threads:
-        thread.join(max(0, deadline_s - time.monotonic()))
-    return dict(disks)

@@ -43,6 +43,7 @@ class Answers:
     advertise: str | None = None
     """The IP address at which other machines reach this one."""
     zone: str | None = None
+    rows: Path | None = None
     encrypt: bool | None = None
     backup: str | None = None
     credentials: dict[str, str] | None = None

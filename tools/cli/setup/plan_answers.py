@@ -115,12 +115,14 @@ def _listen_on_all_addresses(plan: SetupPlan) -> None:
 
 
 def _apply_flags(plan: SetupPlan) -> None:
-    """Apply the secrets that the user gave, and --identity, --smtp and --name."""
+    """Apply the secrets that the user gave, and --identity, --rows, --smtp and --name."""
     answers, kit = plan.answers, plan.kit
     kit.secrets |= answers.secrets
     backup_private_key = answers.identity
     if backup_private_key and backup_private_key not in kit.backup_keys:
         kit.backup_keys.append(backup_private_key)
+    if answers.rows:
+        plan.options["rows"] = str(answers.rows)
     if answers.smtp:
         plan.options["smtp"] = answers.smtp
     if answers.name and "://" in answers.name:

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 
 from peer.errors import AtollError, Unavailable
+from peer.machine import database_moves
 from ring.space import survives
 from tools.cli.setup import checks, messages, plan_backups, plan_kit, recovery, steps, summary, verify
 from tools.cli.setup.backup_rules import BackupChange
@@ -69,6 +70,7 @@ class SetupRun(ExitStack):
         used_folders = set(plan.state.folders)  # the backup folders before this run adds any
         for folder in plan_backups.assign_folders(plan):
             self._preflight.check_folder(folder)
+        self._preflight.check_rows()
         self._preflight.check_replaceable(used_folders)
         # The kit must list the cluster's backups. If the cluster does not answer yet, `_complete_plan` decides later.
         if plan.knows_backups:
@@ -106,7 +108,13 @@ class SetupRun(ExitStack):
     @property
     def _restarts_service(self) -> bool:
         is_restart_pending = self._plan.work.restart  # an interrupted run has changed the service's files
-        return self._preflight.is_running and bool(is_restart_pending or steps.changed_files(self._plan))
+        return self._preflight.is_running and bool(
+            is_restart_pending or self._has_moves or steps.changed_files(self._plan)
+        )
+
+    @property
+    def _has_moves(self) -> bool:
+        return bool(self._preflight.move_plan and self._preflight.move_plan.moves)
 
     @property
     def _waits_for_others(self) -> bool:
@@ -145,6 +153,8 @@ class SetupRun(ExitStack):
         plan, work, state = self._plan, self._plan.work, self._plan.state
         host = self._start_service()
         exit_codes = [self._wait_for_zone(host)]
+        if plan.answers.rows and database_moves.outside(plan.answers.rows, host.disks):  # a warning says why
+            exit_codes.append(PARTLY)
         if self._restore:
             exit_codes.append(recovery.run_restore(plan, self._restore, host))
         exit_codes.append(self._set_up_backup(host))
@@ -171,7 +181,7 @@ class SetupRun(ExitStack):
         plan, work, state = self._plan, self._plan.work, self._plan.state
         if plan.writes_kit:
             steps.write_kit(plan)
-        host = steps.write_and_start(plan, self._preflight.directories)
+        host = steps.write_and_start(plan, self._preflight.directories, self._preflight.move_plan)
         # A new cluster gets the kit's root key, the administrator's, unless an interrupted run has installed it.
         if plan.task.creates_cluster and not work.has_root_key:
             host = steps.finish_bootstrap(plan, host)

@@ -23,9 +23,11 @@ from peer.base.textfile import read_text
 from peer.client.profile import Profile, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, StartupError, Unavailable
+from peer.machine.database_moves import MovePlan
 from peer.runtime.settings import PeerConfig
 from peer.runtime.tls_options import links_url
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
+from tools.cli.machine.move_databases import move_all
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
 from tools.cli.setup.host import Host, machine_addresses, observe_host
@@ -104,14 +106,18 @@ def changed_files(plan: SetupPlan) -> dict[Path, str]:
             read_text(host.config_file) if host.config_file.exists() else NEW_FILE, changes
         )
     # The service must be able to write to its disks, to metadata directories (`rows`) elsewhere, and to backup folders.
-    metadata_dirs = [disk.rows.real for disk in host.disks.values() if disk.rows]
+    # Those in --rows are not listed, so that the unit is the same before and after a move.
+    home = Path(plan.options["rows"]).resolve() if plan.options.get("rows") else None
+    metadata_dirs = [
+        disk.rows.real for disk in host.disks.values() if disk.rows and disk.rows.real.parent != home
+    ]
     backup_folders = plan.state.folders
     other_dirs = [Path(path) for path in (plan.options.get("rows"), *backup_folders) if path]
     texts |= system.unit_files([*host.disks, *metadata_dirs, *other_dirs])
     return {path: text for path, text in texts.items() if system.read_if_exists(path) != text}
 
 
-def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
+def write_and_start(plan: SetupPlan, directories: list[Path], move_plan: MovePlan | None = None) -> Host:
     """Write the files, hand the data `directories` to the service, and start it. Return a new snapshot of the
     machine."""
     texts = changed_files(plan)
@@ -131,8 +137,22 @@ def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
         path.chmod(0o600)
     _chown_data_directories(plan, directories)
     chown_backup_folders(plan)
+    if move_plan and move_plan.moves:
+        _move_databases(plan, move_plan, uid, gid)
     _start_service(plan)
     return observe_host()
+
+
+def _move_databases(plan: SetupPlan, move_plan: MovePlan, uid: int, gid: int) -> None:
+    """The unit already allows the old and the new place, so the service can start wherever this is interrupted."""
+    system.run("systemctl", "daemon-reload")
+    try:
+        system.run("systemctl", "stop", "atoll")
+        with system.acting_as(uid, gid):
+            plan.warnings += move_all(move_plan)
+    except BaseException:
+        system.run("systemctl", "start", "--no-block", "atoll")
+        raise
 
 
 def _start_service(plan: SetupPlan) -> None:

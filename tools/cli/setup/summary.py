@@ -43,8 +43,11 @@ does so every week. A free public certificate avoids this, and most phone apps n
 def plan_lines(plan: SetupPlan, preflight: checks.Preflight, restart_text: str) -> Iterator[str]:
     """Yield a title, a table and the warnings. Rows without a text are left out."""
     yield _TITLES[plan.task].format(name=plan.host.zone, version=__version__) + ":"
+    move_plan = preflight.move_plan
     rows = [
         *_storage_rows(plan, preflight.planned_ring),
+        ("databases", plan.options.get("rows")),
+        ("moves", move_plan.description if move_plan and move_plan.moves else ""),
         *_protection_rows(plan),
         *_change_rows(plan, has_new_disks=bool(preflight.new_peers)),
         ("restart", restart_text),

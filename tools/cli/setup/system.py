@@ -10,8 +10,8 @@ import shutil
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -60,6 +60,20 @@ def run_as(uid: int, *command: str) -> str:
         user = pwd.getpwuid(uid)
         gid, groups = user.pw_gid, os.getgrouplist(user.pw_name, user.pw_gid)
     return run(*command) if uid == os.geteuid() else run(*command, user=uid, group=gid, extra_groups=groups)
+
+
+@contextmanager
+def acting_as(uid: int, gid: int) -> Iterator[None]:
+    """Access files with only that user's rights, because a link on a data disk can lead anywhere (SETUP-5)."""
+    with ExitStack() as restore:
+        if uid != os.geteuid():
+            restore.callback(os.setgroups, os.getgroups())
+            restore.callback(os.setegid, os.getegid())
+            restore.callback(os.seteuid, os.geteuid())
+            os.setgroups([])
+            os.setegid(gid)
+            os.seteuid(uid)
+        yield
 
 
 def has_systemd() -> bool:

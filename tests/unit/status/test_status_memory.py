@@ -1,0 +1,32 @@
+"""The note on databases that outgrow the memory."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.support.status.machines import Machines
+
+
+def notes(memory_gb: float, *databases_gb: float) -> list[str]:
+    """Of three machines with two disks. The peers beyond `databases_gb` have an earlier version."""
+    world = Machines(2, 2, 2)
+    world.more = {
+        name: {"cache": {"memory_bytes": int(memory_gb * 1e9), "database_bytes": int(size * 1e9)}}
+        for name, size in zip(sorted(one.name for one in world.epoch.members), databases_gb, strict=False)
+    }
+    status = world.told()
+    assert status["verdict"] == "healthy" and not status["warnings"]
+    return [note["message"] for note in status["notes"] if note["code"] == "databases_outgrow_memory"]
+
+
+def test_each_machine_gets_its_figures_and_the_advised_memory_is_enough() -> None:
+    first, second = notes(8, 5, 5, 3, 0)
+    assert re.search(r"take 10(\.0)? GB.* in 8(\.0)? GB", first) and "--rows DIR" in second
+    assert not notes(0.95 * int(re.findall(r"with (\d+) GB", first)[0]), 5, 5)
+
+
+@pytest.mark.parametrize("sizes_gb", [(8,), (8, 1, 1, 1, 1, 1, 1), (1, 0, 0), (0.3, 0.01, 0.01)])
+def test_databases_that_fit_or_are_on_ssds_get_no_note(sizes_gb: tuple[float, ...]) -> None:
+    assert not notes(*sizes_gb)
