@@ -525,3 +525,23 @@ def test_a_coded_disk_is_not_read_again(monkeypatch: pytest.MonkeyPatch) -> None
         assert len(keys[-1]) == 34
 
     coding(scenario)
+
+
+@pytest.mark.parametrize("many", [1, 100])
+def test_only_a_large_recoding_leaves_its_references_to_the_walk(
+    monkeypatch: pytest.MonkeyPatch, many: int
+) -> None:
+    calls = []
+    monkeypatch.setattr("tools.lab.sim.machine.disk.SimCache.cold", True)
+    monkeypatch.setattr("peer.replication.healing.coder.worker.MANY", many)
+    monkeypatch.setattr(
+        "peer.replication.garbage.garbage.Garbage.expect_many", lambda self: calls.append(self)
+    )
+
+    async def scenario(c: Coding) -> None:
+        await c.fill(6)
+        await c.set_code("2+1")
+        await c.in_form()
+
+    coding(scenario)
+    assert bool(calls) == (many == 1)

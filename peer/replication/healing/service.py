@@ -101,6 +101,7 @@ class Healing:
         replica.copies.add(FRAGMENTS, self.fragment_dataset)
         for dataset in (self.chunk_dataset, self.fragment_dataset):
             dataset.rows_are_cold = lambda: rows.cache.cold
+            dataset.on_many = self.garbage.expect_many
         self.handoff = Handoff(replica, chunks, self.chunk_dataset, self.fragment_dataset)
         self.anti_entropy = AntiEntropy(
             env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive, replica.former_owners
@@ -118,6 +119,7 @@ class Healing:
             self.fragment_dataset.is_missed,
             storage.floor_bytes,
         )
+        self.coder.on_many = self.garbage.expect_many
         self.chunk_dataset.are_coded = self.coder.are_coded
 
         self.transition = Transition(replica, rows, self.to_fetch, self._holding)

@@ -38,6 +38,7 @@ MIN_STEP_BYTES, MAX_STEP_BYTES = 16 << 20, 64 << 20
 half a disk's floor, so each takes a quarter of it, within these bounds."""
 AT_ONCE = 2
 SOON_MOST = 4_096
+MANY = 100_000
 WATCH_S = 2.0
 """How often a waiting coder looks whether members have died or returned."""
 STALLED_S = 3.0
@@ -62,6 +63,9 @@ class Coder(Worker):
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
+        self._rows = rows
+        self.on_many: Callable[[], None] = lambda: None
+        """Called after each step that got further, while MANY items wait and the rows are not cached."""
         self._step_bytes = min(max(floor_bytes // 4, MIN_STEP_BYTES), MAX_STEP_BYTES)
         self.misplaced = Misplaced(replica, rows, chunks.store, self.wake)
         self._turns = Turns(replica, self.misplaced)
@@ -155,6 +159,7 @@ class Coder(Worker):
             self._since_s = self.env.now()
         form, busy = form_of(self._replica, self._chunks), bool(self._soon)
         self._turns.follow(form)
+        done_before = self.done
         parcels, turns = await self._take(form)
         told = self._told({parcel.key for parcel in parcels})
         await self._confirm(form, told + parcels)
@@ -171,6 +176,8 @@ class Coder(Worker):
                 self.misplaced.recount(turn.run)
             if not turn.cursor or (turn.waits_for is not None and turn.run not in cleared):
                 self._turns.pause(turn)
+        if self.done > done_before and self._rows.cache.cold and self.queue() >= MANY:
+            self.on_many()
         self.last_error = self._turns.why()
         return busy or bool(turns)
 
