@@ -61,7 +61,7 @@ RECORDED = {
     "fragments": "34aa7e3f",
     "garbage": "994c1551",
     "registers": "34aa7e3f",
-    "sums": "aec269d8",
+    "sums": "3f9c747c",
     "purge": "102b02af",
     "upkeep": "2726612a",
     "misplaced": "eff28b02",
