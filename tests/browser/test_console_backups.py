@@ -114,6 +114,11 @@ def test_the_saved_key_restores_and_no_request_holds_it(browser: Browser, tmp_pa
             recipient = str(x25519.Identity.from_str(identity).to_public())
             until(page, recipient)
             backed_up(world)
+            until(page, "Last compared")
+            answer = world.json_of("/v1/backups")
+            answer["backups"][0]["comparison"] = {"part": 0.42, "left_s": 1200}
+            page.route("**/v1/backups", lambda route: route.fulfill(json=answer))
+            until(page, "42 % done, about 20 min left")
 
             press(page, "Restore…")
             page.get_by_label("Path").fill("photos/a b.jpg")

@@ -19,6 +19,7 @@ from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import BEFORE_SPARSE, earlier_code, replace_code
 from tests.support.waiting import wait_until
+from tools.cli.backup.text import details
 
 
 class BackedUpBucket:
@@ -77,7 +78,9 @@ def test_a_clean_restart_copies_what_was_waiting_and_compares_nothing(
         bucket.run("repair", "resume", "backup")
         bucket.assert_copied()
         assert bucket.inventories() == before
-        assert world.json_of("/v1/backups")["backups"][0]["compared"]
+        comparison = {"listed": False, "keys": 0, "part": 0.42, "left_s": 1200}
+        shown = dict(details(world.json_of("/v1/backups")["backups"][0] | {"comparison": comparison}))
+        assert shown["compared"] and "42 % done, about 20 min left" in shown["copying"]
 
 
 @pytest.mark.slow
