@@ -77,6 +77,7 @@ def test_a_cursor_continues_exactly_in_the_runs_that_descend_from_it(runs: list[
         snapshots.append((journal.summary(), rows, positions))
         journal.note(b"lost", BALLOT)
         cursors.append(journal.pull(Cursor()).next)
+    assert len(set(cursors)) == len(cursors), "a cursor stands for one history"
 
 
 def test_a_journal_that_is_off_saves_nothing_and_forgets_earlier_runs() -> None:
