@@ -18,6 +18,7 @@ inventory_check      finds the files on that list that the target has lost
 store, opening       the storage interface and its addresses; choosing the implementation for an address
 folder_store         the implementation for a local folder
 folder_walk          lists a folder in the order of its inodes
+prefetching          caches a folder's files in the disk's order, before a command reads them
 batches              groups writes to a folder, so that they share disk flushes
 s3_store, s3_requests, s3_faults    the implementation for S3; its HTTP client; classifying its errors
 s3_past              a read-only view of an S3 target at an earlier time

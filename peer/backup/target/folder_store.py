@@ -35,6 +35,7 @@ from typing import Any, BinaryIO, Final, TypeVar
 
 from peer.backup.target.batches import CURRENT_WRITER, Batches, BatchWriter
 from peer.backup.target.folder_walk import ABSENT, Steps, Walk, children, read_window
+from peer.backup.target.prefetching import prefetch_files, prefetch_folders
 from peer.backup.target.store import Entry, Retry, TargetError, read_all, read_at_least, split_name
 
 T = TypeVar("T")
@@ -437,6 +438,15 @@ class FolderStore:
 
         async with self._operation("list", prefix) as operation:
             return sorted([name async for page in operation.pages(steps()) for name in page])
+
+    async def prefetch(self, names: Sequence[str]) -> None:
+        """Have the kernel cache some files, or the listings of some folders. Failures are left to the real reads."""
+        are_folders = all(name.endswith("/") for name in names)
+        steps = prefetch_folders(self._root, names) if are_folders else prefetch_files(self._open, names)
+        with suppress(TargetError):
+            async with self._operation("read", "") as operation:
+                async for _ in operation.pages(steps):
+                    pass
 
     async def delete(self, name: str) -> None:
         """Concurrent deletions share a disk flush."""

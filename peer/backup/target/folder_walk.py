@@ -161,7 +161,7 @@ def _stat_files(root: bytes, files: list[Child], split_folder: str | None = None
 
 def children(root: bytes, folder: str) -> Iterator[Child]:
     """Yield the files and subfolders of a folder, except those that cannot belong to a backup."""
-    with suppress(*ABSENT), os.scandir(_path(root, folder)) as entries:
+    with suppress(*ABSENT), os.scandir(path_of(root, folder)) as entries:
         for entry in entries:
             try:
                 name = folder + entry.name.decode()
@@ -176,11 +176,11 @@ def children(root: bytes, folder: str) -> Iterator[Child]:
 
 def _stat(root: bytes, name: str) -> Entry | None:
     try:
-        status = os.lstat(_path(root, name))
+        status = os.lstat(path_of(root, name))
     except ABSENT:
         return None
     return Entry(name, status.st_size, status.st_mtime_ns // 1000)
 
 
-def _path(root: bytes, name: str) -> bytes:
+def path_of(root: bytes, name: str) -> bytes:
     return os.path.join(root, name.replace("/", os.sep).encode())

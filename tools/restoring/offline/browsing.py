@@ -17,7 +17,7 @@ from peer.backup.target.names import BUCKETS, folder_of, key_of, prefix_of
 from tools.clikit.output import clean, note
 from tools.restoring.caveats import uncopied_bucket_caveats
 from tools.restoring.formatting import join_names
-from tools.restoring.offline.folder_rows import FolderRows, rows_in_parallel
+from tools.restoring.offline.folder_rows import FolderRows, read_in_parallel
 from tools.restoring.offline.key_rows import KeyRows
 from tools.restoring.offline.offline_command import OfflineCommand
 from tools.restoring.offline.rows import Row, Rows, print_rows
@@ -62,7 +62,9 @@ class ListCommand(OfflineCommand):
         if scope.is_single_key:
             return key_rows.version_rows(source.history_of(scope.bucket, scope.name))
         if recursive:
-            return rows_in_parallel(source, key_rows.object_row, self._plan.histories(scope))
+            return read_in_parallel(
+                source, key_rows.object_row, key_rows.prefetched(self._plan.histories(scope))
+            )
         return FolderRows(source, scope, at_us, key_rows).rows()
 
     def _explain_empty_listing(self, bucket: str, name: str) -> None:

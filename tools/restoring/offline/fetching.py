@@ -90,7 +90,7 @@ class GetCommand(OfflineCommand):
             tally = Tally(JOBS, progress.say)
             records = self._current_records(self._plan.histories(scope))
             outcomes = run_parallel(
-                records,
+                self._source.prefetched(records, lambda record: [record], contents=True),
                 lambda record: self._fetch(record, scope, root, tree, progress),
                 workers=JOBS,
                 stop=self._source.stop,

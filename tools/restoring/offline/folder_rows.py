@@ -12,14 +12,14 @@ directory may thus be higher in the tree than its folder's, and only the metadat
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
-from itertools import chain, groupby
+from itertools import groupby
 from typing import TypeVar
 
 from peer.backup.target.names import is_folder as is_key_directory
 from peer.backup.target.names import key_of, prefix_of
-from tools.clikit.parallel import pages, run_parallel
+from tools.clikit.parallel import PAGE, run_parallel
 from tools.restoring.offline.key_rows import KeyRows
 from tools.restoring.offline.offline_command import JOBS
 from tools.restoring.offline.rows import Row, Rows
@@ -28,6 +28,9 @@ from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Source
 
 T = TypeVar("T")
+R = TypeVar("R")
+DISK_PAGE = 4096
+"""So many keys are read from a disk at a time, in its own order."""
 MAX_PROBED = 1000
 """To learn whether a subfolder exists, its keys are searched for one that does. The search gives up after this many."""
 
@@ -46,12 +49,18 @@ class FolderRows:
         ordinary_keys, others = list[str](), list[str]()
         for directory in self._child_directories(prefix_of(self._scope.bucket, self._scope.name.encode())):
             (ordinary_keys if _is_of_ordinary_key(directory) else others).append(directory)
-        other_rows = _without_duplicates(sorted(rows_in_parallel(self._source, self._child_row, others)))
-        sorted_pages = (
-            sorted(rows_in_parallel(self._source, self._child_row, page))
-            for page in pages(sorted(ordinary_keys, key=key_of))
-        )
-        yield from heapq.merge(other_rows, chain.from_iterable(sorted_pages))
+        other_rows = _without_duplicates(sorted(read_in_parallel(self._source, self._child_row, others)))
+        yield from heapq.merge(other_rows, self._ordinary_rows(sorted(ordinary_keys, key=key_of)))
+
+    def _ordinary_rows(self, directories: list[str]) -> Rows:
+        source, key_rows = self._source, self._key_rows
+        page_size = DISK_PAGE if source.address.folder else PAGE
+        for start in range(0, len(directories), page_size):
+            page = directories[start : start + page_size]
+            source.prefetch(page)
+            with closing(read_in_parallel(source, source.history, page)) as histories:
+                rows = sorted(read_in_parallel(source, key_rows.object_row, key_rows.prefetched(histories)))
+            yield from rows
 
     def _child_directories(self, parent: str) -> Iterator[str]:
         """Yield the directories of the listed folder's keys and subfolders.
@@ -103,8 +112,10 @@ class FolderRows:
             yield from self._source.histories(directory)
 
 
-def rows_in_parallel(source: Source, make_row: Callable[[T], Row | None], jobs: Iterable[T]) -> Rows:
-    with closing(run_parallel(jobs, make_row, workers=JOBS, stop=source.stop)) as outcomes:
+def read_in_parallel(
+    source: Source, read: Callable[[T], R | None], jobs: Iterable[T]
+) -> Generator[R, None, None]:
+    with closing(run_parallel(jobs, read, workers=JOBS, stop=source.stop)) as outcomes:
         for outcome in outcomes:
             if outcome.error is not None:
                 raise outcome.error

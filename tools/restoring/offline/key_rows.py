@@ -10,7 +10,7 @@ a later record of the same version, its removal, or, without versioning, the rec
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from peer.backup.target.listings import Span
 from peer.backup.target.names import BUCKETS, Record, Removal
@@ -49,6 +49,15 @@ class KeyRows:
             (self._settings,) = source.read_records([record])
         else:
             self.bucket_deleted_us = gap_around(settings_history.spans, at_us).deleted_us
+
+    def prefetched(self, histories: Iterable[History]) -> Iterator[History]:
+        """Yield the keys, after prefetching what `object_row` reads."""
+
+        def shown_record(history: History) -> list[Record]:
+            shown = history.current_with_span(self._at_us) or self._last_object(history)
+            return [shown[0]] if shown else []
+
+        return self._source.prefetched(histories, shown_record, contents=False)
 
     def object_row(self, history: History) -> Row | None:
         """Return the row of the key's current object, or of its last one if it was deleted."""

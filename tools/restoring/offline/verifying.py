@@ -162,8 +162,13 @@ class CheckCommand:
         with Transfers("read", "key") as progress:
             self._print, tally = progress.say, Tally(JOBS, progress.say)
             progress.expect(count := math.ceil(share * self._listed_keys), round(share * self._listed_bytes))
-            jobs = run_parallel(
+            sample = self._source.prefetched(
                 self._check_keys_and_draw_sample(count),
+                lambda history: (record for record, _ in self._needed_records(history)),
+                contents=True,
+            )
+            jobs = run_parallel(
+                sample,
                 lambda history: self._verify(history, progress),
                 workers=JOBS,
                 stop=self._source.stop,

@@ -14,14 +14,16 @@ import asyncio
 import tempfile
 import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
+from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
 from peer.backup.target import marks, records
 from peer.backup.target.ciphers import PLAIN, Cipher
+from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
@@ -41,6 +43,10 @@ DAY_US = 86_400_000_000
 MAX_CLOCK_SKEW_US = 300_000_000
 """A date counts as in the future only if it is more than this ahead of this machine's clock."""
 FOLDERS_PER_PAGE, FILES_PER_PAGE = 100, 1000
+PREFETCH_FILES, PREFETCH_BYTES = 8192, 128 << 20
+"""The limits of one sweep over the disk. Its files must stay in the kernel's cache until they are read."""
+MAX_PREFETCHED_FILE_BYTES = 8 << 20
+"""The bytes of a larger file take much longer than a seek."""
 TARGET_AT_ADVICE = (
     "the store keeps versions of its files, so give --target-at with a time before they were deleted"
     " or changed"
@@ -71,6 +77,7 @@ class Source:
         self._credentials = credentials
         self._store = open_to_read(address, credentials, target_at_us, spool_folder())
         self._lister = Lister(self._store, spool_folder())
+        self._disk = FolderStore(address.folder) if address.folder else None
         self._cipher = PLAIN
         self.caveats: Sequence[Caveat] = ()
         """Warnings from choosing this backup among several. The code that chose it sets them."""
@@ -246,6 +253,34 @@ class Source:
         )
         return check, (result for page in self._iterate(pages) for result in page)
 
+    def prefetched(
+        self, items: Iterable[T], records_of: Callable[[T], Iterable[Record]], *, contents: bool
+    ) -> Iterator[T]:
+        """Yield the items. From a disk, first prefetch the records of many, and with `contents` those, too."""
+        if self._disk is None:
+            yield from items
+            return
+        window: list[T] = []
+        names: list[str] = []
+        held_files = window_bytes = 0
+        for item in items:
+            window.append(item)
+            held_files += item.files if isinstance(item, History) else 1
+            for name, size in islice(_files_of(records_of(item), contents=contents), PREFETCH_FILES):
+                if size <= MAX_PREFETCHED_FILE_BYTES and window_bytes < PREFETCH_BYTES:
+                    names.append(name)
+                window_bytes += size  # a large file passes through the cache, too
+            if max(held_files, len(names)) >= PREFETCH_FILES or window_bytes >= PREFETCH_BYTES:
+                self.prefetch(names)
+                yield from window
+                window, names, held_files, window_bytes = [], [], 0, 0
+        self.prefetch(names)
+        yield from window
+
+    def prefetch(self, names: Sequence[str]) -> None:
+        if self._disk and len(names) > 1:
+            self._wait(self._disk.prefetch(names))
+
     def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
         semaphore = asyncio.Semaphore(MAX_PARALLEL_RECORDS)
@@ -322,6 +357,13 @@ def spool_folder() -> Path | None:
         return Path(tempfile.gettempdir())
     except FileNotFoundError:  # as in a read-only container
         return None
+
+
+def _files_of(wanted: Iterable[Record], *, contents: bool) -> Iterator[tuple[str, int]]:
+    for record in wanted:
+        yield record.name, record.sent.size
+        if contents and record.content and record.content_sent:
+            yield record.content.name, record.content_sent.size
 
 
 async def _pages(folders: AsyncIterator[T], count_files: Callable[[T], int]) -> AsyncIterator[list[T]]:

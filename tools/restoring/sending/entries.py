@@ -105,7 +105,10 @@ class VersionReader:
         self, histories: Iterable[History], part: Part | None = None
     ) -> Iterator[list[ListedVersion]]:
         """Yield the planned versions of these keys. `part` is None for accounts."""
-        return _batches(self._list_versions(histories, part))
+        versions = self._list_versions(histories, part)
+        return _batches(
+            self._plan.source.prefetched(versions, lambda listed: [listed.record], contents=False)
+        )
 
     def _list_versions(self, histories: Iterable[History], part: Part | None) -> Iterator[ListedVersion]:
         for history in histories:

@@ -103,7 +103,11 @@ class Uploader:
                     to_upload.append(version)
                 else:
                     self._count(version, answer, was_uploaded=False)
-            for _, versions in groupby(to_upload, lambda version: version.description.key):
+            # Only now is it known which contents are needed: a resumed restore must not read the others.
+            prefetched = self.plan.source.prefetched(
+                to_upload, lambda version: [version.listed.record], contents=True
+            )
+            for _, versions in groupby(prefetched, lambda version: version.description.key):
                 yield list(versions)
 
     def _select_by_dry_run(self, batch: list[Version]) -> tuple[list[Version], list[Version]]:

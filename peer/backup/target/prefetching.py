@@ -1,0 +1,68 @@
+"""Brings files of a local folder into the kernel's cache in the order of their places on the disk.
+
+Callers then read them in any order and in parallel, without a seek. Nothing is verified or reported here: the real read
+does that. The functions are blocking generators, which yield after each file so that the caller can keep a deadline.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import sys
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, suppress
+from typing import BinaryIO, Final
+
+from peer.backup.target.folder_walk import path_of, read_window
+from peer.backup.target.store import TargetError
+
+_FS_IOC_FIEMAP: Final = 0xC020660B
+_FIEMAP: Final = struct.Struct("=QQIII4x8xQ40x")
+"""struct fiemap with one extent, of which only the physical offset is read."""
+_BLOCK_BYTES: Final = 1 << 20
+
+
+def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None, None, None]:
+    """Prefetch the listings of these folders."""
+    inodes = {}
+    for name in names:
+        with suppress(OSError):
+            inodes[name] = os.lstat(path_of(root, name)).st_ino
+        yield
+    with suppress(OSError):
+        for _ in read_window(root, sorted(inodes, key=inodes.__getitem__)):
+            yield
+
+
+def prefetch_files(
+    open_file: Callable[[ExitStack, str], tuple[BinaryIO, int]], names: Sequence[str]
+) -> Generator[None, None, None]:
+    """Does nothing unless the file system tells where files lie. That excludes network and FUSE mounts, which might
+    transfer each file twice."""
+    places = {}
+    for name in names:
+        with suppress(OSError, TargetError), ExitStack() as cleanup:
+            file, _ = open_file(cleanup, name)
+            if (place := _place_of(file.fileno())) is None:
+                return
+            places[name] = place
+        yield
+    for name in sorted(places, key=places.__getitem__):
+        with suppress(OSError, TargetError), ExitStack() as cleanup:
+            file, size = open_file(cleanup, name)
+            for offset in range(0, size, _BLOCK_BYTES):
+                file.read(min(_BLOCK_BYTES, size - offset))
+                yield
+
+
+def _place_of(fd: int) -> int | None:
+    """The offset of a file's first byte on its disk. Inodes do not show it once files have reused freed space."""
+    if sys.platform != "linux":
+        return None
+    import fcntl
+
+    try:
+        *_, offset = _FIEMAP.unpack(fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIEMAP.pack(0, 1, 0, 0, 1, 0)))
+    except OSError:
+        return None
+    return int(offset)
