@@ -98,7 +98,16 @@ class BaseCommand:
         if named:
             bucket, _ = named
             self._drop_interruption_if_exact(bucket)
-        self._check_lost_files(named)
+        with self._source.sharing_listings(with_snapshot=named is None):
+            self._check_lost_files(named)
+            self._count(named, into)
+        if self._claims is not None:
+            self._caveats += uncopied_bucket_caveats(
+                self._claims.selected, (part.scope.bucket for part in self._plan.parts)
+            )
+        print_notes(self._amount_lines())
+
+    def _count(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
         with Steps("counted") as steps:
             if named is None:
                 self._plan.add_everything(lambda: steps.advance(1))
@@ -114,11 +123,6 @@ class BaseCommand:
                         raise
                     # The name may be missing only because the target has lost files. So report a fault, and go on.
                     self._faults.append(f"by what is left at the target, {error}")
-        if self._claims is not None:
-            self._caveats += uncopied_bucket_caveats(
-                self._claims.selected, (part.scope.bucket for part in self._plan.parts)
-            )
-        print_notes(self._amount_lines())
 
     def _drop_interruption_if_exact(self, bucket: str) -> None:
         """Drop the caveat about an interruption if --at is this bucket's own exact time. That can be later than the exact

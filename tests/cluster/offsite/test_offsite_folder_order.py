@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from peer.backup.target import folder_store, folder_walk
+from peer.backup.target import folder_store, folder_walk, prefetching
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Retry, TargetError
 from peer.errors import AtollError
@@ -126,3 +126,15 @@ def test_concurrent_deletions_are_synced_together_and_fail_alone(
     assert isinstance(first, TargetError) and not any(others)
     assert left_at_syncs == [0] * len(names)
     assert [path.name for path in tmp_path.iterdir()] == ["0"]
+
+
+@pytest.mark.parametrize("has_places", [True, False])
+def test_files_are_prefetched_in_the_order_of_their_places(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_places: bool
+) -> None:
+    store, opened = store_with(tmp_path, ["ccc", "a", "bb"]), list[str]()
+    open_file = store._open
+    monkeypatch.setattr(store, "_open", lambda cleanup, name: opened.append(name) or open_file(cleanup, name))
+    monkeypatch.setattr(prefetching, "_place_of", lambda fd: -os.fstat(fd).st_size if has_places else None)
+    asyncio.run(store.prefetch(names := ["a", "lost", "ccc", "bb"]))
+    assert opened == ([*names, "ccc", "bb", "a"] if has_places else ["a"])

@@ -21,9 +21,9 @@ FILE_BYTES = 30_000
 FLAT, AGED = BUCKETS = "flat", "aged"
 
 
-def write_backups(world: ClusterWorld, targets: Sequence[Target], keys: int) -> None:
-    """AGED grows in 256 folders at once, as a restic repository does. Then, twice, a random tenth of it is rewritten,
-    and the old files are pruned."""
+def write_backups(world: ClusterWorld, targets: Sequence[Target], keys: int, rewrites: int = 2) -> None:
+    """AGED grows in 256 folders at once, as a restic repository does. Each rewrite replaces a random tenth of it,
+    and prunes the old files."""
     rng = random.Random(1)
     names = [rng.randbytes(8).hex() for _ in range(keys)]
     paths = [f"{name[:2]}/{name}" for name in names]
@@ -34,7 +34,7 @@ def write_backups(world: ClusterWorld, targets: Sequence[Target], keys: int) -> 
         for number, target in enumerate(targets):
             succeed(world, "backup", "add", f"usb{number}", *target.add[3:])
         _catch_up(client)
-        for written in (paths, rng.sample(paths, keys // 10), rng.sample(paths, keys // 10)):
+        for written in (paths, *(rng.sample(paths, keys // 10) for _ in range(rewrites))):
             store_small(world, AGED, written, FILE_BYTES)
             _catch_up(client)
             for target in targets:

@@ -239,7 +239,7 @@ class _Source(Source):
             ),
         ):
             super().__init__(Address(folder=place), None)
-        self._lister = Lister(self._store, None)
+        self._lister, self._disk = Lister(self._store, None), None
 
     def _wait(self, work):
         async def result():

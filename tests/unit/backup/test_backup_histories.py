@@ -87,6 +87,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
     for bound in (
         "restoring.sending.entries.MAX_BATCH_RECORDS",
         "restoring.reading.source.FILES_PER_PAGE",
+        "restoring.reading.source.PREFETCH_FILES",
         "clikit.parallel.PAGE",
     ):
         monkeypatch.setattr(f"tools.{bound}", 5)

@@ -1,6 +1,7 @@
 """Reads the target of a backup. Start at `source`.
 
 source            blocking, read-only access to the target
+saved_listings    lets the steps before a restore share one listing
 history           the files of one key, in bounded memory
 key_versions      the versions that a key had at a time
 recovering        the versions that a full restore recovers, because their deletion may be half of a rename

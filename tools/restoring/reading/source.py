@@ -19,7 +19,7 @@ from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from peer.backup.target import marks, records
 from peer.backup.target.ciphers import PLAIN, Cipher
@@ -31,11 +31,12 @@ from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record, folder_of, is_area
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.records import VersionDescription
-from peer.backup.target.snapshots import read_serial
+from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
 from tools.restoring.caveats import Caveat
 from tools.restoring.reading.history import History
+from tools.restoring.reading.saved_listings import SavedListings
 
 T = TypeVar("T")
 MAX_PARALLEL_RECORDS = 16
@@ -75,9 +76,12 @@ class Source:
         """With `target_at_us` (--target-at), a versioned S3 bucket is read as it was at that time."""
         self.address, self.target_at_us = address, target_at_us
         self._credentials = credentials
-        self._store = open_to_read(address, credentials, target_at_us, spool_folder())
-        self._lister = Lister(self._store, spool_folder())
+        spool = spool_folder()
+        self._store = open_to_read(address, credentials, target_at_us, spool)
+        self._lister = Lister(self._store, spool)
         self._disk = FolderStore(address.folder) if address.folder else None
+        self._saved = SavedListings(self._store, spool) if address.folder else None
+        self._listing_store = self._store
         self._cipher = PLAIN
         self.caveats: Sequence[Caveat] = ()
         """Warnings from choosing this backup among several. The code that chose it sets them."""
@@ -239,15 +243,40 @@ class Source:
         return self.history(folder_of(area, key.encode()))
 
     def histories(self, prefix: str) -> Iterator[History]:
-        listings = self._lister.listings_in(self._store.list(prefix))
+        listings = self._lister.listings_in(self._listing_store.list(prefix))
         for page in self._iterate(_pages(listings, lambda listing: listing.files)):
             yield from (History(listing, self._iterate) for listing in page)
+
+    @contextmanager
+    def sharing_listings(self, *, with_snapshot: bool) -> Iterator[None]:
+        """Within the block, `histories` reuses what `check_inventory` has listed. So may a later `first_snapshot`."""
+        self._listing_store = cast(Store, self._saved or self._store)
+        try:
+            yield
+        finally:
+            self._listing_store = self._store
+        if not with_snapshot:
+            self._clear_listings()
+
+    def first_snapshot(self) -> Snapshot:
+        """Older listings are safe here: what they miss counts as a change during the restore, and bars a takeover."""
+        store = (
+            cast(Store, self._saved) if self._saved and self._wait(self._saved.is_current()) else self._store
+        )
+        snapshot = self._wait(take_snapshot(store, spool_folder()))
+        self._clear_listings()
+        return snapshot
+
+    def _clear_listings(self) -> None:
+        if self._saved:
+            self._wait(self._saved.clear())
 
     def check_inventory(
         self, prefixes: Sequence[str]
     ) -> tuple[InventoryCheck, Iterator[ListedFolder | Loss]]:
         """Start comparing the target with its inventory, the list of files that it should have. Iterating runs the check."""
-        self._wait((check := InventoryCheck(self._store, prefixes, lister=self._lister)).open())
+        self._clear_listings()  # one that is older than the inventory would show new files as lost
+        self._wait((check := InventoryCheck(self._listing_store, prefixes, lister=self._lister)).open())
         pages = _pages(
             check.run(), lambda result: len(result.folder.entries) if isinstance(result, ListedFolder) else 1
         )
@@ -323,6 +352,8 @@ class Source:
         self.stop()
         for cleanup in (self._loop.shutdown_asyncgens(), self._store.close()):
             asyncio.run_coroutine_threadsafe(cleanup, self._loop).result()
+        if self._saved:
+            asyncio.run_coroutine_threadsafe(self._saved.clear(), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()

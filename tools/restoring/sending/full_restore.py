@@ -57,7 +57,7 @@ class FullRestore:
         if is_repeated:
             self._compare_with_earlier_run(has_ended_before)
         elif not dry:
-            self._snapshot = snapshot_of(self._source)
+            self._snapshot = self._source.first_snapshot()
         if not dry and not self.is_refused:
             if not has_all_buckets(self._plan):  # a bucket has changed between the planning and the snapshot
                 raise Conflict(
