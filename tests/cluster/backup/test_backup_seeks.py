@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,9 @@ from tests.support.storage.spindles import MKFS_OPTIONS, Spindle, spindles
 from tools.restoring.reading import saved_listings, source
 
 KEYS = few(4000, 20_000)
+MAX_LISTING_SEEKS = {"ext4": 0.1, "xfs": 0.15, "btrfs": 0.3}
+MAX_COMMAND_SEEKS = {"ext4": 0.3, "xfs": 0.5, "btrfs": 0.6}
+"""For each key. XFS puts inodes between the data, and btrfs moves their blocks at each commit."""
 COMMANDS = {
     "ls": (("ls", FLAT), 1),
     "ls -r": (("ls", "-r", AGED), 1),
@@ -104,49 +108,52 @@ def seeks_of_command(atoll: Atoll, target: Target, disk: Spindle, command: str) 
         if not prefix or listed & {prefix, ""}:
             listed.clear()
             seeks += disk.work.seeks
-            disk.replug()
+            thread.submit(disk.replug).result()
             seeks -= disk.work.seeks
         listed.add(prefix)
 
     disk.replug()
     seeks = -disk.work.seeks
-    run(atoll, target, command, before_listing)
-    return seeks + disk.work.seeks
+    with ThreadPoolExecutor(1) as thread:  # a model dies with the thread that has started it
+        try:
+            run(atoll, target, command, before_listing)
+            return seeks + disk.work.seeks
+        finally:
+            disk.replug()
 
 
 @pytest.fixture(scope="module", params=MKFS_OPTIONS)
 def usb(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[tuple[Target, Spindle, float]]:
-    """A backup, its disk, and the most seeks a key that one pass over it may take."""
+) -> Iterator[tuple[Target, Spindle, str]]:
+    """A backup, its disk, and its file system."""
     target = Target.folder(home := tmp_path_factory.mktemp("usb"))
     with spindles(home / "model", [Path(target.address)], request.param, paced=False) as (disk,):
         with ClusterWorld(home / "peers", 3, replicas=1) as world:
             write_backups(world, [target], KEYS)
-        # btrfs keeps small files among its inodes, and moves their blocks at each commit.
-        yield target, disk, 0.3 if request.param == "btrfs" else 0.15
+        yield target, disk, request.param
 
 
 @pytest.mark.figures
 @pytest.mark.parametrize("bucket", BUCKETS)
 def test_the_seeks_of_a_listing(
-    usb: tuple[Target, Spindle, float], record_property: Callable[[str, object], None], bucket: str
+    usb: tuple[Target, Spindle, str], record_property: Callable[[str, object], None], bucket: str
 ) -> None:
-    _, disk, limit = usb
+    _, disk, file_system = usb
     record_property("seeks a key", seeks := round(seeks_of_listing(disk, bucket) / KEYS, 3))
-    assert seeks <= limit
+    assert seeks <= MAX_LISTING_SEEKS[file_system]
 
 
 @pytest.mark.figures
 @pytest.mark.parametrize("command", COMMANDS)
 def test_the_seeks_of_a_command(
-    usb: tuple[Target, Spindle, float],
+    usb: tuple[Target, Spindle, str],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     record_property: Callable[[str, object], None],
     command: str,
 ) -> None:
-    target, disk, limit = usb
+    target, disk, file_system = usb
     total = seeks_of_command(Atoll(tmp_path, monkeypatch), target, disk, command)
     record_property("seeks a key", seeks := round(total / KEYS / COMMANDS[command][1], 3))
-    assert seeks <= 2 * limit
+    assert seeks <= MAX_COMMAND_SEEKS[file_system]

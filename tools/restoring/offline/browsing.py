@@ -51,9 +51,13 @@ class ListCommand(OfflineCommand):
         with closing(self._rows(scope, recursive)) as rows:
             if (first := next(rows, None)) is None:
                 self._explain_empty_listing(bucket, name)
-            else:
+            elif not recursive:
                 self._check_completeness(scope, recursive)
             print_rows(bucket, chain([first], rows) if first else (), by_version=scope.is_single_key)
+        if (
+            first and recursive
+        ):  # last, as its listing would delay the rows, and push their files out of the cache
+            self._check_completeness(scope, recursive)
         return self._finish()
 
     def _rows(self, scope: Scope, recursive: bool) -> Rows:
