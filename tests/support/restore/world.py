@@ -115,7 +115,7 @@ class Disk:
         return pruning.horizon.named_us
 
     def prune(self):
-        return _finish(self._prune())
+        return asyncio.run(self._prune())
 
 
 @dataclass
