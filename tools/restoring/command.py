@@ -147,7 +147,7 @@ class RestoreCommand(BaseCommand):
         if self._undeletion and (group := self._plan.parts[0].undeleted):
             self._caveats += pruned_deletion_caveats(group.first_us, self._source.pruned_us())
 
-    def run(self, client: Client, jobs: int, dry_run: bool, delete: bool = False) -> int:
+    def run(self, client: Client, jobs: int | None, dry_run: bool, delete: bool = False) -> int:
         """Restore, and return the exit code. With `delete`, a successful restore then deletes objects created after --at."""
         plan = self._plan
         if not (plan.is_full_restore or plan.parts):  # the backup has lost all that was requested
@@ -252,7 +252,9 @@ class RestoreCommand(BaseCommand):
         else:
             print_notes(f"note: {text}" for text in missing_rename_notes(self._plan))
 
-    def _preview(self, client: Client, jobs: int, dry_run: bool) -> tuple[RestoreSender, Preview | None, str]:
+    def _preview(
+        self, client: Client, jobs: int | None, dry_run: bool
+    ) -> tuple[RestoreSender, Preview | None, str]:
         """Ask the cluster what the restore would do. Return the sender that asked, the counts (None if --yes makes them
         needless), and for a dry run the reason why a real run would be refused, or ""."""
         with Steps("compared") as steps:
@@ -279,7 +281,7 @@ class RestoreCommand(BaseCommand):
             # The backup's checksums are salted. The cluster needs the same salt if it later takes the backup over.
             sender.begin(self._backup_id, self._source.salt(self._marks), dry=dry)
 
-    def _send(self, client: Client, jobs: int, may_replace: bool) -> RestoreSender:
+    def _send(self, client: Client, jobs: int | None, may_replace: bool) -> RestoreSender:
         def print_restored(version: Version) -> None:
             output.add(_output_row(version), version.name)
             if version_is_public(version):

@@ -239,14 +239,16 @@ def _only_if_typed(context: click.Context, option: click.Parameter, value: objec
 )
 @click.option("--damaged", is_flag=True, help="Restore only the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
-@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects in parallel.")
+@click.option(
+    "--jobs", type=click.IntRange(1, 64), help="Objects in parallel. By default 8, or 32 small ones."
+)
 @confirms
 @lists
 @connects
 def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
-    target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int, tenant: str | None = None,
-    undelete: bool = False, delete: bool | None = False,
+    target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int | None,
+    tenant: str | None = None, undelete: bool = False, delete: bool | None = False,
 ) -> int:  # fmt: skip
     """Restore everything into an empty cluster, or one bucket, folder or object into any cluster.
 
@@ -266,6 +268,7 @@ def restore(
     """
     from tools.restoring.command import RestoreCommand
     from tools.restoring.repairing import repair_damaged
+    from tools.restoring.sending.uploading import JOBS
 
     named = None if wanted is None else split_target(utf8_name(wanted))
     elsewhere = None if into is None else split_target(utf8_name(into))
@@ -275,7 +278,7 @@ def restore(
         if damaged:
             source.open(identities)
             with connect() as client:
-                return repair_damaged(source, client, named, jobs, dry_run)
+                return repair_damaged(source, client, named, jobs or JOBS, dry_run)
         if _is_kit(place):
             identity = identity or place
         reading = _file_options(

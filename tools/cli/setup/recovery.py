@@ -47,7 +47,6 @@ from tools.restoring.formatting import datetime_to_us
 from tools.restoring.takeover import check_takeover, later_files_warning
 from tools.restoring.wording import caveat_text, target_at_text
 
-RESTORE_JOBS = 8
 _ADD_BACKUP_ADVICE = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
 
 
@@ -164,7 +163,7 @@ def run_restore(plan: SetupPlan, restore: RestoreCommand, host: Host) -> int:
             # Encrypt the restored buckets. That is not yet the default if the cluster was created without a master key.
             client.encryption(new_buckets=True)
         try:
-            exit_code = restore.run(client, RESTORE_JOBS, dry_run=False)
+            exit_code = restore.run(client, None, dry_run=False)
         except Conflict as error:
             if error.code != "ClusterNotEmpty":
                 raise

@@ -38,7 +38,7 @@ from tools.restoring.sending.full_restore import FullRestore
 from tools.restoring.sending.heartbeat import RestoreHeartbeat
 from tools.restoring.sending.report import RestoreReport
 from tools.restoring.sending.step_client import StepClient
-from tools.restoring.sending.uploading import Uploader, send_metadata
+from tools.restoring.sending.uploading import JOBS, Uploader, send_metadata
 
 VERSION_WEIGHT_BYTES = 200_000
 """The percentage is measured in **weight**: the bytes of each version, plus this much for the work of handling it."""
@@ -52,16 +52,16 @@ class RestoreSender:
     """Serves one preview or one run. For a full restore, call `begin` first. Results are in `report` and `full_restore`."""
 
     def __init__(
-        self, plan: RestorePlan, client: Client, jobs: int, print_line: Callable[[str], None]
+        self, plan: RestorePlan, client: Client, jobs: int | None, print_line: Callable[[str], None]
     ) -> None:
-        """`jobs` is the number of parallel uploads."""
+        """`jobs` is the number of parallel uploads; None chooses it by their sizes."""
         self._plan, self._client, self._jobs = plan, client, jobs
         self.on_restored: Callable[[Version], None] = lambda version: None
         self.has_warned_unversioned = False
         """Set this if the user already knows that the bucket accepts neither old versions nor delete markers."""
         self._done_weight = 0
         self._heartbeat = RestoreHeartbeat(client, self._percent_done)
-        report = self.report = RestoreReport(jobs, print_line)
+        report = self.report = RestoreReport(jobs or JOBS, print_line)
         steps = self._steps = StepClient(client, plan.source.stopped)
         self.full_restore = FullRestore(plan, steps, report)
         self._accounts = AccountSteps(plan, steps, report)
@@ -75,7 +75,9 @@ class RestoreSender:
         # Shares are the newest kind of account. A cluster whose storage format predates them may be unable to store some of
         # the backup's accounts, and must say so before anything is written.
         if dry and self._steps.format_level() < SHARES_LEVEL:
-            silent = RestoreReport(self._jobs, lambda _: None)  # the real run reports any other problem
+            silent = RestoreReport(
+                self._jobs or JOBS, lambda _: None
+            )  # the real run reports any other problem
             AccountSteps(self._plan, self._steps, silent).try_all()
 
     def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:

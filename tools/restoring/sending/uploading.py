@@ -17,9 +17,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import dataclass, field
 from itertools import groupby
+from threading import Semaphore
 
 from peer.client.methods.restoring import EntryResult
 from peer.errors import AtollError, Conflict
@@ -30,6 +31,10 @@ from tools.restoring.plan import RestorePlan
 from tools.restoring.sending.entries import Version, content_of, old_version_suffix
 from tools.restoring.sending.report import MAX_DISTINCT_TEXTS, MAX_NAMED, RestoreReport
 from tools.restoring.sending.step_client import DESTINATION_CHANGED, StepClient
+
+JOBS, SMALL_JOBS = 8, 32
+"""The default numbers of parallel uploads. Small ones mostly wait for the cluster's disk flushes, which they can share."""
+SMALL_BYTES = 1 << 20
 
 # In three cases, the restore itself decides to keep the cluster's object. It then acts as if it got one of these answers.
 #
@@ -76,14 +81,17 @@ class Uploader:
     on_restored: Callable[[Version], None]
     _unrestored_by_reason: Counter[str] = field(default_factory=Counter)
 
-    def restore(self, batches: Iterable[list[Version]], jobs: int, stop: Callable[[], None]) -> None:
+    def restore(self, batches: Iterable[list[Version]], jobs: int | None, stop: Callable[[], None]) -> None:
         """Upload `jobs` keys in parallel, but the versions of one key in their order. `stop` aborts running uploads."""
+        large_uploads = Semaphore(jobs or JOBS)
 
         def upload_key(versions: list[Version]) -> list[EntryResult | AtollError]:
-            return [self._upload(version) for version in versions]
+            is_large = any(version.size > SMALL_BYTES for version in versions)
+            with large_uploads if is_large else nullcontext():
+                return [self._upload(version) for version in versions]
 
         keys = self._keys_to_upload(batches)
-        with closing(run_parallel(keys, upload_key, workers=jobs, stop=stop)) as uploads:
+        with closing(run_parallel(keys, upload_key, workers=jobs or SMALL_JOBS, stop=stop)) as uploads:
             for upload in uploads:
                 if upload.error is not None:
                     raise upload.error
