@@ -148,6 +148,10 @@ class Sender(Transfer):
 
     def __exit__(self, *error: object) -> None:
         if error[0] is not None:
+            # urllib, and http.client, which sends no User-Agent, overlook a short body. Other clients retry after a reset,
+            # but not after a TLS error.
+            if self._request.headers.get("User-Agent", "Python-urllib").startswith("Python-urllib"):
+                self.outflow.break_tls()
             self.abort()
         self.done()
 
@@ -193,9 +197,6 @@ class Sender(Transfer):
             # The reset would discard the last bytes. A client that resumes needs them to reach the chunk that cannot be
             # read, and so to learn why.
             await self.outflow.drain(self._transfers.limits.idle_body_s)
-            # Only for urllib and http.client, which count no bytes. Others retry after a reset, but not after this.
-            if self._request.headers.get("User-Agent", "Python-urllib").startswith("Python-urllib"):
-                self.outflow.break_tls()
             raise
 
     async def _round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:

@@ -10,8 +10,9 @@ so it passes wherever data does, as through a VPN that lowers the MSS. It counts
 MTU-1  A link that has failed counts again only after a check in both directions.
 MTU-2  Checks at rest keep within PADDING_BYTES_PER_S, so they are rare. Others are made when a member is new, or a request
     or a probe fails at either end.
-MTU-3  Whoever asks what may be stopped waits for a *strict* check of each host: several full packets both ways, in about
-    the time that small ones take. If that fails, the host is *in doubt*. Only other probes can find a link cut.
+MTU-3  Whoever asks what may be stopped causes a *strict* check of each host: several full packets both ways, in about the
+    time that small ones take. The host is *in doubt* while that check is overdue, and if it fails. Only other probes can
+    find a link cut.
 LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
     outage or an overflowing socket makes one gap, however long it is.
 LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much is lost, and when that has ended.
@@ -30,7 +31,6 @@ from itertools import pairwise
 from typing import Final, Literal, NamedTuple, NoReturn
 
 from gossip.roster import Rng
-from peer.base.roundtrips import QUEUE_S
 from peer.base.tasks import cancel_all
 from peer.base.ticks import sleep_until_tick
 from peer.jobs.loops import supervised
@@ -53,10 +53,12 @@ RECHECK_S: Final = 10.0
 """While requests or probes fail, each host is checked this often."""
 FRESH_S: Final = 1.0
 """`check_now` relies on a check for this long."""
+OVERDUE_S: Final = 1.0
+"""Whoever asks for a strict check waits longer than this, and so sees either its result or a doubt."""
 MIN_STRICT_S: Final = 1.5
-"""The time for a strict check. A slow link gets twice the duration of a small probe, up to a probe's deadline."""
-MAX_WAIT_S: Final = PROBE_S + PROBE_TRIPS * QUEUE_S
-"""The longest that `check_now` takes."""
+"""The time for a strict check. A slow link gets twice the duration of a small probe, and a far one also time for queues."""
+RESEND_S, SLOW_PASSES = 0.2, 5
+"""A strict probe that takes so much longer than a small one may have resent packets. Then so many must pass in a row."""
 DOUBT_S: Final = 30.0
 """A failed strict check is reported for this long, or until one passes. Whoever asked has polled by then."""
 CHECK_PACKETS, CHECK_BYTES = 8, 64 * 1024
@@ -100,9 +102,6 @@ class _Link:
     wants_check: bool = True
     wants_timing: bool = False
     checked_s: float = -math.inf
-    strict_check: asyncio.Task[None] | None = None
-    strict_passed_s: float = -math.inf
-    strict_failed_s: float = -math.inf
     stalls: int = 0  # checks in a row that connected, and then timed out
     doubted_until_s: float = -math.inf
 
@@ -110,6 +109,18 @@ class _Link:
         if not self.received or max(self.received) - min(self.received) < len(set(self.received)):
             return 0  # the usual case, without a loop
         return sum(after - before > 1 for before, after in pairwise(sorted(self.received)))
+
+
+@dataclass(slots=True)
+class _StrictCheck:
+    began_s: float
+    task: asyncio.Task[None] | None = None
+    ended_s: float = math.inf
+    has_failed: bool = False  # while it runs: whether the one before has
+
+    def is_doubtful(self, now_s: float) -> bool:
+        is_overdue = self.began_s + OVERDUE_S <= now_s < self.ended_s
+        return is_overdue or (self.has_failed and now_s < self.ended_s + DOUBT_S)
 
 
 class Links:
@@ -129,17 +140,16 @@ class Links:
         self._queue_s = queue_s
         self._links: dict[str, _Link] = {}
         self._probes: set[asyncio.Task[None]] = set()
+        self._strict: dict[Host, _StrictCheck] = {}
+        self._members: Callable[[], Mapping[str, tuple[int, Host]]] = dict
         self._next_padding_s = -math.inf
 
     def unreached(self) -> dict[str, float]:
-        """By member, for how many seconds all probes have failed. 0 if the link is only in doubt: a check of its host has
-        failed or stalled, or a link to that host was repaired just now."""
+        """By member, for how many seconds all probes have failed. 0 if the link is only in doubt: a check of its host is
+        overdue or has failed, or a link to that host was repaired just now."""
         now_s = time.monotonic()
-        doubted = {
-            link.host
-            for link in self._links.values()
-            if link.stalls or now_s < max(link.strict_failed_s + DOUBT_S, link.doubted_until_s)
-        }
+        doubted = {link.host for link in self._links.values() if link.stalls or now_s < link.doubted_until_s}
+        doubted |= {host for host, check in self._strict.items() if check.is_doubtful(now_s)}
         return {
             member: round(link.failing_s, 1)
             for member, link in self._links.items()
@@ -179,35 +189,50 @@ class Links:
 
     async def check_now(self) -> None:
         """Check the link to each host strictly (MTU-3). Returns when `unreached` has the results."""
-        by_host = {link.host: (member, link) for member, link in self._links.items() if not link.failing_s}
-        checks = []
-        for member, link in by_host.values():
-            if link.strict_passed_s < time.monotonic() - FRESH_S:
-                if link.strict_check is None or link.strict_check.done():
-                    link.strict_check = self._spawn(partial(self._check_strictly, member, link))
-                checks.append(link.strict_check)
-        if checks:
-            await asyncio.wait(checks)
+        self._update(self._members())
+        best_last = sorted(self._links, key=lambda member: -self._links[member].failing_s)
+        now_s, awaited = time.monotonic(), []
+        for host, member in {self._links[member].host: member for member in best_last}.items():
+            link, check = self._links[member], self._strict.get(host)
+            if check is None or check.ended_s < now_s - FRESH_S:
+                has_failed = bool(link.failing_s or (check and check.is_doubtful(now_s)))
+                check = self._strict[host] = _StrictCheck(now_s, has_failed=has_failed)
+                work = partial(self._check_strictly, member, link, check)
+                check.task = asyncio.create_task(supervised(work, "links"))
+            if check.task and not (link.failing_s and check.has_failed):
+                awaited.append(check.task)
+        if awaited:
+            await asyncio.wait(awaited)
 
-    async def _check_strictly(self, member: str, link: _Link) -> None:
-        on_host = [other for other in self._links.values() if other.host == link.host]
-        usual_s = max((other.took_s for other in on_host), default=0.0)
-        deadline_s = min(max(MIN_STRICT_S, 2 * usual_s), self._deadline_s(member))
-        if (await self._probe(member, deadline_s, "strict")).answered:
-            link.strict_passed_s = time.monotonic()
-            for other in on_host:
-                other.strict_failed_s = -math.inf
-        else:
-            link.strict_failed_s = time.monotonic()
+    async def _check_strictly(self, member: str, link: _Link, check: _StrictCheck) -> None:
+        # After a failure it must pass twice, or whoever asks again and again would get a lucky result.
+        has_passed = await self._carries_data(member, link) and (
+            not check.has_failed or await self._carries_data(member, link)
+        )
+        check.has_failed, check.ended_s = not has_passed, time.monotonic()
+        if not has_passed:
             link.wants_timing = True  # the line may have become slower
             self.check_soon(member)
+
+    async def _carries_data(self, member: str, link: _Link) -> bool:
+        usual_s = max(
+            (other.took_s for other in self._links.values() if other.host == link.host), default=0.0
+        )
+        deadline_s = min(max(MIN_STRICT_S, 2 * usual_s) + self._queue_s(member), self._deadline_s(member))
+        for _ in range(SLOW_PASSES):
+            began_s = time.monotonic()
+            if member not in self._links or not (await self._probe(member, deadline_s, "strict")).answered:
+                return False
+            if time.monotonic() - began_s < usual_s + RESEND_S:
+                break
+        return True
 
     async def watch(
         self, members: Callable[[], Mapping[str, tuple[int, Host]]], failures: Callable[[], int]
     ) -> NoReturn:
         """Measure until cancelled. `members()` has boot and host of the living members to measure. `failures()` grows
         when a request of this peer fails."""
-        failure_count = failures()
+        self._members, failure_count = members, failures()
         try:
             while True:
                 await sleep_until_tick(EVERY_S)
@@ -221,17 +246,23 @@ class Links:
                     if self._takes_probe(link):
                         self._start_probe(member, link)
         finally:
-            self._links = {}  # so that no further probe starts
-            await cancel_all(*self._probes)
+            self._links, self._members = {}, dict  # so that no further probe starts
+            await cancel_all(*self._probes, *(check.task for check in self._strict.values() if check.task))
 
-    def _next(self, members: Mapping[str, tuple[int, Host]]) -> str:
-        """Whose turn it is. The order is random, so that the peers of a machine try different links at one time."""
+    def _update(self, members: Mapping[str, tuple[int, Host]]) -> None:
         first = min((link.turn for link in self._links.values()), default=0.0)
         self._links = {
             member: self._links.get(member)
             or _Link(boot, host, first + self._rng.random(), int(PROBE_TURNS * self._rng.random()))
             for member, (boot, host) in members.items()
         }
+        for host in self._strict.keys() - {host for _, host in members.values()}:
+            if task := self._strict.pop(host).task:
+                task.cancel()
+
+    def _next(self, members: Mapping[str, tuple[int, Host]]) -> str:
+        """Whose turn it is. The order is random, so that the peers of a machine try different links at one time."""
+        self._update(members)
         if member := min(self._links, key=lambda member: self._links[member].turn, default=""):
             self._links[member].turn += 1
         return member
@@ -255,13 +286,11 @@ class Links:
 
     def _start_probe(self, member: str, link: _Link) -> None:
         if link.probe is None and len(self._probes) < MAX_PROBES:
-            link.probe = self._spawn(partial(self._probe_until_reached, member, link))
-
-    def _spawn(self, work: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
-        task = asyncio.create_task(supervised(work, "links"))
-        self._probes.add(task)
-        task.add_done_callback(self._probes.discard)
-        return task
+            link.probe = asyncio.create_task(
+                supervised(partial(self._probe_until_reached, member, link), "links")
+            )
+            self._probes.add(link.probe)
+            link.probe.add_done_callback(self._probes.discard)
 
     def _deadline_s(self, member: str) -> float:
         return PROBE_S + PROBE_TRIPS * self._queue_s(member)
@@ -281,7 +310,8 @@ class Links:
                     if not (link.wants_check or link.wants_timing):  # asked for during this probe
                         break
                 else:
-                    link.failing_s += max(took_s, EVERY_S)
+                    # A full line can lose one probe, which must not count as a cut however long it took.
+                    link.failing_s += max(took_s if link.failing_s else min(took_s, PROBE_S), EVERY_S)
                     # A quick failure is a refusal, and no sign of lost packets.
                     link.stalls = link.stalls + 1 if padding and took_s > deadline_s / 2 else 0
                     link.wants_check = True

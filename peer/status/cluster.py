@@ -280,7 +280,7 @@ class ClusterView:
         Unlike `safe_without`, this can be true while data is being converted to another erasure code. Waiting would not
         help, because the damaged peer may be what blocks the conversion.
         """
-        await self.polls.check_and_refresh()
+        await self.polls.check_and_refresh(before_stop=True)
         return stopping.keeps_data_available(
             self.snapshot(), self._partitions, (self._replica.me,), even_while_recoding=True
         )

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 from peer.errors import ProtocolError, Unavailable
-from peer.membership.links import MAX_WAIT_S
 from peer.replication.env import Done, Reply, answer_later
 from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
-from peer.replication.quorum import Poll, Send, answer_of, ask, call
+from peer.replication.quorum import Poll, Send, ask, call
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status import deltas
@@ -26,6 +26,8 @@ REUSE_S = 0.25
 """The result of a poll is reused for this long."""
 DEADLINE_S = 1.0
 """How long a poll waits for an answer. A distant member gets more time (`_send_patiently`)."""
+CHECK_S, FAR_CHECK_S, STOP_CHECK_S = 2.0, 3.0, 15.0
+"""How long to wait for checks of links: on a LAN, with far members, and with far members before a stop."""
 MAX_ROUND_TRIP_S = 1.0
 """The clock in an answer that took longer is ignored: its time may be off by half of the round trip."""
 
@@ -148,25 +150,34 @@ class ReportPoller:
             running.set_result(None)
         return None
 
-    async def check_and_refresh(self) -> None:
-        """Have all members check their links, which by themselves they do rarely (MTU-2), and poll the results."""
+    async def check_and_refresh(self, *, before_stop: bool = False) -> None:
+        """Have all members check their links, which by themselves they do rarely (MTU-2), and then `refresh`. Their
+        reports show an unfinished check as a doubt (MTU-3)."""
         replica = self._replica
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._is_living(m.id)]
         request = Info(0, counters=True, check_links=True)  # older versions answer with their counters
-        deadline_s = MAX_WAIT_S + DEADLINE_S
-        checks = {
-            member: answer_of(replica.env, self._send_patiently, member, request, deadline_s)
-            for member in others
-        }
-        unreached, _ = await asyncio.gather(self._check_links(), self.refresh())
-        is_outdated = bool(unreached)
-        # Silent and unreached members are not waited for. The others check the links to them in both directions.
-        for member in checks.keys() - self.silent - unreached.keys():
-            answer = await asyncio.shield(checks[member])
-            has_passed = isinstance(answer, InfoOk) and not answer.report.get("unreached")
-            is_outdated |= not has_passed or bool(self.last_report(member).get("unreached"))
-        if is_outdated:
-            await self.refresh(force=True)
+        # Silent members are asked, too, but not waited for. The others check the links to them in both directions.
+        for member in self.silent.intersection(others):
+            call(replica.send, member, request, DEADLINE_S, lambda answer: None)
+        prompt = [member for member in others if member not in self.silent]
+        wait_s = CHECK_S
+        if any(map(replica.preference.is_far, others)):
+            wait_s = STOP_CHECK_S if before_stop else FAR_CHECK_S
+        poll = Poll(replica.env, replica.send, request, prompt, wait_s)
+        has_passed, *_ = await asyncio.gather(self._own_links_pass(wait_s), *([poll.run()] if prompt else ()))
+        passed = [
+            member
+            for member, reply in poll.oks
+            if not reply.report.get("unreached") and not self.last_report(member).get("unreached")
+        ]
+        # A poll that began before the checks ended will do only if it had no doubt, and all have passed.
+        await self.refresh(force=not has_passed or len(passed) < len(prompt))
+
+    async def _own_links_pass(self, wait_s: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                return not await self._check_links()
+        return False
 
     async def poll_counters(self) -> dict[str, Report]:
         """Return the request counters of this peer and of the living members that answer, by member id."""

@@ -19,7 +19,7 @@ from peer.errors import Invalid
 from peer.runtime import settings
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
 
-ASK_S = 15.0
+ASK_S = 25.0
 
 
 def machine_pass(data: Path) -> tuple[str, str]:

@@ -106,7 +106,7 @@ async def cluster_health(
 ) -> Reply[Majority | NotSafe]:
     """Whether every partition has a majority of its owners, and with a code k living holders."""
     polls = call.context.cluster.polls
-    await (polls.refresh() if maintenance is None else polls.check_and_refresh())
+    await (polls.refresh() if maintenance is None else polls.check_and_refresh(before_stop=True))
     verdict = call.context.cluster.verdict()["verdict"]
     if maintenance is not None:
         safe = call.context.cluster.safe_without(maintenance)
@@ -122,7 +122,7 @@ async def minio_status(context: ApiContext, check: str, maintenance: bool) -> in
         return 503
     if check in ("live", "ready"):
         return 200
-    await (cluster.polls.check_and_refresh() if maintenance else cluster.refresh())
+    await (cluster.polls.check_and_refresh(before_stop=True) if maintenance else cluster.refresh())
     if cluster.verdict()["verdict"] == "unavailable":
         return 503
     return 412 if maintenance and not cluster.safe_without("self") else 200

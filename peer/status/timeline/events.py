@@ -23,12 +23,11 @@ import logging
 import math
 from collections import deque
 from collections.abc import Collection
-from contextlib import suppress
 from typing import cast
 
 from peer.errors import AtollError, Unavailable
 from peer.jobs.loops import supervised
-from peer.membership.links import MIN_STRICT_S, RECHECK_S
+from peer.membership.links import RECHECK_S
 from peer.membership.service import MemberView
 from peer.reports import records
 from peer.status.cluster import ClusterView
@@ -232,11 +231,9 @@ class Events:
         """Refresh the peers' reports, and send the states that are due and the new log entries."""
         if (now_s := asyncio.get_running_loop().time()) >= self._next_link_check_s:
             self._next_link_check_s = now_s + RECHECK_S
-            with suppress(
-                TimeoutError
-            ):  # the checks of a slow line go on, and a later event has their results
-                await asyncio.wait_for(self._cluster.polls.check_and_refresh(), 2 * MIN_STRICT_S)
-        await self._cluster.refresh()
+            await self._cluster.polls.check_and_refresh()
+        else:
+            await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
         infos = {member.id: snapshot.info(member.id) for member in snapshot.answering}
         overview = self._cluster.overview_of(snapshot)

@@ -152,7 +152,8 @@ def with_doubted_link(cluster: Cluster, ends: tuple[str, str]) -> Cluster:
         "because": f"Atoll is checking the link between {names(sorted(ends))}",
         "look": CAUTION,
     }
-    return {**cluster, "summary": {**summary, "answers": [can_work, is_lost, doubt, *others]}}
+    answers = [can_work, is_lost, doubt, *others]
+    return {**cluster, "summary": {**summary, "answers": answers, "tolerance": tolerance(None)}}
 
 
 def tolerance(failures: int | None) -> str:

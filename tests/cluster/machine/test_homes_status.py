@@ -119,7 +119,8 @@ def test_a_bad_line_is_no_fault(
         answers = seen.pop("answers")
         assert seen.pop("silent", 0) <= answers / 10 and not seen
         assert not any(" is dead" in machine.log for machine in homes.world.machines)
-        assert len(times_ms) == 3 and all(40 <= time_ms < 200 for time_ms in times_ms), "of the idle line"
+        # The kernel may round a sample to milliseconds.
+        assert len(times_ms) == 3 and all(39 <= time_ms < 200 for time_ms in times_ms), "of the idle line"
 
 
 def test_a_reconnect_is_shown_but_causes_no_alert(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable
+from itertools import cycle
 from types import SimpleNamespace
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from peer.membership import links
 from peer.membership.links import WINDOW, Links, ProbeResult
 from peer.rpc.sockets import UNACKED_MS
+from peer.status.poller import CHECK_S
 from tools.lab.sim.machine.loop import VirtualLoop
 
 
@@ -202,5 +204,34 @@ def test_no_earlier_check_vouches_for_a_slow_link(play, took_s: float, pause_s: 
             await asyncio.sleep(pause_s + 0.1)
             await wire.links.check_now()
             assert wire.links.unreached().keys() == {"a1", "a2"}
+
+    play(scenario)
+
+
+def test_whoever_stops_waiting_for_a_check_sees_a_doubt(play) -> None:
+    async def scenario(wire: Wire) -> None:
+        wire.took_s = 2.5
+        await asyncio.sleep(60)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(wire.links.check_now(), CHECK_S)
+        assert wire.links.unreached() == dict.fromkeys(["a1", "a2", "b1", "b2"], 0)
+        await asyncio.sleep(1)
+        assert not wire.links.unreached()
+
+    play(scenario)
+
+
+def test_luck_does_not_clear_a_link_that_loses_most_large_packets(play) -> None:
+    async def scenario(wire: Wire) -> None:
+        async def probe(member: str, deadline_s: float, padded: str) -> ProbeResult:
+            is_lost = padded == "strict" and next(fates)
+            await asyncio.sleep(deadline_s if is_lost else 0.5 if padded == "strict" else wire.took_s)
+            return ProbeResult(not is_lost)
+
+        fates, wire.links._probe = cycle([False, False, False, True]), probe
+        for _ in range(20):
+            await wire.links.check_now()
+            assert wire.links.unreached()
+            await asyncio.sleep(2)
 
     play(scenario)

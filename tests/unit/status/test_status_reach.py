@@ -137,6 +137,7 @@ def test_status_allows_no_stop_that_a_doubt_holds_back(cut_s: float) -> None:
         "Not known",
         "Atoll is checking the link between m1 and m3",
     )
+    assert "not known" in told["summary"]["tolerance"]
     allowed = [world.view.safe_without(name) for name in ("m1", "m2", "m3")]
     assert [one["may_fail"] for one in told["machines"]["each"]] == allowed == [True, False, True]
     assert not current_faults(told, world.view.snapshot(), ())
