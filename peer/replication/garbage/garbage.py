@@ -155,7 +155,7 @@ class Garbage(Worker):
             self._check_collected,
         )
         self._page_at_s = self._yields_until_s = self._pass_began_s = self._rechecked_s = env.now()
-        self._deleted = 0  # when the walk last waited for room in the queues
+        self._deleted, self._room = 0, -math.inf  # when the walk last waited for room in the queues
         self._bulk_until_s = -math.inf
         self._has_unnoted = False
         self._unsure = False
@@ -574,13 +574,16 @@ class Garbage(Worker):
         return self._page_at_s <= self.env.now()
 
     def _is_draining(self) -> bool:
-        """Whether the next page could overflow a queue, which costs another pass, and deletions are making room."""
+        """Whether the next page could overflow a queue, which costs another pass, and deletions are making room. Each
+        further wait needs more room than the last, as a queue may stay full while clients keep deleting."""
         orphans = max(len(self.orphans), len(self.fragment_orphans))
         room = min(DOUBTED_MOST - len(self._doubted), ORPHANS_MOST - orphans)
-        if room >= self._walk.limits.page_rows:
-            return False
-        before, self._deleted = self._deleted, self.detail["dropped"] + self.detail["removed"]
-        return self._deleted != before
+        deleted = self.detail["dropped"] + self.detail["removed"]
+        if self._room < room < self._walk.limits.page_rows and deleted != self._deleted:
+            self._deleted, self._room = deleted, room
+            return True
+        self._room = -math.inf
+        return False
 
     def _end_pass(self, next_s: float) -> None:
         self.detail["passes"] += 1

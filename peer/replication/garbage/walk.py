@@ -6,6 +6,8 @@ collected. The range is all rows, unless the sorter runs out of room, as on a fu
 
 GARBAGE-5  A stored position is never ahead of the work: all rows before its `start` are checked, and so are the references
     before its `end` that sort no later than `checked`. Earlier software sees only `start`.
+GARBAGE-6  A restart loses what was collected. So until checking begins, the stored range is at most half of that, and a
+    peer that never runs for long still ends its pass.
 """
 
 from __future__ import annotations
@@ -59,6 +61,7 @@ class _Position(NamedTuple):
         if len(cursor) < _RANGE.size:
             return _Position(RowKey(table >= 2, cursor))
         start, *end = _RANGE.unpack_from(cursor)
+        start = start.rstrip(b"\0")  # with its padding it would sort after the row that has this key
         return _Position(RowKey(table >= 2, start), RowKey(*end), cursor[_RANGE.size :])
 
 
@@ -96,6 +99,13 @@ class Walk:
         self._position, self._next_row = position, position.start
         self._sorter = Sorter(None if self._scratch_failed else self._scratch, self.limits.run_bytes)
         self._unchecked: list[bytes] = []  # taken from the sorter
+        self._collected_pages = 0
+        self._page_ends: list[RowKey] = []  # of the pages 1, 2, 4, 8 ...
+
+    def _position_to_store(self) -> _Position:
+        if self._sorter.taken or len(self._page_ends) < 2:
+            return self._position
+        return self._position._replace(end=self._page_ends[-2])  # GARBAGE-6
 
     def part(self, partition_power: int) -> float:
         """How much of the pass is done. Collecting a reference takes about as long as checking it."""
@@ -118,7 +128,7 @@ class Walk:
             self.is_stored = False
             await self._notes.keep_position(_NOTE, (0, b""))
         elif self.under_way and self.pages % self.limits.keep_every_pages == 0:
-            self.is_stored |= await self._notes.keep_position(_NOTE, self._position.encode())
+            self.is_stored |= await self._notes.keep_position(_NOTE, self._position_to_store().encode())
 
     async def _collect(self) -> None:
         in_fragments = self._next_row.in_fragments
@@ -131,6 +141,9 @@ class Walk:
                     self._sorter.add(entry)
         self.walked += len(references) + len(chunks)
         self._next_row = next_row
+        self._collected_pages += 1
+        if self._collected_pages == 1 << len(self._page_ends):
+            self._page_ends.append(next_row)
         if next_row < self._position.end and not await self._sorter.make_room():
             self._position = self._position._replace(end=next_row)
 

@@ -14,12 +14,12 @@ import pytest
 from peer.errors import Unavailable
 from peer.jobs.workers import Workers
 from peer.replication import messages
-from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, decode_reference
+from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, RowKey, decode_reference
 from peer.replication.env import durable
 from peer.replication.garbage import garbage as garbage_module
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.garbage import Garbage
-from peer.replication.garbage.walk import Reference, Walk, WalkLimits
+from peer.replication.garbage.walk import Reference, Walk, WalkLimits, _Position
 from peer.storage.records import pack_trailer
 from peer.storage.rows import FRAGMENTS_FORMAT
 from tests.support.effort import few
@@ -119,6 +119,37 @@ def test_nothing_is_skipped_after_errors_and_restarts_or_without_a_scratch_file(
             with suppress(Unavailable):
                 await walk.step()
         seen.assert_complete()
+
+    simulate_stores(scenario, 1)
+
+
+@pytest.mark.parametrize("steps", [3, 7])
+def test_a_pass_ends_although_no_process_lives_to_collect_all_rows(steps: int) -> None:
+    """GARBAGE-6. The smallest sweep takes three steps: a full page, an empty one, and the check."""
+
+    async def scenario(world: World, store: Store) -> None:
+        seen = Recorded(store)
+        await seen.fill()
+        for step in range(100):
+            if step % steps == 0:
+                walk = seen.restart(MemoryScratch())
+            await walk.step()
+            if not walk.under_way:
+                break
+        seen.assert_complete()
+        assert not walk.under_way
+
+    simulate_stores(scenario, 1)
+
+
+def test_a_stored_sweep_that_begins_with_a_chunk_includes_it() -> None:
+    async def scenario(world: World, store: Store) -> None:
+        seen = Recorded(store)
+        await seen.fill()
+        first = keys_in(store, "chunks")[5]
+        await store.peer.replica.notes.keep(b"garbage/walk", _Position(RowKey(False, first)).encode())
+        await seen.restart(MemoryScratch()).step()
+        assert seen.chunks[0] == first
 
     simulate_stores(scenario, 1)
 
@@ -254,6 +285,20 @@ def test_one_pass_deletes_more_than_its_queue_holds(monkeypatch: pytest.MonkeyPa
         peer.states.are_dead = lambda pairs: asyncio.sleep(1, [True] * len(pairs))
         await eventually(lambda: not keys_in(peer.store, "refs"))
         assert not garbage.detail["forgotten"]
+
+    with_collector(scenario)
+
+
+def test_other_deletions_do_not_hold_the_walk_while_a_queue_stays_full(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(garbage_module, "ORPHANS_MOST", 0)
+
+    async def scenario(peer: Collector, garbage: Garbage) -> None:
+        for _ in range(100):
+            garbage.replaced(b"a" * 20, bytes(32), 0)
+            await asyncio.sleep(2)
+        assert garbage.detail["passes"] and peer.asked == CHUNKS
 
     with_collector(scenario)
 
