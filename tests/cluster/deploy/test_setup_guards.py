@@ -214,6 +214,47 @@ def mount(machine, monkeypatch, tmp_path):
     return lambda folder, point: points.update({folder: Path(point)})
 
 
+class OtherServiceUser:
+    """The module `system`, but the service's user owns none of the test's files."""
+
+    def __getattr__(self, name):
+        return (lambda: os.getuid() + 1) if name == "user_id" else getattr(system, name)
+
+
+@pytest.mark.parametrize("name", ["photos/", "notes.markdown"])
+def test_rows_with_other_files_are_not_given_to_the_service(machine, monkeypatch, tmp_path, name):
+    ssd, before = tmp_path / "ssd", machine.files()
+    for folder in ("lost+found", "nas-1.0123abcd"):
+        (ssd / folder).mkdir(parents=True)
+    (ssd / "mirrored").touch()
+    monkeypatch.setattr(checks, "system", OtherServiceUser())
+    assert attempt(machine, "--rows", ssd, "--dry-run").code == 0
+    (Path.mkdir if name.endswith("/") else Path.touch)(ssd / name)
+    assert "holds other files" in attempt(machine, "--rows", ssd, "--yes").said
+    assert machine.files() == before and not machine.calls
+
+
+def test_rows_on_a_bare_mount_point_are_refused_even_in_a_trial(machine, monkeypatch, tmp_path):
+    before, on_root = machine.files(), mounts.location_of(tmp_path)._replace(mount=Path("/"))
+    monkeypatch.setattr(checks, "location_of", lambda _: on_root)
+    monkeypatch.setattr(checks, "_MOUNT_POINTS", (f"{tmp_path}/mnt/",))
+    (ssd := tmp_path / "mnt/ssd").mkdir(parents=True)
+    assert attempt(machine, "--rows", tmp_path / "usb", "--dry-run").code == 0
+    assert f"{ssd} is on the system's disk;" in attempt(machine, "--rows", ssd, "--yes").said
+    assert machine.files() == before and not machine.calls
+
+
+@pytest.mark.parametrize("is_configured", [False, True])
+def test_rows_on_the_disk_of_a_backup_get_a_warning(machine, tmp_path, is_configured):
+    (ssd := tmp_path / "ssd").mkdir()
+    if is_configured:
+        toml = machine.etc / "atoll.toml"
+        toml.write_text(f'rows = "{ssd}"\n{toml.read_text()}')
+    words, warning = ("--dry-run", *(() if is_configured else ("--rows", ssd))), "shares a disk with"
+    assert warning not in attempt(machine, *words).said
+    assert warning in attempt(machine, *words, "--backup", tmp_path / "usb/atoll").said
+
+
 def test_a_new_place_directly_below_the_root_is_refused_and_a_used_one_is_not(machine, mount, tmp_path):
     before, backup = machine.files(), ("--backup", tmp_path / "usb/atoll", "--yes")
     mount(tmp_path / "usb", "/backup")

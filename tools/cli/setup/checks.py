@@ -61,6 +61,7 @@ PLACEHOLDER_UID = 1
 """Used to test chown while the service's user does not exist yet."""
 RESERVED_FRACTION = 0.05
 """The share of a disk that ext4 reserves for root."""
+_MOUNT_POINTS = ("/mnt/", "/media/")
 _MOUNT_ADVICE = "mount a disk there; setup formats and mounts nothing"
 _TWO_MACHINES_WARNING = (
     "with two machines both are needed: if one stops, storage can go offline. Add a third one soon;"
@@ -201,7 +202,7 @@ class Preflight:
         fstab_name = str(mount).replace(" ", r"\040")
         if mount == Path("/"):
             # A disk is expected here if /etc/fstab names a mount other than /, or if the path is a usual mount point.
-            looks_unmounted = fstab_mount.strip("/") or re.match("/(mnt|media)/", str(path))
+            looks_unmounted = fstab_mount.strip("/") or str(path).startswith(_MOUNT_POINTS)
             if (needs_own_disk or looks_unmounted) and not self._is_lenient:
                 problem = (
                     "is on the system's disk"
@@ -292,27 +293,33 @@ class Preflight:
     def check_rows(self) -> None:
         """Check what only setup knows about the directory of --rows. Without the flag, no database moves."""
         plan = self._plan
-        if self.move_plan is None:
-            rows = plan.options.get("rows")
-            if rows and database_moves.outside(Path(rows), plan.host.disks):
-                self._warn(f"not all databases are in {rows}; to move them: sudo atoll setup --rows {rows}")
+        if not (rows := plan.options.get("rows")):
             return
-        home = self.move_plan.home
+        home = Path(rows)
+        if self.move_plan:
+            self._check_new_rows(home)
+            plan.warnings += self.move_plan.warnings
+        elif database_moves.outside(home, plan.host.disks):
+            self._warn(f"not all databases are in {home}; to move them: sudo atoll setup --rows {home}")
+        for folder in plan.state.folders:
+            with suppress(OSError):  # a disk that has failed
+                if shares_disk(home, [Path(folder)]):
+                    self._warn(
+                        f"{home} shares a disk with the backup in {folder}, so both can be lost at once;"
+                        " choose another disk"
+                    )
+
+    def _check_new_rows(self, home: Path) -> None:
         self._check_mount(home, needs_own_disk=False)
         # `trial` accepts a single SSD, but not a bare mount point.
-        if re.match("/(mnt|media)/", str(home)) and location_of(home).mount == Path("/"):
+        if str(home).startswith(_MOUNT_POINTS) and location_of(home).mount == Path("/"):
             raise Invalid(f"{home} is on the system's disk; {_MOUNT_ADVICE}")
         names = set(os.listdir(home)) - HARMLESS - {MIRRORED_FILE}
-        if home.stat().st_uid != system.user_id() and not all(map(FOLDER_NAME.fullmatch, names)):
+        are_ours = all(FOLDER_NAME.fullmatch(name) and (home / name).is_dir() for name in names)
+        if home.stat().st_uid != system.user_id() and not are_ours:
             raise Invalid(
                 f"{home} holds other files, but the user {system.USER} would own it; give an empty directory"
             )
-        with suppress(OSError):  # a backup's disk has failed
-            if shares_disk(home, map(Path, plan.state.folders)):
-                self._warn(
-                    f"{home} shares a disk with a backup, so both can be lost at once; choose another disk"
-                )
-        plan.warnings += self.move_plan.warnings
 
     def check_replaceable(self, used_folders: Collection[str]) -> None:
         """Check that the service's disks can be replaced while it runs. The service's sandbox keeps a disk that is mounted
