@@ -36,6 +36,10 @@ class MemoryGroup(NamedTuple):
         return self._count("memory.stat", "rss") + self._count("memory.stat", "mapped_file")
 
     @property
+    def anonymous_bytes(self) -> int:
+        return self._count("memory.stat", "rss")
+
+    @property
     def kills(self) -> int:
         return self._count("memory.oom_control", "oom_kill")
 

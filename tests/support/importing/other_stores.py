@@ -49,11 +49,11 @@ def _started(home: Path, *command: str | Path, **environment: str) -> Iterator[s
         server.wait()
 
 
-def _wait(server: subprocess.Popen[bytes], home: Path, account: Account) -> None:
+def _wait(server: subprocess.Popen[bytes], home: Path, account: Account, *, signed: bool = True) -> None:
     def answers() -> bool:
         assert server.poll() is None, (home / "log").read_text()
         with suppress(OSError):
-            return account.send("GET", "").status < 500
+            return account.send("GET", "", signed=signed).status < 500
         return False
 
     wait_until(answers, f"the start of {server.args!r}", START_S)
@@ -227,6 +227,39 @@ def garage_in_homes(directory: Path, net: Internet) -> Iterator[Account]:
         _run(home, *program, "layout", "apply", "--version", "1")
         _run(home, *program, "key", "import", "--yes", "-n", "home", key.access, key.secret)
         _run(home, *program, "key", "allow", "--create-bucket", "home")
+        yield key
+
+
+@contextmanager
+def garage_on_drives(home: Path, port: int, *drives: Path) -> Iterator[Account]:
+    """Start a node on each drive, with three copies, and stop them cleanly. The first call is for filling them quickly;
+    later ones find the data, and use fsync."""
+    is_new, nodes = not home.exists(), []
+    fsync = "" if is_new else "metadata_fsync = true\ndata_fsync = true\n"
+    with ExitStack() as running:
+        for number, drive in enumerate(drives):
+            (its := home / str(number)).mkdir(parents=True, exist_ok=True)
+            api, rpc = (f"127.0.0.1:{port + 2 * number + step}" for step in range(2))
+            (its / "garage.toml").write_text(
+                f'metadata_dir = "{drive}/meta"\ndata_dir = "{drive}/data"\nreplication_factor = 3\n'
+                f'{fsync}rpc_secret = "{"5" * 64}"\nrpc_bind_addr = "{rpc}"\n'
+                f'rpc_public_addr = "{rpc}"\n[s3_api]\ns3_region = "garage"\napi_bind_addr = "{api}"\n'
+            )
+            program = (_program("garage"), "-c", its / "garage.toml")
+            server = running.enter_context(_started(its, *program, "server", RUST_LOG="warn"))
+            running.callback(server.wait, START_S)
+            running.callback(server.terminate)
+            key = Account(f"http://{api}", "GK" + "1" * 24, "2" * 64, "garage")
+            _wait(server, its, key, signed=False)  # checking a signature needs the other nodes
+            for earlier in nodes:
+                _run(its, *program, "node", "connect", earlier)
+            nodes.append(_run(its, *program, "node", "id", "-q").strip())
+        if is_new:
+            for node in nodes:
+                _run(home, *program, "layout", "assign", "-z", "here", "-c", "8G", node.partition("@")[0])
+            _run(home, *program, "layout", "apply", "--version", "1")
+            _run(home, *program, "key", "import", "--yes", "-n", "nas", key.access, key.secret)
+            _run(home, *program, "key", "allow", "--create-bucket", "nas")
         yield key
 
 

@@ -68,6 +68,23 @@ class Spindle:
         self._plugged.callback(_unmount, self.path)
         self._plugged.callback(self.spin_down_after, math.inf, 0)
 
+    def bypass_model(self) -> None:
+        """Mount the image itself, which is faster and counts nothing, until the next `replug`."""
+        self._plugged.close()
+        _run("mount", "-o", "loop,noatime", self._image, self.path)
+        self._plugged.callback(_unmount, self.path)
+
+    def save(self, image: Path) -> None:
+        """Unplug the disk, and move its image there."""
+        self._plugged.close()
+        subprocess.run(["mv", self._image, image], check=True)
+
+    def load(self, image: Path) -> None:
+        """Plug in a copy of a saved image."""
+        self.discard()
+        subprocess.run(["cp", "--reflink=auto", image, self._image], check=True)
+        self.replug()
+
     def discard(self) -> None:
         self._plugged.close()
         self._image.unlink(missing_ok=True)
@@ -109,7 +126,9 @@ def work_of(disks: Sequence[Spindle], action: Callable[[], object]) -> Work:
     def total() -> list[float]:
         for disk in disks:
             disk.sync()
-        return [sum(counts) for counts in zip(*(disk.work for disk in disks), strict=True)]
+        return [
+            sum(counts) for counts in zip(Work(0, 0, 0, 0, 0), *(disk.work for disk in disks), strict=True)
+        ]
 
     before = total()
     action()
