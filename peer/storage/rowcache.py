@@ -157,13 +157,15 @@ class PageCache:
     def _read_through(self) -> None:
         """Bring the whole file into the kernel's cache, if that is worth it. Clients' reads pass between its pieces."""
         size = 0 if self._file is None else os.fstat(self._file).st_size
-        if size // PIECE_BYTES <= self._missed_pages and 0 < size <= available_memory() // MEMORY_PART:
+        if size // PIECE_BYTES > self._missed_pages:
+            return
+        if 0 < size <= available_memory() // MEMORY_PART:
             piece = bytearray(PIECE_BYTES)
             for offset in range(0, size, PIECE_BYTES):
                 if (file := self._file) is not None:
                     os.preadv(file, [piece], offset)
-            self._missed_pages = 0
             self.counts["read_through"] += 1
+        self._missed_pages = 0  # also if it does not fit: asking for the memory costs more than a fetch
 
     def _fetched(self, lane: Lane, missed: bool, done: Callable[[None], None]) -> None:
         self._waiting[lane] -= 1

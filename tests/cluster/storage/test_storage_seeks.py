@@ -140,7 +140,8 @@ def test_a_flipped_bit_in_a_key_of_the_index_hides_no_entry(tmp_path: Path, at: 
 def test_the_file_is_read_through_if_a_walk_misses_and_it_fits(
     tmp_path, monkeypatch, missed, lane, memory, whole
 ):
-    monkeypatch.setattr(rowcache, "available_memory", lambda: memory)
+    asked = []
+    monkeypatch.setattr(rowcache, "available_memory", lambda: asked.append(memory) or memory)
     with (tmp_path / "rows.db").open("w+b", buffering=0) as file:
         file.write(bytes(16 << 20))
         os.fsync(file)
@@ -156,6 +157,8 @@ def test_the_file_is_read_through_if_a_walk_misses_and_it_fits(
             cache = rowcache.PageCache(loop, file.fileno())
             cache.fetch(walk_slowly, lane, lambda _: None)
             cache._threads[lane].shutdown()
+            cache._read(lambda: None, lane, lambda _: None)
+        assert len(asked) <= 1, "not for each fetch"
         before = bytes_read()
         os.pread(file.fileno(), 4096, 15 << 20)
         assert (bytes_read() == before) == whole
