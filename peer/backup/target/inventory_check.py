@@ -42,6 +42,7 @@ MAX_HASHES: Final = 4_000_000
 MAX_CACHED_LINES: Final = 10_000
 """An inventory of up to this many lines is kept in memory, so it is downloaded only once."""
 PARALLEL_LISTINGS: Final = 8
+OPEN_ATTEMPTS: Final = 5
 UNREADABLE_CAUSES: Final = ("missing", "damaged", "archived")
 
 
@@ -154,6 +155,17 @@ class InventoryCheck:
     async def open(self) -> None:
         """Find the newest inventory that can be read to its end."""
         inventories = await inventory.list_inventories(self._store)
+        for _ in range(OPEN_ATTEMPTS):
+            await self._open_newest(inventories)
+            if not any(error.cause == "missing" for error in self.unreadable):
+                return
+            tried, inventories = inventories, await inventory.list_inventories(self._store)
+            if inventories == tried:  # the target lists a file that it has lost
+                return
+        raise TargetError("the backup's inventory is replaced faster than it can be read; try again")
+
+    async def _open_newest(self, inventories: list[Inventory]) -> None:
+        self.inventory, self.unreadable = None, []
         self.number = inventories[0].number if inventories else 0
         self.pruned_us = await read_pruned_us(self._store)
         for candidate in inventories:
@@ -234,9 +246,8 @@ class InventoryCheck:
         """Only hashes were kept, so read the inventory again to find the lines that they stand for."""
         if expected.count:
             async for lines in pages.replay():
-                for loss in await self._find_losses(
-                    [line for line in lines if expected.remove(line)], expected
-                ):
+                missing = [line for line in lines if expected.remove(line)]
+                for loss in await self._find_losses(missing, expected):
                     yield loss
                 await self._pause()
 

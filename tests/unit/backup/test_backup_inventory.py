@@ -426,3 +426,25 @@ def test_the_inventory_after_a_stale_one_vouches_only_from_its_own_time_on() -> 
         assert check.since_us == world.now_us
 
     asyncio.run(main())
+
+
+def test_a_check_whose_inventory_is_replaced_before_it_is_opened_still_finds_a_loss() -> None:
+    async def main() -> None:
+        await (world := World()).found()
+        await world.copy(b"a")
+        await world.take()
+        for name in [name for name in world.memory.files if name.startswith("photos/")]:
+            del world.memory.files[name]
+
+        async def late_get(name: str) -> AsyncIterator[bytes]:
+            del world.memory.get
+            await world.take()
+            await world.take()
+            async for block in world.memory.get(name):
+                yield block
+
+        world.memory.get = late_get
+        await (check := InventoryCheck(world.store)).open()
+        assert [type(result) async for result in check.run()] == [Loss] and not check.unreadable
+
+    asyncio.run(main())

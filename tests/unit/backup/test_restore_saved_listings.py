@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from peer.backup.target import inventory
 from peer.backup.target.folder_store import FolderStore
+from peer.backup.target.inventory_check import ListedFolder, Loss
 from peer.backup.target.serials import Serial
 from peer.backup.target.store import Address
 from tests.support.backup.copier_world import CopierWorld
 from tools.restoring.reading import saved_listings
+from tools.restoring.reading.lost_files import run_inventory_check
 from tools.restoring.reading.source import Source
 from tools.restoring.takeover import snapshot_of
 
@@ -77,3 +80,28 @@ def test_a_listing_that_did_not_fit_is_repeated(
         check(source)
         copy(world, b"d")
         assert keys(source) == 4
+
+
+def test_a_check_starts_over_if_its_large_inventory_is_deleted(
+    world: CopierWorld, source: Source, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.backup.target.inventory_check.MAX_CACHED_LINES", 0)
+    lost = next(source.check_inventory(())[1]).lines[0]._replace(folder="photos/lost@/")
+    results: list[ListedFolder | Loss] = []
+
+    async def replace_inventory(number: int) -> None:
+        async def lines() -> AsyncIterator[inventory.Line]:
+            yield lost
+
+        await inventory.write(world.store, number, world.now_us, 0, 0, lines())
+        await inventory.delete_old(world.store, None)
+
+    def on_result(result: ListedFolder | Loss) -> None:
+        asyncio.run(replace_inventory(2))
+        results.append(result)
+
+    monkeypatch.setattr("tools.restoring.reading.source.FOLDERS_PER_PAGE", 1)
+    asyncio.run(replace_inventory(1))
+    with source.sharing_listings(with_snapshot=False):
+        assert run_inventory_check(source, (), on_result, results.clear).number == 2
+    assert [type(result) for result in results] == [ListedFolder] * 3 + [Loss]

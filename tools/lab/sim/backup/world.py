@@ -23,6 +23,7 @@ from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.inventory_check import InventoryCheck, Loss
 from peer.backup.target.marks import Marks, create_backup
 from peer.backup.target.names import time_from_name
+from peer.backup.target.store import TargetError
 from peer.errors import AtollError
 from peer.reports.backups import BackupReport
 from tools.lab.sim.backup.judge import BackupJudge
@@ -262,7 +263,12 @@ class BackupWorld(ObjectWorld):
     async def _keep_checking_inventory(self) -> None:
         while True:
             await asyncio.sleep(1.0)
-            check, named = await self.check_inventory()
+            try:
+                check, named = await self.check_inventory()
+            except TargetError as error:
+                if error.cause != "missing":
+                    raise
+                continue  # the inventory was replaced, so start over, as a restore does
             self.counts["inventory checks"] += check.inventory is not None
             self.judge.of_inventory_check(set(named) - self.judge.taken, ())
 
