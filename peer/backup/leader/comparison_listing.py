@@ -111,9 +111,8 @@ class TargetListing:
         """Yield all folders, also those of buckets that are no longer backed up."""
         for prefix in await area_prefixes(self._target.store):
             area = prefix.removesuffix("/")
-            async for summary in (
-                self._updated(area) if self._has_few_touched(area) else self._list_anew(area)
-            ):
+            summaries = self._updated(area) if self._has_few_touched(area) else self._list_anew(area)
+            async for summary in summaries:
                 yield summary
 
     def _has_few_touched(self, area: str) -> bool:
@@ -125,9 +124,8 @@ class TargetListing:
     async def _updated(self, area: str) -> AsyncIterator[FolderSummary]:
         touched = self._touched[area].copy()
         for name in sorted(touched):
-            async for summary in self._summarize(
-                await self._lister.read(name, self._retry), may_be_torn=True
-            ):
+            folder = await self._lister.read(name, self._retry)
+            async for summary in self._summarize(folder, may_be_torn=True):
                 yield summary
             await self._pause()
         async for summary in self.replay(area):

@@ -26,11 +26,8 @@ class ComparisonProgress:
 
     def expect(self, remaining_work: int) -> None:
         """Begin a new estimate; 0 for none."""
-        self._earlier_work, self._expected_work, self._estimated_s = (
-            self.work,
-            remaining_work,
-            self._env.now(),
-        )
+        self._earlier_work, self._expected_work = self.work, remaining_work
+        self._estimated_s = self._env.now()
         self._report.pop("part", None)
         self._report.pop("left_s", None)
 

@@ -91,6 +91,5 @@ class Batches(Generic[File]):
 
     def _may_grow(self) -> bool:
         has_space = self._pending_bytes < self._limit_bytes
-        return has_space and all(
-            writer and writer.expects_more() for writer in self._pending.values()
-        )  # BATCH-2
+        writers = self._pending.values()
+        return has_space and all(writer and writer.expects_more() for writer in writers)  # BATCH-2

@@ -54,9 +54,8 @@ class ListCommand(OfflineCommand):
             elif not recursive:
                 self._check_completeness(scope, recursive)
             print_rows(bucket, chain([first], rows) if first else (), by_version=scope.is_single_key)
-        if (
-            first and recursive
-        ):  # last, as its listing would delay the rows, and push their files out of the cache
+        if first and recursive:
+            # This comes last, as its listing would delay the rows, and push their files out of the cache.
             self._check_completeness(scope, recursive)
         return self._finish()
 

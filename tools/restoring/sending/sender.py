@@ -75,9 +75,7 @@ class RestoreSender:
         # Shares are the newest kind of account. A cluster whose storage format predates them may be unable to store some of
         # the backup's accounts, and must say so before anything is written.
         if dry and self._steps.format_level() < SHARES_LEVEL:
-            silent = RestoreReport(
-                self._jobs or JOBS, lambda _: None
-            )  # the real run reports any other problem
+            silent = RestoreReport(JOBS, lambda _: None)  # the real run reports any other problem
             AccountSteps(self._plan, self._steps, silent).try_all()
 
     def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:
