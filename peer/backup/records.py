@@ -48,6 +48,7 @@ _HEARTBEAT: Final = b"c"
 _LEDGER: Final = b"p~"
 
 # Keys in `Progress.more`, which its properties explain.
+LISTING_KEY: Final = "listing"
 WAS_COMPLETE, WITNESSES, FAILING, REPAIRING = "was_complete_us", "witnesses", "failing", "mending"
 
 # Keys in `Restored.more`.
@@ -156,6 +157,11 @@ class Progress(NamedTuple):
     def witnesses(self) -> list[str]:
         """A sample of recently written files. If the target lacks one, it has lost data (WITNESS-1)."""
         return list((self.more or {}).get(WITNESSES, ()))
+
+    @property
+    def listing(self) -> list[int]:
+        """[seconds, folders, keys] of the last comparison's listing of all areas."""
+        return list((self.more or {}).get(LISTING_KEY, (0, 0, 0)))
 
     @property
     def failing(self) -> list[Any]:

@@ -323,7 +323,12 @@ class Backups:
         for local in self._local.values():
             if local.scope == message.scope:
                 local.complete_us = message.complete_us
-        entries, cursor, end = self.journal.pull(Cursor(message.journal, message.number))
+        cursor = Cursor(message.journal, message.number)
+        if cursor.journal != self.journal.id and not message.accepts_saved:
+            cursor = (
+                Cursor()
+            )  # an older leader gets a gap, because it would not notice a rollback (JOURNAL-4)
+        entries, cursor, end = self.journal.pull(cursor)
         reply(BackupPullOk(entries, *cursor, end))
 
     def _on_sync(self, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:

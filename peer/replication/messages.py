@@ -746,6 +746,7 @@ class BackupPull(Request[BackupPullOk], code=BACKUP_PULL, grows=True):
     number: f.Count
     scope: Annotated[str, f.text]
     complete_us: f.Count
+    accepts_saved: f.Flag = False  # from 0.30 on: the sender keeps JOURNAL-4 and LINEAGE-4
 
 
 class BackupSync(Request[Items[Array]], code=BACKUP_SYNC, grows=True):

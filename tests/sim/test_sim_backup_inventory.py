@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.leader.comparison import LISTING_KEY
+from peer.backup.records import LISTING_KEY
 from peer.backup.target.store import TargetError, retried
 from peer.errors import Unavailable
 from peer.jobs.clocks import Clocks

@@ -1,12 +1,17 @@
-"""Clean restarts of three peers with a backup (JOURNAL-3, LINEAGE-4), in simulated time."""
+"""Clean restarts of three peers with a backup (JOURNAL-3, JOURNAL-4, LINEAGE-4), in simulated time."""
 
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from peer.backup.leader.claim_task import ClaimTask
+from peer.backup.leader.target_monitor import TargetMonitor
+from peer.backup.target.folders import read_folder
 from peer.backup.target.serials import read_serials
+from peer.replication.messages import BackupPull, BackupPullOk
 from tests.support.backup.schedules import contents, put, report, run
 from tools.lab.sim.backup.world import BackupWorld
 
@@ -73,5 +78,46 @@ def test_a_target_without_room_for_the_first_serial_is_reported_as_full() -> Non
         assert (report(world)["cause"], report(world)["waiting"]) == ("full", 1)
         world.target.faults.full = False
         assert await world.until_complete() and contents(world, 0)
+
+    run(schedule)
+
+
+def test_a_rollback_to_a_snapshot_with_a_running_leader_is_compared() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        peers, leader = world.cluster.peers, world.leader()
+        others = [peer for peer in peers if peer is not leader]
+        with (  # the run ends before its next serial
+            patch.object(ClaimTask, "write_claim", AsyncMock()),
+            patch.object(TargetMonitor, "poll", AsyncMock()),
+        ):
+            await asyncio.gather(*map(world.stop_cleanly, others))
+            snapshots = [peer.disk.copy() for peer in peers]
+            for peer in others:
+                peer.start()
+            await all_serve(world)
+            await put(world, 0)
+            await asyncio.sleep(5)
+            assert (await read_folder(world.target, "extra-a/0@/")).at()
+        for peer, snapshot in zip(peers, snapshots, strict=True):
+            peer.crash()
+            peer.disk = snapshot
+        for peer in peers:
+            peer.start()
+        assert await world.until_complete()
+        assert not (await read_folder(world.target, "extra-a/0@/")).at()
+
+    run(schedule)
+
+
+def test_a_leader_before_0_30_gets_no_saved_journal() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        peer, replies = world.cluster.peers[0], list[BackupPullOk]()
+        saved_id = world.backups[peer.name].journal.id
+        await world.restart_cleanly([peer])
+        await all_serve(world)
+        backups = world.backups[peer.name]
+        for journal, is_new in ((saved_id, True), (saved_id, False), (backups.journal.id, False)):
+            backups._on_pull(BackupPull(0, journal, 0, "", 0, is_new), replies.append)
+        assert [reply.entries is None for reply in replies] == [False, True, False]
 
     run(schedule)

@@ -39,7 +39,7 @@ from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.leader.listing_check import ListingCheck, UnlistedKeys
 from peer.backup.leader.pruner import Pruner, PruningLeader, has_prunable_files, target_full_failure
 from peer.backup.options import Options
-from peer.backup.records import Backup, Progress
+from peer.backup.records import LISTING_KEY, Backup, Progress
 from peer.backup.target.listings import MAX_FILES, Listing
 from peer.backup.target.marks import ROOT, Pruning
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse_name
@@ -68,8 +68,6 @@ MAX_FINDINGS: Final = 20
 REPORTED_KEY: Final = "reported"
 """The name under which the leader remembers the damaged files that checks have reported and cannot repair."""
 MAX_REPORTED: Final = 1000
-LISTING_KEY: Final = "listing"
-"""The leader remembers [seconds, folders, keys] of the last listing of all areas."""
 INTERVAL_PER_LISTING: Final = 20
 MAX_INTERVAL_FACTOR: Final = 7
 PASSING_CAUSES: Final = ("unreachable", "unavailable", "slow", "throttled")
@@ -93,10 +91,8 @@ class ComparisonPlan(NamedTuple):
 
 def interval_s(options: Options, stored: Progress) -> float:
     """Routine comparisons are daily, unless listing would then take over a twentieth of the time; but at least weekly."""
-    listing_s: int = (stored.more or {}).get(LISTING_KEY, [0])[0]
-    return min(
-        max(options.compare_s, INTERVAL_PER_LISTING * listing_s), MAX_INTERVAL_FACTOR * options.compare_s
-    )
+    wanted_s = max(options.compare_s, INTERVAL_PER_LISTING * stored.listing[0])
+    return min(wanted_s, MAX_INTERVAL_FACTOR * options.compare_s)
 
 
 def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) -> ComparisonPlan | None:
@@ -373,9 +369,8 @@ class Comparison:
         self._listing = TargetListing(self._target, self.scratch, self._yield_to_others, self._wait_out)
         self._folder_count = self._missing_keys = self._progress.work = 0
         _, folders, keys = self._last_listing
-        self._progress.expect(
-            0 if self.plan.areas else 2 * folders + keys
-        )  # the inventory is the second time
+        # The folders are gone through twice: for the checksums, and for the inventory.
+        self._progress.expect(0 if self.plan.areas else 2 * folders + keys)
 
     def _expect_jobs(self, count: int) -> None:
         mean_bytes = self.report["bytes"] // max(1, self.report["keys"])

@@ -9,6 +9,9 @@ JOURNAL-1  An acknowledged change was committed by a majority of the owners of i
 JOURNAL-2  After a break, the new journal lacks what its peer committed just before. Such a change may still be acknowledged
     to the client up to TRUST_AFTER_S after the break. So the new journal is **trusted** only from a round that begins at
     least that long after the break, and in which nothing is missing.
+JOURNAL-4  A new leader relies on saved journals only if it has read every member's journal without a break. The disks may
+    have been rolled back to a snapshot. A member that was running then, or is older than 0.30.0, may have led afterwards,
+    and copied changes without a new serial (LINEAGE-4). Only a comparison finds those.
 """
 
 from __future__ import annotations
@@ -58,6 +61,7 @@ class Continuity:
     def __init__(self, stored: Progress) -> None:
         self.cursors = {member: Cursor(journal, number) for member, journal, number in stored.cursors}
         self._untrusted_since_s: dict[str, float] = {}
+        self._stored_ids = {member: cursor.journal for member, cursor in self.cursors.items()}
         self._epoch_tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
         self._epoch: Epoch | None = None
         """None until the first `advance`: of the previous leader's epoch, only number, replicas and members are stored."""
@@ -76,8 +80,17 @@ class Continuity:
         }
         return self.cursors.keys() - too_new
 
+    def _restarted(self) -> set[str]:
+        return {
+            member
+            for member, cursor in self.cursors.items()
+            if cursor.journal != self._stored_ids.get(member)
+        }
+
     def has_all_changes(self, epoch: Epoch, members: Collection[str]) -> bool:
         """Whether these members' journals have every change that was acknowledged since the last `advance` (JOURNAL-1)."""
+        if self._epoch is None and any(member.id not in members for member in epoch.everybody):
+            members = set(members) - self._restarted()  # JOURNAL-4
         epochs_passed = tag_of(epoch) - self._epoch_tag
         if not self._members or unobserved_partitions(epoch, members):
             return False

@@ -14,7 +14,7 @@ Only the time of such a round can later be declared as the time up to which the 
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from peer.backup.leader import events
 from peer.backup.leader.continuity import Continuity, unobserved_partitions
@@ -22,6 +22,8 @@ from peer.backup.leader.events import EVERYTHING, Action, Areas, RoundEnded
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from ring.epoch import Epoch
+
+MAX_WAIT_S: Final = 300.0
 
 
 class RoundResult(NamedTuple):
@@ -45,7 +47,8 @@ class GapTracker:
         self.gap: Areas | None = None if stored.cursors else EVERYTHING
         """The gap for which no comparison has begun yet: some areas, EVERYTHING, or None if there is no such gap."""
         self._is_filling = False
-        self._max_wait_s = options.absent_s
+        self._max_wait_s = max(options.absent_s, min(MAX_WAIT_S, stored.listing[0]))
+        """The longer a comparison takes, the longer it pays to wait for a peer that starts late."""
         self._waiting_since_s: float | None = None
 
     def widen(self, areas: Areas) -> list[Action]:

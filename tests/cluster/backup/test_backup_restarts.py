@@ -159,7 +159,7 @@ def test_a_machine_with_four_disks_restarts_twice_while_clients_write(tmp_path: 
 def test_a_cluster_with_a_peer_of_0_28_1_restarts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: int
 ) -> None:
-    """Goal: two saved journals of three suffice, also for an old leader. One does not."""
+    """Goal (JOURNAL-4): two saved journals of three do not spare the comparison, whichever peer leads."""
     earlier = earlier_code(tmp_path / "earlier", BEFORE_SPARSE)
     with closing(ClusterWorld(tmp_path / "peers", 3, environment={"ATOLL_ZONE": "nas"})) as world:
 
@@ -174,10 +174,10 @@ def test_a_cluster_with_a_peer_of_0_28_1_restarts(
 
         world.start_all()
         bucket = BackedUpBucket(world, tmp_path, monkeypatch)
-        before = bucket.inventories()
         for old_peers in ([old], [old], [old, (old + 1) % 3]):
+            before = bucket.inventories()
             bucket.change()
             restart_all(*old_peers)
             bucket.change()
             bucket.assert_copied()
-            assert (bucket.inventories() == before) == (len(old_peers) == 1)
+            assert bucket.inventories() != before

@@ -15,9 +15,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.backup.leader import comparison_listing, comparison_merge
-from peer.backup.leader.comparison import LISTING_KEY, plan_due
+from peer.backup.leader.comparison import plan_due
 from peer.backup.options import DEFAULT
-from peer.backup.records import Progress
+from peer.backup.records import LISTING_KEY, Progress
 from peer.backup.target import inventory, inventory_check, recordings
 from peer.backup.target.folders import folders_in
 from peer.backup.target.inventory import Line, lines_of

@@ -8,13 +8,17 @@ from itertools import combinations, product
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.accounts.records import decode, encode
 from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, split_entry
 from peer.backup.leader.continuity import TRUST_AFTER_S, Continuity, may_be_far_apart, unobserved_partitions
-from peer.backup.records import Backup, Progress, Restored
+from peer.backup.leader.events import EVERYTHING, FillGap, RoundEnded
+from peer.backup.leader.gaps import GapTracker
+from peer.backup.options import DEFAULT
+from peer.backup.records import LISTING_KEY, Backup, Progress, Restored
 from ring.epoch import Epoch
 from tests.support.ring_samples import ids, members, ring_of
 
@@ -177,3 +181,19 @@ def test_a_member_that_has_not_answered_counts_as_far() -> None:
     assert not may_be_far_apart("abc", "abc", lambda _: 0.001)
     assert may_be_far_apart("abc", "ab", lambda _: 0.0)
     assert may_be_far_apart("abc", "abc", lambda member: 0.003 if member == "c" else 0.001)
+
+
+@pytest.mark.parametrize(("listing_s", "wait_s"), [(0, 15), (100, 100), (9000, 300)])
+@pytest.mark.parametrize("arrives", [False, True])
+def test_a_new_leader_with_saved_journals_waits_for_the_last_peer_and_then_compares(
+    listing_s: int, wait_s: int, arrives: bool
+) -> None:
+    """Goal: JOURNAL-4."""
+    epoch, everybody, two = ring_of(EVERYBODY[:3], 3), set(ids(EVERYBODY[:3])), set(ids(EVERYBODY[:2]))
+    stored = Progress(**followed(epoch).progress_fields(), more={LISTING_KEY: [listing_s, 0, 0]})
+    gaps = GapTracker(DEFAULT, stored)
+    gaps.journals.cursors |= dict.fromkeys(two, Cursor(77, 0))
+    for now_s in (0, wait_s - 1):
+        assert gaps.end_round(RoundEnded(epoch, two, now_s, 0)) == (False, [])
+    result = gaps.end_round(RoundEnded(epoch, everybody if arrives else two, wait_s, 0))
+    assert result.counts and (FillGap(EVERYTHING) in result.actions) != arrives
