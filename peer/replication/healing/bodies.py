@@ -9,6 +9,8 @@ from peer.jobs.sorting import Scratch, Sorter
 
 COLLECT_S = 900.0
 """How long rows are added to one batch. A restart repeats the batch, and each batch sweeps the database file once."""
+RESUMED_COLLECT_S = 2.0
+"""The same after such a restart. It doubles with each batch, so a peer that never runs for long still ends its pass."""
 _ID_BYTES = 8
 
 
@@ -16,11 +18,11 @@ class BodyBatch:
     """The inline bodies of the registers from the key `start` on. While it is `collecting`, `add` them, and call `collected`
     after each page. Then `take` them."""
 
-    def __init__(self, start: bytes, scratch: Scratch | None, now_s: float) -> None:
+    def __init__(self, start: bytes, scratch: Scratch | None, until_s: float) -> None:
         self.start = start
         self.collecting = True
         self._sorter = Sorter(scratch)
-        self._until_s = now_s + COLLECT_S
+        self._until_s = until_s
 
     @property
     def part(self) -> float:

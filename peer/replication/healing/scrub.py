@@ -52,7 +52,7 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.copying.reconcile import Dataset
 from peer.replication.env import Done, durable, read_rows
 from peer.replication.garbage.orphans import holders_of, live_sets
-from peer.replication.healing.bodies import BodyBatch
+from peer.replication.healing.bodies import COLLECT_S, RESUMED_COLLECT_S, BodyBatch
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.elevator import Position, Sweep
 from peer.replication.healing.storage import Storage
@@ -145,6 +145,7 @@ class Scrub(Worker):
         nothing = (0, b"", env.wall_us() if fresh else 0)
         position: tuple[int, bytes, int] = stored or nothing
         self._phase, self._cursor, self._began_us = position
+        self._collect_s = RESUMED_COLLECT_S if _PHASES[self._phase] == "rows" else COLLECT_S
         self._new = fresh and not stored
         self._not_before_s = env.now()
         self.detail = dict.fromkeys(
@@ -272,6 +273,7 @@ class Scrub(Worker):
         await self._notes.keep_position(_ENDED, self.ended_us)
         self._enter(COPIES.chunks)
         self._rebuilt, self._row_count = dict.fromkeys(self._digested, 0), 0
+        self._collect_s = COLLECT_S
         self.detail["passes"] += 1
 
     def _enter(self, phase: str, cursor: bytes = b"") -> None:
@@ -506,11 +508,15 @@ class Scrub(Worker):
                 self._replica.acceptor.found_bad(key)
                 continue
             if side_id:
-                scratch = None if self._scratch_failed else self._scratch
-                self._bodies = self._bodies or BodyBatch(self._cursor, scratch, self.env.now())
+                self._bodies = self._bodies or self._new_batch()
                 self._bodies.add(side_id, key)
         self.detail["rows"] += len(page)
         await self._repair_registers()
+
+    def _new_batch(self) -> BodyBatch:
+        until_s = self.env.now() + self._collect_s
+        self._collect_s = min(2 * self._collect_s, COLLECT_S)
+        return BodyBatch(self._cursor, None if self._scratch_failed else self._scratch, until_s)
 
     async def _check_bodies(self, batch: BodyBatch) -> None:
         """Check the next inline bodies. After a failure their rows are collected again."""

@@ -17,7 +17,7 @@ from peer.replication.chunks.rows import named_extents
 from peer.replication.copying import digests
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.garbage import purge
-from peer.replication.healing import adoption, bodies, chunksync, scrub
+from peer.replication.healing import adoption, chunksync, scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import partition_in
 from tests.support.replication.chunks import Store, name_of, simulate_stores
@@ -71,7 +71,7 @@ def test_scrub_reads_inline_bodies_in_their_order(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(scrub, "ROWS_A_STEP", 5)
     monkeypatch.setattr(scrub, "KEEP_EVERY_S", 0)
     monkeypatch.setattr(sorting, "RUN_BYTES", 500)
-    monkeypatch.setattr(bodies, "COLLECT_S", 0 if trouble == "slow" else 900)
+    monkeypatch.setattr(scrub, "COLLECT_S", 0 if trouble == "slow" else 900)
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
         for key in KEYS:
@@ -104,6 +104,26 @@ def test_scrub_reads_inline_bodies_in_their_order(monkeypatch: pytest.MonkeyPatc
         assert (order if trouble in ("", "restart") else sorted(order)) == ids[:-1]
         assert [a.peer.replica.acceptor.stored(key)[1] for key in KEYS[-3:]] == [b"body", b"body", b"another"]
         assert worker.detail["bad_rows"] == 2 and not scratch.data
+
+    simulate_stores(scenario)
+
+
+def test_scrub_ends_although_no_process_lives_to_check_all_bodies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scrub, "ROWS_A_STEP", 3)
+    monkeypatch.setattr(scrub, "KEEP_EVERY_S", 0)
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for key in KEYS:
+            await a.peer.put(b"head", key, b"body")
+        await asyncio.sleep(1)
+        rot(a.peer.disk, "side", a.peer.stored(KEYS[-1]).side_id)
+        storage, dataset = Storage(a.rows, a.files, a.pool), Collected(a, walks=False).dataset
+        for _ in range(10):
+            worker = scrub.Scrub(a.peer.replica, storage, a.chunks.store, dataset, print)
+            for _ in range(10):
+                await worker.step()
+                await asyncio.sleep(1)
+        assert worker.ended_us and a.peer.replica.acceptor.stored(KEYS[-1])[1] == b"body"
 
     simulate_stores(scenario)
 
