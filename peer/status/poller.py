@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.errors import ProtocolError, Unavailable
+from peer.membership.links import OVERDUE_S
 from peer.replication.env import Done, Reply, answer_later
 from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
 from peer.replication.quorum import Poll, Send, ask, call
@@ -26,8 +27,10 @@ REUSE_S = 0.25
 """The result of a poll is reused for this long."""
 DEADLINE_S = 1.0
 """How long a poll waits for an answer. A distant member gets more time (`_send_patiently`)."""
-CHECK_S, FAR_CHECK_S, STOP_CHECK_S = 2.0, 3.0, 15.0
-"""How long to wait for checks of links: on a LAN, with far members, and with far members before a stop."""
+CHECK_S, FAR_CHECK_S = 2 * OVERDUE_S, 3 * OVERDUE_S
+"""How long to wait for checks of links: on a LAN, and with far members."""
+STOP_CHECK_S, FAR_STOP_CHECK_S = 5.0, 15.0
+"""The same before a stop, which a slow but sound link should not hold back."""
 MAX_ROUND_TRIP_S = 1.0
 """The clock in an answer that took longer is ignored: its time may be off by half of the round trip."""
 
@@ -160,9 +163,9 @@ class ReportPoller:
         for member in self.silent.intersection(others):
             call(replica.send, member, request, DEADLINE_S, lambda answer: None)
         prompt = [member for member in others if member not in self.silent]
-        wait_s = CHECK_S
+        wait_s = STOP_CHECK_S if before_stop else CHECK_S
         if any(map(replica.preference.is_far, others)):
-            wait_s = STOP_CHECK_S if before_stop else FAR_CHECK_S
+            wait_s = FAR_STOP_CHECK_S if before_stop else FAR_CHECK_S
         poll = Poll(replica.env, replica.send, request, prompt, wait_s)
         has_passed, *_ = await asyncio.gather(self._own_links_pass(wait_s), *([poll.run()] if prompt else ()))
         passed = [
