@@ -41,6 +41,8 @@ DISK_CONSENT: Final = re.compile("`[^`]*touch [^`]*`")
 """In a supervisor's remedy for a disk: the command that accepts its directory as it is."""
 DISK_UNMOUNTED: Final = re.compile("no disk is mounted (?:there|at ([^,]*))$")
 """A supervisor's problem with a disk, and the mount point if that is not the disk's path."""
+DISK_ROWS_MISSING: Final = re.compile("its rows are missing at (.*)")
+"""The problem of a disk whose database is on another one, which is away."""
 DISK_BROKEN: Final = re.compile("Read the kernel's log")
 """Begins its remedy for a disk that has failed, unless the cause may lie elsewhere."""
 DISK_HANGS: Final = re.compile("it hangs")

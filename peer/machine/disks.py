@@ -187,7 +187,7 @@ def _plan_excluded(path: Path, exclusion: Exclusion, check: RosterCheck) -> Disk
         remedy,
         absent=absent,
         stamp=stamp,
-        hardware=hardware,
+        hardware="" if "missing_rows" in exclusion.fault else hardware,  # another disk is at fault
         fault=exclusion.fault,
     )
 

@@ -156,6 +156,7 @@ def rows_missing(path: Path, scan: DiskScan, others_have: Literal["all", "some",
     }
     remedy = f"mount their disk; if that is lost, {recovery[others_have]}"
     fault: DiskFault = {"approval": approval_command(path)} if others_have == "all" else {}
+    fault["missing_rows"] = scan.lost_rows
     return Exclusion("not_mounted", f"its rows are missing at {scan.lost_rows}", remedy, fault)
 
 

@@ -21,6 +21,7 @@ from peer.base.memory import Budget, memory_bytes
 from peer.errors import AtollError, Invalid
 from peer.machine import disks
 from peer.machine.children import Child, Children
+from peer.machine.database_moves import outside
 from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.settings import MachineConfig
@@ -110,6 +111,12 @@ class Planner:
         plan = self.plan
         problems = [disk.message for disk in plan.disks if disk.problem]
         problems += Budget(memory_bytes(), len(plan.disks)).warnings()
+        if (rows := plan.machine.rows) is not None:
+            problems += [
+                f"the database of {path} is not in {rows}; to move it, run `atoll setup --rows {rows}`, or start with --yes"
+                for path in outside(rows, self.scans)
+                if not self.scans[path].lost_rows
+            ]
         for text in (*plan.warnings, *problems):
             if text not in self._logged_warnings:
                 log.warning("%s", text)

@@ -8,6 +8,8 @@ class DiskFault(TypedDict, total=False):
 
     mount_point: str
     """Where the disk belongs, if nothing is mounted there."""
+    missing_rows: str
+    """Where its database belongs, if only that is missing."""
     approval: str
     """The command by which the operator accepts the directory as it is."""
     broken: bool

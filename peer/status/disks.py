@@ -45,6 +45,8 @@ class Disks:
         """Each member's disk, by member id."""
         self.served: set[str] = set()
         """The members whose disk a living supervisor lists."""
+        self.missing_rows: dict[str, str] = {}
+        """By member, where its database belongs, if only that is missing."""
         self.readable: set[str] = set()
         """The members whose disk is out of use, but can still be copied."""
         self.shares: dict[str, str] = {}
@@ -100,6 +102,8 @@ class Disks:
             self.steps[member] = steps
             if _fault_of(disk).get("readable"):
                 self.readable.add(member)
+            if missing_rows := _fault_of(disk).get("missing_rows"):
+                self.missing_rows[member] = missing_rows
 
     def is_unusable(self, member: str) -> bool:
         """Whether the member cannot run, because its disk has failed, is not mounted, or waits for the operator."""
@@ -153,7 +157,9 @@ def _fault_of(disk: DiskReport) -> DiskFault:
         uncoded.DISK_UNMOUNTED.match(disk["problem"]),
         uncoded.DISK_CONSENT.search(disk["remedy"]),
     )
+    missing_rows = uncoded.DISK_ROWS_MISSING.match(disk["problem"])
     return {
+        "missing_rows": missing_rows[1] if missing_rows else "",
         "mount_point": (unmounted[1] or disk["path"]) if unmounted else "",
         "approval": approval[0].strip("`") if approval else "",
         "broken": bool(uncoded.DISK_BROKEN.match(disk["remedy"])),

@@ -685,6 +685,7 @@ def link_lossy(source: str, target: str, percent: int) -> Reason:
 DISK_SLOW = _code(
     "disk_slow", "Check the disk of {peers}, and what else uses it.", _minor(80, "{disk} {is} slow")
 )
+DATABASE_MISSING: Final = _serious(35, "the database of {disk} cannot be found")
 DISK_HANGING: Final = _serious(110, "{disk} {is} hanging")
 """The headline for a slow disk that does not answer at all."""
 

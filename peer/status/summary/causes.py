@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from peer.base.uncoded import DISK_ROWS_MISSING
 from peer.base.words import names
-from peer.status.health_texts import CODES, DISK_HANGING, Headline
+from peer.status.health_texts import CODES, DATABASE_MISSING, DISK_HANGING, Headline
 from peer.status.summary.facts import UNUSABLE_DISK_CODES, disk_name, is_by_machine
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ def causes(cluster: ClusterFacts, faults: Sequence[Reason], hangs: Sequence[Reas
 
 def _headline(fault: Reason) -> Headline:
     """A code without a headline, which may be one of a later version, comes last."""
+    if fault["code"] == "disk_not_mounted" and DISK_ROWS_MISSING.search(fault["message"]):
+        return DATABASE_MISSING
     code = CODES.get(fault["code"])
     return (code and code.headline) or Headline(is_serious=False, rank=1_000_000)
 

@@ -107,7 +107,10 @@ class Outage:
         disks, machine = self._snapshot.disks, self._machine
         disk = disks.of_member[self._first.id]
         steps = self._supervisor_steps()[:1]  # an empty disk would not bring the data back
-        if not steps:
+        if missing_rows := disks.missing_rows.get(self._first.id):
+            purpose = f"it has the database of {disk['path']}"
+            steps = [step("mount", machine=machine, path=os.path.dirname(missing_rows), purpose=purpose)]
+        elif not steps:
             steps = [step("mount", machine=machine, path=disk["path"], purpose=disk["problem"])]
         if self._first.id in disks.readable:  # it has only become read-only, so it can be copied
             steps.append(step("clone", machine=machine, path=disk["path"], otherwise="it stays read-only"))

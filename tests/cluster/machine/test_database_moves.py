@@ -25,6 +25,10 @@ def test_crashed_peers_keep_their_ids_and_a_rollback_is_still_noticed(tmp_path: 
         (machine,) = world.machines
         ssd, first = machine.new_disk(9), machine.disks[0]
         client.create_bucket("kept")
+        assert machine.stop() == 0
+        machine.start("--rows", str(ssd))
+        world.wait_healthy()
+        assert f"the database of {first} is not in {ssd}" in machine.log and not os.listdir(ssd)
         client.put("kept", "small", b"in the log")
         ids = {node.id for node in client.nodes()}
         machine.kill()

@@ -120,3 +120,12 @@ def test_a_disk_that_is_lost_while_it_joins_is_only_waited_out(state: str) -> No
     assert world.told()["verdict"] == "unavailable" and len(world.told()["summary"]["advice"]) == 1
     assert [one.get("command", one["do"]) for one in steps(world)] == ["wait", "atoll ring abort"]
     assert "--accept-data-loss" not in json.dumps(world.told())
+
+
+def test_missing_databases_are_not_blamed_on_the_data_disks() -> None:
+    world = Machines(3)
+    for number in (2, 3):
+        world.fail(f"m1-{number}", "not_mounted")
+        world.disks["m1"][f"/mnt/disk{number}"]["problem"] = f"its rows are missing at /ssd/{number}.abcd1234"
+    assert {one["path"] for one in steps(world) if one["do"] == "mount"} == {"/ssd"}
+    assert "database" in world.told()["summary"]["told"]
