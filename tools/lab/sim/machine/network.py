@@ -261,7 +261,8 @@ class SimLink:
         return 0 if member_id in self._network.earlier else WIRE_LEVEL
 
     def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
-        return member_id not in self._network.earlier
+        """A peer that stands for an earlier version does not rely on later ones either."""
+        return self._network.earlier.isdisjoint((member_id, self._member))
 
     def may_be_alive(self, member_id: str) -> bool:
         """False if this peer believes the member dead (`doubted`, `given_up`). The belief may be wrong either way."""
