@@ -86,7 +86,7 @@ class Hints:
     Two callbacks are assigned later, by objects that need the hints themselves:
 
     on_chunk_delivered(target, reference)   by `Chunks`: called when a target has a chunk that was kept here for it
-    on_kept()                               by `Handoff`: called after each attempt to write the queued hints
+    on_kept()                               by `Handoff`: called for a target's first hint, and after writing queued ones
     """
 
     def __init__(self, env: Env, rows: RowStore, capacity_bytes: int) -> None:
@@ -312,6 +312,8 @@ class Hints:
         kept.bytes += size
         if kept.keys <= 0:
             del self.kept[target]
+        elif kept.keys == keys:
+            self.on_kept()
 
     # --- delivering
 

@@ -68,6 +68,17 @@ def test_a_write_missed_just_after_a_start_or_a_change_of_the_ring_is_fetched_so
     simulate_stores(scenario)
 
 
+def test_an_owner_at_rest_is_told_of_a_hint_that_was_handed_over() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        Healers(world, a, b, c)
+        await asyncio.sleep(200)
+        ballot = (await a.peer.put(b"missed")).ballot
+        await b.chunks.hints.keep(c.peer.id, [(bytes((REGISTER,)) + KEY, ballot)])
+        await until(lambda: b.chunks.hints.counts["delivered"], WITHOUT_HINTS.most_s)
+
+    simulate_stores(scenario)
+
+
 @pytest.mark.parametrize("keeper", ["new", "earlier", "paused", "unheard"])
 def test_an_owner_stops_asking_at_rest_and_gets_a_new_hint_as_soon(keeper: str) -> None:
     """Goal: within the longest pause of a peer that keeps asking. A keeper of an earlier version is still asked."""
