@@ -112,10 +112,10 @@ class Planner:
         problems = [disk.message for disk in plan.disks if disk.problem]
         problems += Budget(memory_bytes(), len(plan.disks)).warnings()
         if (rows := plan.machine.rows) is not None:
+            scans = {path: scan for path, scan in self.scans.items() if scan and not scan.lost_rows}
             problems += [
                 f"the database of {path} is not in {rows}; to move it, run `atoll setup --rows {rows}`, or start with --yes"
-                for path in outside(rows, self.scans)
-                if not self.scans[path].lost_rows
+                for path in outside(rows, scans)
             ]
         for text in (*plan.warnings, *problems):
             if text not in self._logged_warnings:
