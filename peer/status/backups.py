@@ -176,7 +176,7 @@ class BackupHealth:
         self._waits_for = unwritable if self._cause in ("peers", "key") else ""
         if self._waits_for:
             self.problem = f"the backup waits for {unwritable}"
-        comparing = report["comparing"]
+        comparing = report.get("comparing")
         self._filling = comparing if comparing and comparing["why"] in ("first", "gap") else None
         """The comparison that the next claim waits for."""
         self._is_late = self.behind_s > self._allowed_lag_s()
