@@ -197,6 +197,9 @@ class Sender(Transfer):
             # The reset would discard the last bytes. A client that resumes needs them to reach the chunk that cannot be
             # read, and so to learn why.
             await self.outflow.drain(self._transfers.limits.idle_body_s)
+            # Atoll's clients check the length, and a reset would cost them the block that they are reading.
+            if self._request.headers.get("User-Agent") == "atoll":
+                self.outflow.abort(reset=False)
             raise
 
     async def _round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:
