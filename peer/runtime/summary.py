@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from peer.backup.journal import SavedJournal
+from peer.base.system import is_file
 from peer.runtime.assembly import Assembly
 from peer.storage.durable import write_file
 
@@ -121,7 +122,7 @@ def restamp(original: Path, copy: Path) -> None:
     """Make the files of `save` valid for a verified copy of their folder, if they are valid for the `original` database.
     The caller syncs them. Raises OSError."""
     for path in copy.parent.iterdir():
-        if path.name.startswith(copy.name) or not path.is_file():
+        if path.name.startswith(copy.name) or not is_file(path):
             continue
         stored = path.read_bytes()
         if stored[:4] == _crc(stored[4:]):
