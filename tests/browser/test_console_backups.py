@@ -77,8 +77,13 @@ def save_key(page: Page, folder: Path) -> Path:
 
 def paste(page: Page, within: str, world: ClusterWorld, folder: Path) -> None:
     """Select the command, have a shell split it, and run it with the files of `folder`."""
-    page.locator(f"{within} .copyable code").select_text()
-    line = page.evaluate("getSelection().toString()")
+    # In one step, because the page may draw the command anew at any time.
+    select = """selector => {
+        const code = document.querySelector(selector);
+        return code && (getSelection().selectAllChildren(code), getSelection().toString());
+    }"""
+    page.locator(selector := f"{within} .copyable code").wait_for()
+    line = page.evaluate(select, selector)
     split = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {line}"], text=True, cwd=folder)
     program, *words = split.split("\0")[:-1]
     assert program == "atoll"
@@ -122,6 +127,7 @@ def test_the_saved_key_restores_and_no_request_holds_it(browser: Browser, tmp_pa
 
             press(page, "Restore…")
             page.get_by_label("Path").fill("photos/a b.jpg")
+            page.locator("dialog .copyable code", has_text="a b.jpg").wait_for()
             paste(page, "dialog", world, tmp_path)
             bucket = page.get_by_label("Into the bucket").get_attribute("placeholder")
             assert str(bucket).startswith("photos-restored-")

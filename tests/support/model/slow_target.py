@@ -44,9 +44,9 @@ def install(target: Path) -> None:
             raise TargetError(f"cannot write {name}")
         await put_stream(store, name, *arguments)
 
-    async def slow_list(store, prefix):
+    async def slow_list(store, prefix, retry=None):
         await stall(prefix, "stalls_early")
-        async for page in list_files(store, prefix):
+        async for page in list_files(store, prefix, retry):
             yield page
 
     FolderStore.put_stream, FolderStore.list = slow_put, slow_list
