@@ -19,6 +19,7 @@ FRAG-7  A leaving member is removed only when it says that it holds no fragment.
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -215,17 +216,19 @@ class Transition(Worker):
         self._replica.register_dataset.digests.drop(partition)
         return False
 
-    def _held(self, partitions: range) -> set[int]:
-        """Which of these partitions have registers on this peer. Each scan jumps to the next partition that has some,
-        because in a large ring most partitions belong to other peers."""
+    def _held(self, partitions: Sequence[int]) -> set[int]:
+        """Which of these ascending partitions have registers on this peer. A scan may cost a seek, so each one skips to
+        the next partition that has some."""
         held = set()
-        ends = ranges_of(partitions[-1])
-        for number, (start, _) in enumerate(ranges_of(partitions[0])):
-            while found := self._rows.scan("rows", start, ends[number][1], 1):
-                partition = partition_in(found[0][0])
-                held.add(partition)
-                start = ranges_of(partition)[number][1]
-        return held
+        for table, (_, end) in enumerate(ranges_of(partitions[-1]) if partitions else ()):
+            at = 0
+            while at < len(partitions):
+                rows = self._rows.scan("rows", ranges_of(partitions[at])[table][0], end, 1)
+                if not rows:
+                    break
+                held.add(partition := partition_in(rows[0][0]))
+                at = bisect_right(partitions, partition, at + 1)
+        return held.intersection(partitions)
 
     async def _advance(
         self, tag: int, partitions: list[int], state: int, besides: Sequence[Write] = ()
@@ -454,12 +457,11 @@ class Transition(Worker):
         epoch = self._replica.epoch
         first, end = self._left_over, 1 << epoch.partition_power
         some = range(first, min(end, first + 8 * BATCH))
-        held = await read_rows(self.env, self._rows, partial(self._held, some))
+        not_owned = [p for p in some if self._replica.me not in epoch.table.owners(p)]
+        held = await read_rows(self.env, self._rows, partial(self._held, not_owned))
         if self._replica.epoch is not epoch:
             return True
-        for partition in some:
-            if self._replica.me in epoch.table.owners(partition):
-                continue
+        for partition in not_owned:
             if partition in held and epoch.generation > self._recovered:
                 return await self._note_recovered(epoch)
             if partition in held and await self._discard(partition):

@@ -1,13 +1,17 @@
-"""From whom a new owner merges."""
+"""From whom a new owner merges, and how a former owner finds its leftovers."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from peer.replication.copying.reconcile import CopyFailed
 from peer.replication.healing.transition import RETRY_S, SHUN_S, Transition
+from peer.replication.keys import TABLES, ranges_of
 from tests.support.replication.world import Peer, World, member, ring_of, simulate
 
 
@@ -57,3 +61,20 @@ def test_a_source_that_failed_once_is_preferred_to_one_that_keeps_failing(
         assert await transition._merge(joint)
 
     simulate(scenario)
+
+
+PARTITIONS = st.sampled_from([*range(12), 255, 256, 65_535])
+
+
+@given(st.sets(st.tuples(PARTITIONS, st.integers(0, len(TABLES) - 1))), st.sets(PARTITIONS))
+def test_the_search_for_leftovers_seeks_only_in_partitions_that_are_not_owned(stored, not_owned) -> None:
+    keys, starts = sorted(ranges_of(partition)[table][0] + b"key" for partition, table in stored), []
+
+    def scan(table, start, end, limit):
+        starts.append(start)
+        return [(key, b"") for key in keys if start <= key < end][:limit]
+
+    held = Transition._held(SimpleNamespace(_rows=SimpleNamespace(scan=scan)), sorted(not_owned))
+    assert held == not_owned & {partition for partition, _ in stored}
+    assert set(starts) <= {start for partition in not_owned for start, _ in ranges_of(partition)}
+    assert len(starts) <= len(stored) + len(TABLES)
