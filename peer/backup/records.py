@@ -145,7 +145,8 @@ class Progress(NamedTuple):
     left_out: tuple[str, ...] = ()
     """Phrases for the operator that name what the backup does not copy."""
     damaged: tuple[Any, ...] = ()
-    """(folder at the target, its damaged files), as found by checks since the last claim. In a listing they look intact."""
+    """(folder at the target, its damaged files), as found by checks since the last claim. In a listing they look intact.
+    One entry may be made up (LINEAGE-5)."""
     more: dict[str, Any] | None = None
 
     @property

@@ -12,8 +12,12 @@ from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.target.folders import read_folder
 from peer.backup.target.serials import read_serials
 from peer.replication.messages import BackupPull, BackupPullOk
-from tests.support.backup.schedules import contents, put, report, run
+from tests.support.backup.schedules import BUCKETS, contents, put, report, run
 from tools.lab.sim.backup.world import BackupWorld
+
+
+class Finished(Exception):
+    """Ends a schedule whose cluster cannot pass the final checks."""
 
 
 async def all_serve(world: BackupWorld) -> None:
@@ -107,6 +111,44 @@ def test_a_rollback_to_a_snapshot_with_a_running_leader_is_compared() -> None:
         assert not (await read_folder(world.target, "extra-a/0@/")).at()
 
     run(schedule)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("groups", "late_s"), [("0 1 2", 0), ("1 2 0", 0), ("0 12", 0), ("01 2", 0), ("01 2", 5)]
+)
+def test_snapshots_that_were_taken_in_turn_do_not_pass_for_a_restart(groups: str, late_s: int) -> None:
+    """Goal (ID-1, JOURNAL-4): each group stops together, 0 leads, and claims stall. The last group returns `late_s` late."""
+
+    async def schedule(world: BackupWorld) -> None:
+        peers = sorted(world.cluster.peers, key=lambda peer: peer is not world.leader())
+        *earlier, last = ([peers[int(index)] for index in group] for group in groups.split())
+        snapshots = {}
+        with patch.object(ClaimTask, "_claim_finished_rounds", AsyncMock()):
+            for number, group in enumerate([*earlier, last]):
+                await asyncio.gather(*map(world.stop_cleanly, group))
+                snapshots |= {peer: peer.disk.copy() for peer in group}
+                for peer in group[1:] if group is last else group:
+                    peer.start()
+                await asyncio.sleep(10)
+                await put(world, number)
+                await asyncio.sleep(5)
+        undone = f"{BUCKETS[number % 2]}/{number}@/"
+        assert (await read_folder(world.target, undone)).at()
+        for peer in peers:
+            peer.crash()
+            peer.disk = snapshots[peer]
+        for group in (*earlier, last):
+            await asyncio.sleep(late_s if group is last else 0)
+            for peer in group:
+                peer.start()
+        is_complete = await world.until_complete(40.0)
+        assert not (is_complete and (await read_folder(world.target, undone)).at())
+        assert not any(peer.serving for group in earlier for peer in group)
+        raise Finished
+
+    with pytest.raises(Finished):
+        run(schedule)
 
 
 def test_a_leader_before_0_30_gets_no_saved_journal() -> None:

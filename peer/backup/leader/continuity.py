@@ -11,7 +11,8 @@ JOURNAL-2  After a break, the new journal lacks what its peer committed just bef
     least that long after the break, and in which nothing is missing.
 JOURNAL-4  A new leader relies on saved journals only if it has read every member's journal without a break. The disks may
     have been rolled back to a snapshot. A member that was running then, or is older than 0.30.0, may have led afterwards,
-    and copied changes without a new serial (LINEAGE-4). Only a comparison finds those.
+    and copied changes without a new serial (LINEAGE-4). Only a comparison finds those. Snapshots of stopped peers need no
+    further rule: if one was taken after another peer had started again, it exposes that peer as an old copy (ID-1).
 """
 
 from __future__ import annotations

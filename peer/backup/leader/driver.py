@@ -71,7 +71,7 @@ class Leader:
         self.claims = ClaimTracker(host.options, stored, reported_us)
         self._schedule = self.claims.schedule
         """Decides which claims are written to the target: about one a minute while files are copied, and few otherwise."""
-        self._monitor = TargetMonitor(host.replica, host.options, target, stored.witnesses, self._dispatch)
+        self._monitor = TargetMonitor(host.replica, host.options, target, stored, self._dispatch)
         """Detects a rollback of the target, by checking that it still has the **witnesses**: some recently written files."""
         self.backlog = Backlog(
             host.replica,
@@ -121,11 +121,11 @@ class Leader:
             retries=self._retries,
             bandwidth_per_peer=self._bandwidth_per_peer,
         )
-        self._resume_repairs(stored)
+        self._resume_repairs()
 
-    def _resume_repairs(self, stored: Progress) -> None:
+    def _resume_repairs(self) -> None:
         """Queue the repair of the damaged files that the previous leader has found, as it may not have finished that."""
-        for folder, file_names in stored.damaged:  # at the target, each key has a folder of files
+        for folder, file_names in self.claims.damaged:  # at the target, each key has a folder of files
             area, _, _ = key_of(folder)
             # The copying peer writes `distrusted` files again. Round 0 precedes all others, so every claim waits for this.
             order = Order(area, folder.encode(), by_folder=True, distrusted=tuple(file_names))

@@ -17,11 +17,13 @@ from contextlib import suppress
 from typing import Final
 
 from peer.backup.instance import BackupInstance, cause_of
-from peer.backup.leader import events
+from peer.backup.leader import events, tripwire
 from peer.backup.leader.claim_schedule import CLAIM_INTERVAL_S
 from peer.backup.leader.rollback_witnesses import NEWEST_KEPT, WitnessSet, file_exists
 from peer.backup.options import Options
+from peer.backup.records import Progress
 from peer.backup.target import marks
+from peer.backup.target.folders import read_folder
 from peer.errors import AtollError
 from peer.replication.replica import Replica
 
@@ -44,14 +46,15 @@ class TargetMonitor:
         replica: Replica,
         options: Options,
         target: BackupInstance,
-        witnesses: Sequence[str],
+        stored: Progress,
         dispatch: Callable[[events.Event], Awaitable[None]],
     ) -> None:
         self._replica, self._env = replica, replica.env
         self._options = options
         self._target = target
         self._dispatch = dispatch
-        self.witnesses = WitnessSet(witnesses)
+        self.witnesses = WitnessSet(stored.witnesses)
+        self._unchecked_tripwire = tripwire.folder_in(stored)
         self._last_check_s = -math.inf
         self._first_unchecked_s = math.inf
         """When the oldest unchecked witness was added; infinite if there is none."""
@@ -107,6 +110,7 @@ class TargetMonitor:
         await self._check_ownership(
             options.guard_s if failure_cause in _TARGET_GONE_CAUSES else options.marker_poll_s
         )
+        await self._check_tripwire()
         # The next claim will check new witnesses anyway, so they are checked here only if it is overdue.
         due_s = min(
             self._first_unchecked_s + OVERDUE_CLAIM_S,
@@ -120,6 +124,13 @@ class TargetMonitor:
         if self.is_serial_due and self._has_written_serial:
             await self._check_ownership(options.guard_s)
             await self._write_serial()
+
+    async def _check_tripwire(self) -> None:
+        """Withdraw the stored claim if an older version has led since (LINEAGE-5)."""
+        folder = self._unchecked_tripwire
+        if folder and (await read_folder(self._target.store, folder)).entries:
+            await self._dispatch(events.TargetGone())  # its contents are as unknown as after an absence
+        self._unchecked_tripwire = None
 
     async def _check_ownership(self, max_age_s: float) -> None:
         """Raise unless the target is present and ours to write. A result of up to `max_age_s` ago is reused."""

@@ -25,6 +25,8 @@ from peer.base.times import LAST_SECOND, SECOND_US, iso_time
 
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 """The two areas that are not buckets."""
+TRIPWIRES: Final = f"{ACCOUNTS}/tripwire-"
+"""Begins the folders of keys that never existed (LINEAGE-5)."""
 MAX_FOLDER_BYTES: Final = 180
 NULL: Final = "null"
 """The slot that all null versions of a key share."""

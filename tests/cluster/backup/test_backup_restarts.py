@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import itertools
 import secrets
+import shutil
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPException
 from pathlib import Path
 
+import msgpack
 import pytest
 
-from peer.runtime.summary import JOURNAL_FILE
+from peer.runtime.summary import JOURNAL_FILE, save
 from tests.support.backup import drills
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SPARSE, earlier_code, replace_code
+from tests.support.released.earlier import BEFORE_SAVED_JOURNALS, BEFORE_SPARSE, earlier_code, replace_code
 from tests.support.waiting import wait_until
 from tools.cli.backup.text import details
 
@@ -117,6 +119,43 @@ def test_a_saved_journal_counts_only_if_nothing_was_committed_without_it(
         world.restart(0)
         bucket.assert_copied()
         assert (bucket.inventories() == before) == (between == "a failed start")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [BEFORE_SAVED_JOURNALS, BEFORE_SPARSE], ids=["0.29.0", "0.28.1"])
+def test_a_return_to_a_snapshot_from_before_a_downgrade_is_compared(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str
+) -> None:
+    """Goal: LINEAGE-5."""
+    earlier = earlier_code(tmp_path / "earlier", version)
+    with (earlier / "peer/backup/leader/claim_task.py").open("a") as code:  # as during a long comparison
+        code.write("ClaimTask._claim_finished_rounds = lambda _: asyncio.sleep(0)\n")
+    with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
+        world.start_all()
+        bucket = BackedUpBucket(world, tmp_path, monkeypatch)
+        assert world.stop(0) == 0
+        directory = world.place(0).directory
+        snapshot = shutil.copytree(directory, tmp_path / "snapshot")
+        world.code = earlier
+        world.restart(0)
+        with world.client() as client:
+            client.put("docs", "undone", b"x")
+        wait_until(lambda: any(tmp_path.glob("target/**/undone@/*_record_*")), "the object is copied")
+        world.kill(0)
+        shutil.rmtree(directory)
+        snapshot.rename(directory)
+        # Unlike this copy, a real snapshot keeps the inode and times that are in the stamp.
+        saved = (directory / "rows" / JOURNAL_FILE).read_bytes()
+        (_, _, sequence, *_), journal = msgpack.unpackb(saved[4:], strict_map_key=False)
+        save(next(directory.glob("rows/*.db")), sequence, JOURNAL_FILE, journal)
+        world.code = None
+        world.restart(0)
+        bucket.assert_copied()
+        bucket.run("backup", "check", "offsite", "--all")
+        before = bucket.inventories()
+        replace_code(world, 0, None)
+        bucket.assert_copied()
+        assert bucket.inventories() == before
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from peer.backup.target.folders import summand_of
 from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
-from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.access.grants import LINK_PREFIX
 from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary
@@ -135,7 +135,9 @@ def _histories(source: Source, selection: Selection) -> Iterator[tuple[Subject, 
     """Yield the history of each selected key: first the accounts, then the settings of buckets, then their files."""
     settings: Iterable[History]
     if selection.bucket is None:
-        yield from ((Subject(Aspect.ACCOUNTS), account) for account in source.histories(prefix_of(ACCOUNTS)))
+        for account in source.histories(prefix_of(ACCOUNTS)):
+            if not account.name.startswith(TRIPWIRES):
+                yield Subject(Aspect.ACCOUNTS), account
         settings = source.histories(prefix_of(BUCKETS))
     else:
         settings = [source.history_of(BUCKETS, selection.bucket)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -12,6 +12,7 @@ from unittest.mock import AsyncMock, patch
 from peer.backup import takeover
 from peer.backup.copier import Copier
 from peer.backup.journal import Cursor, Journal, PullResult
+from peer.backup.leader import tripwire
 from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.claim_task import ClaimTask
 from peer.backup.leader.continuity import Continuity
@@ -31,6 +32,7 @@ from tools.lab.sim.backup.world import ENGINE, BackupOptions, BackupWorld, run_b
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.control import Control, Replaced, answering, by_name, wrapped
 from tools.lab.sim.judges import linear
+from tools.lab.sim.machine.disk import SimDisk
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.version_clients import VERSIONED
 
@@ -76,9 +78,13 @@ def _without_saved_entries(pull: Callable[..., PullResult], journal: Journal, cu
 
 async def snapshot_started_twice(world: BackupWorld) -> None:
     """The stopped cluster's disks are copied. It starts, copies a new object, and is rolled back before its first claim."""
-    peers, folder, value = world.cluster.peers, folder_of(BUCKET, b"undone"), world.new_value(0)
+    await _roll_back(world, await _copy_after_snapshot(world))
+
+
+async def _copy_after_snapshot(world: BackupWorld) -> dict[SimPeer, SimDisk]:
+    peers, value = world.cluster.peers, world.new_value(0)
     await asyncio.gather(*map(world.stop_cleanly, peers))
-    snapshots = [peer.disk.copy() for peer in peers]
+    snapshots = {peer: peer.disk.copy() for peer in peers}
     with patch.object(ClaimTask, "write_claim", answering(None)):
         for peer in peers:
             peer.start()
@@ -86,15 +92,29 @@ async def snapshot_started_twice(world: BackupWorld) -> None:
         put = partial(world.stores[peers[0].name].objects.put, size=None, content_type=value)
         await peers[0].request(lambda: put(BUCKET, b"undone", world.body(value)))
         await asyncio.sleep(3.0)
-    for peer, snapshot in zip(peers, snapshots, strict=True):
+    return snapshots
+
+
+async def snapshot_started_by_old_version(world: BackupWorld) -> None:
+    """The same, but as before 0.30.0, the leader in between copies without a serial, and knows no tripwire."""
+    with (
+        patch.object(TargetMonitor, "require_serial", answering(None)),
+        patch.object(tripwire, "real_damage", lambda stored: stored.damaged),
+    ):
+        snapshots = await _copy_after_snapshot(world)
+    await _roll_back(world, snapshots)
+
+
+async def _roll_back(world: BackupWorld, snapshots: Mapping[SimPeer, SimDisk]) -> None:
+    for peer, snapshot in snapshots.items():
         peer.crash()
         peer.disk = snapshot
-    for peer in peers:
+    for peer in snapshots:
         peer.start()
     if not await world.until_complete(10.0):
         await world.confirm()
         await world.until_complete()
-    if (await read_folder(world.target, folder)).at():
+    if (await read_folder(world.target, folder_of(BUCKET, b"undone"))).at():
         world.problems.append(
             "BACKUP-6 broken: the backup is called complete with an object that was rolled back"
         )
@@ -301,6 +321,10 @@ BACKUP_CONTROLS = by_name(
     _control(
         "copied_before_serial", "a rollback to a snapshot with saved journals goes unnoticed", snapshot_started_twice,
         Replaced(TargetMonitor, "require_serial", answering(None)),
+    ),
+    _control(
+        "tripwire_ignored", "a rollback after a downgrade goes unnoticed", snapshot_started_by_old_version,
+        Replaced(TargetMonitor, "_check_tripwire", answering(None)),
     ),
     _control(
         "claim_unfinished", "a time is claimed while its keys are being copied", slow_target,
