@@ -48,6 +48,7 @@ RATE_OVER_S = 30.0
 RESTED_S = 2 * RATE_OVER_S
 """After this time without a finished item a worker's rate is 0, because the rate of earlier work says nothing about
 later work."""
+MAX_PART = 0.99
 NEAR = 0.8
 """If a worker's rate is at least this part of its limit, the limit counts as what slows the worker."""
 _PAUSED, _RATES = b"workers/paused", b"workers/rates"
@@ -77,6 +78,8 @@ class Status:
     """How long the queue will last, by how fast it has shrunk; None while that is not known."""
     first_part: float = 0.0
     """What was done before `pass_s` began to count, as before a restart or a pause."""
+    queue_part: float = 0.0
+    """How much of the queue is done. It is shown in place of `part`, but the time left stays `queue_s`."""
 
     @property
     def left_s(self) -> float | None:
@@ -90,12 +93,15 @@ class Status:
 
     def to_map(self) -> WorkerReport:
         """A dict of all fields and `left_s`."""
-        return cast(
-            WorkerReport, {name: getattr(self, name) for name in _TOLD}
-        )  # `asdict` would copy each value
+        report = {name: getattr(self, name) for name in _TOLD}  # `asdict` would copy each value
+        # Clients show an idle worker with a `part` as busy, which is wrong if it waits for a dead peer.
+        if self.queue_part and (self.state != "idle" or self.queue_s):
+            report["part"] = min(self.queue_part, MAX_PART)
+        return cast(WorkerReport, report)
 
 
-_TOLD = (*(one.name for one in fields(Status) if one.name not in ("queue_s", "first_part")), "left_s")
+_INTERNAL = ("queue_s", "first_part", "queue_part")
+_TOLD = (*(one.name for one in fields(Status) if one.name not in _INTERNAL), "left_s")
 
 
 class Worker(ABC):
@@ -111,6 +117,8 @@ class Worker(ABC):
     """For a worker whose tasks go on between its steps."""
     uses_bandwidth = False
     """Whether the limit between machines can slow it (WORK-7)."""
+    queue_is_pass = False
+    """Whether its queue is the rest of a pass, and so shows its progress."""
 
     def __init__(self, env: Env) -> None:
         self.env = env
@@ -121,6 +129,7 @@ class Worker(ABC):
         self.pace = Pace()
         self._part: float | None = None
         self.first_part = self._first_part_s = 0.0
+        self._longest_queue = 0
         self._noted_s = env.now()
         self._wake: asyncio.Future[Any] | None = None
         self._woken = False
@@ -151,6 +160,12 @@ class Worker(ABC):
         """How long the queue will last, by how fast it has shrunk between calls; None while that is not known."""
         return self.pace.left_s(self.env.now(), 0 if self.paused else self.queue())
 
+    def queue_part(self) -> float:
+        """How far the queue has shrunk, from 0 to 1, from its greatest length since a call found it empty."""
+        queue = self.queue() if self.queue_is_pass else 0
+        self._longest_queue = max(self._longest_queue, queue) if queue else 0
+        return 1 - queue / self._longest_queue if queue else 0.0
+
     def forget_pace(self) -> None:
         """Begin the estimate anew, because the speed so far says nothing about the rest."""
         self.pace = Pace()
@@ -159,15 +174,16 @@ class Worker(ABC):
     def set_progress(self, part: float | None) -> None:
         """Show how much of a pass is done, from 0 to 1; None when it has ended. The time left follows from the speed
         since the first call, so a pass may resume in its middle."""
-        before, self._part = self._part, None if part is None else min(part, 0.99)
+        before, self._part = self._part, None if part is None else min(part, MAX_PART)
         if (before is None) != (part is None) or (part or 0.0) < self.first_part:
             self.forget_pace()
 
-    def note_progress(self) -> None:
+    def note_progress(self, *, at_once: bool = False) -> None:
         """Keep the estimate current, so that there is one when somebody asks for the first time."""
-        if self.env.now() >= self._noted_s + NOTE_EVERY_S:
+        if at_once or self.env.now() >= self._noted_s + NOTE_EVERY_S:
             self._noted_s = self.env.now()
             self.queue_s()
+            self.queue_part()
 
     def oldest_s(self) -> float | None:
         """The age of the oldest item in the queue; None if there is none, or it is unknown."""
@@ -367,7 +383,7 @@ class Workers:
         return Status(
             worker.name, state, queue, worker.oldest_s(), worker.done, worker.rate(), worker.bytes,
             worker.last_error, worker.per_second, dict(worker.detail), slowed_by, part, pass_s, queue_s,
-            worker.first_part,
+            worker.first_part, worker.queue_part(),
         )  # fmt: skip
 
     async def pause(self, names: list[str]) -> None:
@@ -434,7 +450,8 @@ class Workers:
             try:
                 self._states[worker.name] = "busy"
                 more = await worker.step()
-                worker.note_progress()
+                # If the end of a pass were missed, the next one would be measured against it.
+                worker.note_progress(at_once=worker.queue_is_pass and not more)
             except Exception as error:  # noqa: BLE001 - WORK-2: whatever it is, healing goes on
                 known = isinstance(error, AtollError)
                 worker.last_error = str(error) if known else f"an unexpected error: {error!r}"

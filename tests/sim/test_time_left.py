@@ -45,7 +45,8 @@ def test_the_first_who_asks_is_told_the_true_end(
             await cluster.change(lambda base: (drained if event == "drain" else removed)(base, other.id))
         await asyncio.sleep(35)
         report, asked_s = cluster.healing(peer).info(), now()
-        left_s = next(one["left_s"] for one in report["workers"] if one["name"] == "anti-entropy")
+        status = next(one for one in report["workers"] if one["name"] == "anti-entropy")
+        left_s = status["left_s"]
         assert event == "restart" or report["moving_s"] == left_s
         if event != "restart":
             worker = cluster.healing(peer).anti_entropy
@@ -54,6 +55,8 @@ def test_the_first_who_asks_is_told_the_true_end(
             worker.per_second = None
         await cluster.until(lambda: now() > max(fetched_s.values()) + 5, 600.0)
         assert left_s == pytest.approx(max(fetched_s.values()) - asked_s, rel=0.25)
+        began_s, ended_s = min(fetched_s.values()), max(fetched_s.values())
+        assert status["part"] == pytest.approx((asked_s - began_s) / (ended_s - began_s), abs=0.1)
         datasets = [number for number, _ in fetched_s]
         assert not code or datasets != sorted(datasets), "copies and fragments are fetched in step"
 

@@ -90,6 +90,7 @@ class AntiEntropy(Worker):
     """
 
     name = "anti-entropy"
+    queue_is_pass = True
     uses_bandwidth = True
     every_s = 1.0
 
@@ -237,6 +238,13 @@ class AntiEntropy(Worker):
         if moves := [task for task in self._left() if task.former or task.gained]:
             return None if any(task.gained or self._alive(task.member) for task in moves) else 0.0
         return super().queue_s()
+
+    def queue_part(self) -> float:
+        """While this peer catches up, by the partitions that it has fetched (see `Countdown`)."""
+        by_queue, countdown = super().queue_part(), self._countdown
+        if countdown.total and (countdown.partitions or self._comparisons_left()):
+            return 1 - len(countdown.partitions) / countdown.total
+        return by_queue
 
     def forget_pace(self) -> None:
         super().forget_pace()

@@ -15,6 +15,7 @@ class Countdown:
 
     def __init__(self) -> None:
         self.partitions: set[int] = set()
+        self.total = 0
         self._dataset: int | None = None
         self._placement: object = None
         self._pace = Pace()
@@ -26,7 +27,7 @@ class Countdown:
             self.partitions &= partitions
         else:
             self._dataset, self._placement = dataset, placement
-            self.partitions, self._pace = partitions, Pace()
+            self.partitions, self.total, self._pace = partitions, len(partitions), Pace()
 
     def forget_pace(self) -> None:
         self._pace = Pace()

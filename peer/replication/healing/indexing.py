@@ -43,6 +43,7 @@ class Indexing(Worker):
     """Does the passes that `Index` asks for."""
 
     name = "index"
+    queue_is_pass = True
     every_s = 3600.0  # it is woken
 
     def __init__(self, replica: Replica, rows: RowStore) -> None:

@@ -72,6 +72,7 @@ class Transition(Worker):
     """
 
     name = "transition"
+    queue_is_pass = True
     uses_bandwidth = True
 
     def __init__(

@@ -147,3 +147,36 @@ def test_progress_grows_in_small_steps_and_ends_with_the_pass(make, monkeypatch)
         assert all(0 <= after - before < 0.3 for before, after in pairwise([0, *parts, 1])), parts
 
     simulate_stores(scenario, 1)
+
+
+class Queued(Worker):
+    name, queue_is_pass, every_s = "queued", True, 3600.0
+    waiting = stuck = 0
+
+    def queue(self) -> int:
+        return self.waiting + self.stuck
+
+    async def step(self) -> bool:
+        if self.waiting:
+            await self.env.sleep(0.13)
+            self.waiting -= 1
+        return bool(self.waiting)
+
+
+def test_a_queue_shows_the_progress_of_each_pass_but_not_while_it_is_stuck() -> None:
+    async def scenario(world, peer) -> None:
+        workers, worker = Workers(peer.env, peer.replica.notes, peer.replica.throttle), Queued(peer.env)
+        workers.add(worker)
+        for total, stuck in ((1003, 0), (400, 50)):
+            worker.waiting, worker.stuck = total - stuck, stuck
+            worker.wake()
+            await asyncio.sleep(30)
+            report = workers.statuses()[0].to_map()
+            assert report["part"] == pytest.approx(1 - worker.queue() / total, abs=0.02)
+            assert report["left_s"] == pytest.approx(0.13 * worker.queue(), rel=0.1)
+            await asyncio.sleep(200)
+        workers.statuses()
+        await asyncio.sleep(60)
+        assert workers.statuses()[0].to_map()["part"] is None
+
+    simulate(scenario, 1)

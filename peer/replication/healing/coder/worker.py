@@ -53,6 +53,7 @@ class Coder(Worker):
     """
 
     name = "coder"
+    queue_is_pass = True
     uses_bandwidth = True
     every_s = 86_400.0  # it is woken
 
