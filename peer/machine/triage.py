@@ -146,14 +146,16 @@ class Triage:
         elif scan.approved:
             return
         elif scan.lost_rows:
-            self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks(scan)))
+            self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks()))
         elif scan.marked_failed or has_failed:
             # Until the disk is mounted again, the page cache may show data that the disk does not hold (DISK-4).
             self._exclude(path, exclusions.io_error(path, scan))
 
-    def _rows_on_other_disks(self, scan: DiskScan) -> Literal["all", "some", "none"]:
+    def _rows_on_other_disks(self) -> Literal["all", "some", "none"]:
         """A member has lost its database. Return how much of it the rest of the cluster surely has."""
-        ring = scan.known
+        # Its own ring may be older than `atoll recover epoch`.
+        rings = [self._check.scans[path].known for path in self._check.present]
+        ring = max(rings, key=lambda known: known.order)
         without_rows = ring.members & {
             other.member for other in self._check.scans.values() if other.lost_rows
         }

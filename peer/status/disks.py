@@ -14,7 +14,9 @@ sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "I
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Iterable, Mapping
+from shlex import join
 
 from peer.base import uncoded
 from peer.reports.advice import Step, advice, step
@@ -23,10 +25,12 @@ from peer.reports.records import Disk, Reason, Severity
 from peer.reports.report import DiskReport, Report
 from peer.status import health_texts as texts
 from peer.status.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, URGENT
+from peer.storage.datadir import USE_FILE
 from ring.members import Member
 
 UNPLUG_REMARK = "if it cannot be unmounted, unplug it or restart the machine"
 FORMER_DISK_REMARK = "the disk that was there before"
+NO_DATABASE = "no database"
 
 
 class Disks:
@@ -45,8 +49,8 @@ class Disks:
         """Each member's disk, by member id."""
         self.served: set[str] = set()
         """The members whose disk a living supervisor lists."""
-        self.missing_rows: dict[str, str] = {}
-        """By member, where its database belongs, if only that is missing."""
+        self.missing_rows: set[str] = set()
+        """The members of which only the database is missing."""
         self.readable: set[str] = set()
         """The members whose disk is out of use, but can still be copied."""
         self.shares: dict[str, str] = {}
@@ -65,7 +69,10 @@ class Disks:
         member_id, machine, is_current = disk["member"], reporter.zone, reporter.id in self._answering
         member, own_report = self._members.get(member_id), self._reports.get(member_id, {})
         size = own_report.get("disk_bytes", member.weight if member else 0)
-        steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
+        if _missing_home(disk):
+            steps = self._steps_to_regain_rows(reporter, disk)
+        else:
+            steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
         # A member that answers although this path is not in use must be running from another path.
         runs_elsewhere = member_id in self._answering and disk["state"] != "member"
         # The zones given to this class are corrected from the members' reports. Older peers do not report their machine, so
@@ -86,6 +93,22 @@ class Disks:
             self.steps.setdefault((machine, disk["path"]), steps)
             self.others.setdefault((machine, disk["path"]), _record(disk))
 
+    def _steps_to_regain_rows(self, reporter: Member, disk: DiskReport) -> list[Step]:
+        """Mount the SSD, or else copy its databases anew. Its disks get equal steps, which are then shown once."""
+        machine, home, is_in_ring = reporter.zone, _missing_home(disk), disk["member"] in self._members
+        approvals = [
+            os.path.join(other["path"], USE_FILE)
+            for other in self._reports[reporter.id].get("disks", ())
+            # The advice for a former member must not give up a database that the ring may need.
+            if _missing_home(other) == home and (other["member"] in self._members) == is_in_ring
+        ]
+        purpose = f"put {home} on a working disk, and run this on {machine} to rebuild the databases there"
+        rebuild = step("run", machine=machine, purpose=purpose, command=join(["touch", *approvals]))
+        if disk["member"] in self._declared_lost:
+            return [rebuild]
+        mount = step("mount", machine=machine, path=home, purpose="it holds the databases")
+        return [mount, rebuild | {"otherwise": "they are lost"}]
+
     def _add_member(self, disk: DiskReport, steps: list[Step], is_current: bool) -> None:
         member = disk["member"]
         if not is_current:  # an old report: keep only the path, and assume no problem
@@ -102,8 +125,8 @@ class Disks:
             self.steps[member] = steps
             if _fault_of(disk).get("readable"):
                 self.readable.add(member)
-            if missing_rows := _fault_of(disk).get("missing_rows"):
-                self.missing_rows[member] = missing_rows
+            if _missing_home(disk):
+                self.missing_rows.add(member)
 
     def is_unusable(self, member: str) -> bool:
         """Whether the member cannot run, because its disk has failed, is not mounted, or waits for the operator."""
@@ -128,7 +151,7 @@ class Disks:
         faults = []
         for (machine, path), disk in self.others.items():
             if steps := self.steps[machine, path]:
-                if not needed and steps[0]["do"] != "drop":
+                if not needed and steps[0]["do"] != "drop" and disk["word"] != NO_DATABASE:
                     steps = [
                         *steps,
                         step("drop", machine=machine, path=path, otherwise="you have no other disk"),
@@ -166,6 +189,11 @@ def _fault_of(disk: DiskReport) -> DiskFault:
         "hangs": bool(uncoded.DISK_HANGS.match(disk["problem"])),
         "readable": bool(uncoded.DISK_READS.match(disk["problem"])),
     }
+
+
+def _missing_home(disk: DiskReport) -> str:
+    """The directory of `--rows`, if the disk lacks only its database there; otherwise ""."""
+    return os.path.dirname(_fault_of(disk).get("missing_rows", ""))
 
 
 def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -> list[Step]:
@@ -217,7 +245,7 @@ def _record(disk: DiskReport) -> Disk:
     record: Disk = {
         "path": disk["path"],
         "state": state,
-        "word": DISK_WORDS.get(state, state),
+        "word": NO_DATABASE if _missing_home(disk) else DISK_WORDS.get(state, state),
         "look": _severity(state),
         "problem": disk["problem"],
         "remedy": disk["remedy"],

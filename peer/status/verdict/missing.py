@@ -57,8 +57,10 @@ def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[s
     """The steps while data is unreachable. `codes` are those of all present reasons."""
     with_data = [outage for outage in outages if _may_have_data(snapshot, outage)]
     steps = _steps_if_cut_off(snapshot)
-    for outage in with_data:  # the end of any one outage may be enough, so the operator should try each
-        steps = with_alternative(steps, "that fails or is not enough", outage.steps_to_bring_back())
+    remedies = [outage.steps_to_bring_back() for outage in with_data]
+    for index, remedy in enumerate(remedies):  # any one may be enough, so the operator should try each
+        if remedy not in remedies[:index]:
+            steps = with_alternative(steps, "that fails or is not enough", remedy)
 
     # A peer that was rolled back to an old copy of its data may look as if it were starting, but brings nothing back.
     is_data_about_to_return = any(outage.is_starting() for outage in with_data if not outage.is_rolled_back)
@@ -97,12 +99,15 @@ def _steps_if_cut_off(snapshot: Snapshot) -> list[Step]:
 
 def _when_to_give_up(snapshot: Snapshot, outages: list[Outage], codes: set[str]) -> str:
     """The CASE in "If CASE, ..." before the steps that lose data, such as "nas-2 is lost for good"."""
+    missing_ids = {id for outage in outages for id in outage.ids}
     if "rolled_back" in codes:
         # The machine runs, but from an old copy of its data. An earlier step has said to restart it "with its newest
         # disks", and "those" refers to them.
         case = "those are lost for good"
+    elif missing_ids <= snapshot.disks.missing_rows:
+        case = "the databases are lost for good"
     else:
-        missing_names = snapshot.display_names({id for outage in outages for id in outage.ids})
+        missing_names = snapshot.display_names(missing_ids)
         case = f"{with_verb(missing_names, 'is', 'are')} lost for good"
     spans_distant_sites = are_far(snapshot)
     if spans_distant_sites:  # recovering here would split a cluster that still works at another site

@@ -86,6 +86,8 @@ class Outage:
         if self._is_machine_down:
             start_empty = step("start_empty", machine=self._machine, otherwise="its disks are lost")
             steps, remove_if = [*self.steps_to_bring_back(), start_empty], "it will not return"
+        elif self._first.id in self._snapshot.disks.missing_rows:  # the disk is sound, so it stays
+            return self._supervisor_steps()
         elif self._is_disk_unusable:
             steps, remove_if = self._supervisor_steps(), "you have no other disk"
         elif self._is_listed_by_supervisor:  # the disk is usable, so the supervisor will start its peer
@@ -107,10 +109,7 @@ class Outage:
         disks, machine = self._snapshot.disks, self._machine
         disk = disks.of_member[self._first.id]
         steps = self._supervisor_steps()[:1]  # an empty disk would not bring the data back
-        if missing_rows := disks.missing_rows.get(self._first.id):
-            purpose = f"it has the database of {disk['path']}"
-            steps = [step("mount", machine=machine, path=os.path.dirname(missing_rows), purpose=purpose)]
-        elif not steps:
+        if not steps:
             steps = [step("mount", machine=machine, path=disk["path"], purpose=disk["problem"])]
         if self._first.id in disks.readable:  # it has only become read-only, so it can be copied
             steps.append(step("clone", machine=machine, path=disk["path"], otherwise="it stays read-only"))

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.memory_group import memory_group
 from tests.support.cluster.tools import content
 from tests.support.faults.loop_disks import Shelf
+from tests.support.storage.moves import move
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -80,3 +83,33 @@ def test_each_remedy_of_the_note_on_memory_ends_it(tmp_path: Path) -> None:
         assert "to cache" not in status_with(600, *advice[2].replace("DIR", str(ssd)).split())
         assert machine.call("GET", "/v1/buckets/small/objects/7").body == content(7, 24_000)
         assert not (machine.disks[0] / "ballast").exists()
+
+
+def test_the_advice_leads_from_a_lost_ssd_to_a_healthy_cluster(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=3) as world:
+        (machine,) = world.machines
+        with world.client() as client:
+            client.create_bucket("kept")
+            client.put("kept", "large", content(1, 300_000))
+        assert machine.stop() == 0
+        ssd = machine.new_disk(9)
+        for disk in machine.disks[:2]:
+            move(disk, ssd)
+        shutil.rmtree(ssd)
+
+        def advised(command: str) -> list[str]:
+            machine.start("--rows", str(ssd))
+            wait_until(lambda: f"`{command}" in str(machine.json_of("/v1/cluster")), f"{command} is advised")
+            status = " ".join(world.atoll("status").stdout.split())
+            assert "not mounted" not in status and "empty disk" not in status, status
+            (line,) = re.findall(f"`({command}.*?)`", status)
+            return shlex.split(line)
+
+        recover = advised("atoll recover")
+        assert machine.stop() == 0
+        assert world.atoll(*recover[1:]).returncode == 0
+        logged = len(machine.log)
+        subprocess.run(advised("touch"), check=True)
+        world.wait_healthy()
+        assert "A lost majority" not in machine.log[logged:] and len(os.listdir(ssd)) == 2
+        assert machine.call("GET", "/v1/buckets/kept/objects/large").body == content(1, 300_000)
