@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 from peer.base.system import exists, is_dir
-from peer.base.words import counted, size_text
+from peer.base.words import binary_size_text, counted
 from peer.errors import StartupError, invalid_argument
 from peer.machine import exclusions
 from peer.machine.disk_scan import DiskScan
@@ -46,7 +46,7 @@ class MovePlan(NamedTuple):
 
     @property
     def description(self) -> str:
-        return f"{counted(len(self.moves), 'database')} ({size_text(self.size_bytes)}) to {self.home}"
+        return f"{counted(len(self.moves), 'database')} ({binary_size_text(self.size_bytes)}) to {self.home}"
 
 
 def outside(home: Path, scans: Mapping[Path, DiskScan]) -> list[Path]:
@@ -77,7 +77,9 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
         elif not exists(rows / DATABASE):
             plan.warnings.append(f"{stays}: it is missing; try again once its peer has run")
         elif not is_movable(rows):
-            plan.warnings.append(f"{stays}: Atoll did not make the link or mount {rows}; move it by hand")
+            plan.warnings.append(
+                f"{stays}: {rows} is your own link or mount, or has other files; move it by hand"
+            )
         else:
             plan.moves.append(Move(path, scans[path].name, folder_bytes(rows)))
 
@@ -120,7 +122,7 @@ def _check_room(plan: MovePlan) -> None:
             free += folder_bytes(spare)
     if free < needed:
         raise invalid_argument(
-            f"--rows {plan.home} has {size_text(free)} free, but the databases need {size_text(needed)};"
+            f"--rows {plan.home} has {binary_size_text(free)} free, but the databases need {binary_size_text(needed)};"
             " free some space there, or give another directory"
         )
 

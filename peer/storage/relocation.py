@@ -32,8 +32,12 @@ from peer.storage.syscalls import UNSUPPORTED_ERRNOS, exchange, sync_file_system
 log = logging.getLogger(__name__)
 
 SPARE, MOVING, DATABASE, BALLAST = "rows.spare", "moving", "atoll.db", "ballast"
-FOLDER_NAME = re.compile(r".+\.[a-z0-9_]{8}")
-"""Matches the folders that Atoll makes in the directory of `--rows`."""
+_FOLDER_NAME = re.compile(r".+\.[a-z0-9_]{8}")
+_OWN_NAME = re.compile(
+    r"atoll\.db(-wal|-shm|-journal)?|ballast|summary|backup-journal|erase-pending|lost(-\d+|\.new)?"
+    r"|try\.tmp|\..+\.\d+\.tmp"
+)
+"""Matches all that a peer keeps in DIR/rows."""
 PIECE_BYTES = 4 << 20
 
 
@@ -42,10 +46,20 @@ def new_folder(home: Path, peer_name: str) -> Path:
     return home / f"{peer_name.replace(os.sep, '-')}.{secrets.token_hex(4)}"
 
 
+def is_own_folder(folder: Path) -> bool:
+    """Whether this is a `new_folder` with only Atoll's files. Its name does not prove that: "my.database" fits, too."""
+    try:
+        names = os.listdir(folder)
+    except OSError:
+        return False
+    is_copy = MOVING in names and (folder / MOVING).is_file()
+    return bool(_FOLDER_NAME.fullmatch(folder.name)) and (is_copy or all(map(_OWN_NAME.fullmatch, names)))
+
+
 def is_movable(rows: Path) -> bool:
     """False for a mount or a link that the operator has made, which may hold other files, too."""
     real = rows.resolve()
-    return not os.path.ismount(real) and (not rows.is_symlink() or bool(FOLDER_NAME.fullmatch(real.name)))
+    return not os.path.ismount(real) and (not rows.is_symlink() or is_own_folder(real))
 
 
 def folder_bytes(rows: Path) -> int:

@@ -118,3 +118,13 @@ def test_a_doubtful_disk_is_named_and_the_other_moves(capsys, fault):
     if fault == "own link":
         os.symlink("../mine", "a/rows")
     assert (serve("--yes"), moved()) == (0, "b") and "/a is not moved" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("name", ["notes.txt", "atoll.db.bak", "lost+found"])
+def test_a_folder_of_the_operator_stays_although_its_name_fits(name, capsys):
+    own = Path("a/rows").rename("my.database").resolve()
+    Path("a/rows").symlink_to(own)
+    (own / name).touch()
+    assert (serve("--yes"), moved()) == (0, "b") and (own / name).exists()
+    said = capsys.readouterr().err
+    assert "move it by hand" in said and said.count("239.6 KiB") == 2

@@ -12,7 +12,7 @@ import pytest
 
 from peer.errors import StartupError
 from peer.runtime import summary
-from peer.storage import relocation
+from peer.storage import monitor, relocation, sqlite_erasing
 from peer.storage.datadir import DataDir
 from tests.support.storage.moves import FILES, Killed, files_in, interrupted, move, reset, start_and_check
 
@@ -108,6 +108,16 @@ def test_owners_modes_and_kept_databases_move_along(places):
     before = rights()
     move(disk, ssd)
     assert rights() == before
+
+
+def test_no_file_of_a_peer_prevents_a_second_move(places):
+    disk, ssd, other = places
+    move(disk, ssd)
+    names = summary.FILE, summary.JOURNAL_FILE, monitor.PROBE, sqlite_erasing.PENDING_FILE
+    for name in (*names, "atoll.db-shm", "ballast", "lost", "lost-2", "lost.new", ".summary.71.tmp"):
+        (disk / "rows" / name).touch()
+    move(disk, other)
+    assert not os.listdir(ssd)
 
 
 def test_a_summary_stays_valid_but_a_stale_one_does_not_become_so(places):

@@ -40,7 +40,7 @@ from peer.runtime.join import member_of
 from peer.runtime.mail import receivers_of
 from peer.runtime.settings import SMTP_LOG, PeerConfig
 from peer.storage.datadir import HARMLESS, MIRRORED_FILE, floor_bytes
-from peer.storage.relocation import FOLDER_NAME
+from peer.storage.relocation import is_own_folder
 from peer.tls.certificates import Pair, Unusable, context_of, names_in
 from ring.changes import Arrival, admitted, completed, rebalanced
 from ring.epoch import Epoch
@@ -315,7 +315,7 @@ class Preflight:
         if str(home).startswith(_MOUNT_POINTS) and location_of(home).mount == Path("/"):
             raise Invalid(f"{home} is on the system's disk; {_MOUNT_ADVICE}")
         names = set(os.listdir(home)) - HARMLESS - {MIRRORED_FILE}
-        are_ours = all(FOLDER_NAME.fullmatch(name) and (home / name).is_dir() for name in names)
+        are_ours = all(is_own_folder(home / name) for name in names)
         if home.stat().st_uid != system.user_id() and not are_ours:
             raise Invalid(
                 f"{home} holds other files, but the user {system.USER} would own it; give an empty directory"
