@@ -151,7 +151,8 @@ def io_error(path: Path, scan: DiskScan) -> Exclusion:
 def rows_missing(path: Path, scan: DiskScan, others_have: Literal["all", "some", "none"]) -> Exclusion:
     recovery = {
         "all": f"let the peer copy them from the others: `{approval_command(path)}`",
-        "some": 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md',
+        "some": 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md;'
+        f" once the cluster answers without this disk, run `{approval_command(path)}`",
         "none": "no other disk has the rows, so no object can be read: restore a backup into a new cluster",
     }
     remedy = f"mount their disk; if that is lost, {recovery[others_have]}"
