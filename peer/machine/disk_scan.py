@@ -122,7 +122,7 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
             )
         # A read-only file system is no matter of permissions, and is reported below.
         if not (os.access(nearest, os.W_OK | os.X_OK) or _is_read_only(nearest)):
-            scan = replace(scan, refusal=_permission_message(path, "written", create=not scan.exists))
+            scan = replace(scan, refusal=permission_message(path, "written", create=not scan.exists))
         if scan.exists:
             os.listdir(path)  # raises PermissionError now, so that it is not mistaken for damage later
             record = read_record(path / datadir.MACHINE_FILE)
@@ -136,7 +136,7 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
             return replace(scan, refusal=_key_mismatch(scan, path, machine) or _peer_refusal(scan, path))
         return _scan_non_member(scan, path, machine)
     except PermissionError:
-        return replace(scan, refusal=_permission_message(path, "read", create=not scan.exists))
+        return replace(scan, refusal=permission_message(path, "read", create=not scan.exists))
     except OSError as error:
         return replace(scan, damage=f"{path} cannot be read: {error.strerror or error}")
     except StartupError as error:
@@ -160,7 +160,7 @@ def scan_disks(machine: MachineConfig) -> dict[Path, DiskScan]:
     return dict(disks)
 
 
-def _permission_message(path: Path, participle: str, *, create: bool) -> str:
+def permission_message(path: Path, participle: str, *, create: bool) -> str:
     """Say how to get access. Operators often need this, because a new file system belongs to root."""
     command = f"{'install -d -o' if create else 'chown -R'} {os.getuid()} {shlex.quote(str(path))}"
     remedy = f"run Atoll as its owner, or have root give it to this one: `{command}`"

@@ -29,9 +29,9 @@ import msgspec
 
 from peer.base.system import exists
 from peer.base.words import with_hardware
-from peer.errors import invalid_argument
+from peer.errors import StartupError, invalid_argument
 from peer.machine import roster
-from peer.machine.disk_scan import DiskScan, scan_disk
+from peer.machine.disk_scan import DiskScan, permission_message, scan_disk
 from peer.machine.exclusions import ExcludedState, Exclusion, with_path
 from peer.machine.mounts import MountStamp, location_of
 from peer.machine.network_identity import NetworkIdentity
@@ -249,10 +249,11 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
         return
     link.unlink(missing_ok=True)  # there may be a link whose target is lost
     if rows is not None and disk.peer is not None:
-        _make_directories(rows)
         target = new_folder(rows, disk.peer.name)
-        target.mkdir(mode=0o700)
-        sync_directory(rows)
+        try:
+            _make_directories(target)
+        except PermissionError as error:  # a new SSD belongs to root, and the data disk is not at fault
+            raise StartupError(permission_message(rows, "written", create=True)) from error
         link.symlink_to(target)
     sync_directory(disk.path)
 

@@ -10,6 +10,7 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -238,6 +239,9 @@ def test_rows_lie_on_the_fast_disk_and_are_waited_for(tmp_path: Path) -> None:
     plan = planned(*paths)
     assert states(plan) == ["member", "not_mounted"] and str(second) in plan.disks[1].problem
     (paths[1] / "use-this-disk").touch()
+    refused = pytest.raises(StartupError, match=f"`install -d -o {os.getuid()} {fast}`")
+    with patch.object(Path, "mkdir", side_effect=PermissionError), refused:
+        served(*paths, rows=fast)
     assert states(served(*paths, rows=fast)) == ["member", "member"]
     assert (paths[1] / "rows").is_dir() and (paths[0] / "rows").readlink() == first
 
