@@ -9,6 +9,7 @@ The command and the copier are the real ones. The reference knows only what each
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
 import time
@@ -19,6 +20,7 @@ from hypothesis import example, given, seed, settings
 from hypothesis import strategies as st
 
 from peer.backup.target.marks import BackupClaim
+from peer.backup.target.names import NULL, TRIPWIRES, Removal
 from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds
 from tests.support.restore.cluster import Bucket, Cluster
@@ -202,6 +204,15 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
         for options in re.findall("repeat this with `(.*?)`", ran.said)[:1]:
             story.world.atoll("backup", "restore", "photos", "--undelete", *shlex.split(options))
     assert ("photos", "y") in story.state(), ran.said
+
+
+def test_a_full_restore_passes_over_tripwires():
+    """Goal: LINEAGE-5. The source has one, and a backup of one bucket a later one."""
+    story = Story([(), ("docs",), ("docs",)], [("put", "docs", "y")])
+    for place, time_us in zip(PLACES, story.times_us, strict=False):
+        asyncio.run(story.world.disks[place].store.put(Removal(f"{TRIPWIRES}1@/", time_us, NULL).name, b""))
+    ran = story.world.atoll("backup", "restore", "--from", "KIT")
+    assert (ran.code, story.state()) == (0, story.states[-1]), ran.said
 
 
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
