@@ -31,6 +31,7 @@ SLOW = (
 )  # fmt: skip
 """Controls that need many whole runs, or long ones, to be noticed."""
 RARE = (
+    "assumed",
     "removed by itself", "removal held back", "came back removed", "chunk corrupt", "bad_references", "overload refused",
     "adopted", "rebuilt", "kept", "bad_rows", "strays", "events settled", "full disk refused", "chunk unconfirmed",
 )  # fmt: skip

@@ -41,6 +41,7 @@ EXPECTED_SAFEGUARDS = {
     "hints delivered": "an owner received a write that it had missed",
     "compared": "anti-entropy compared a partition",
     "differed": "anti-entropy fetched what an owner lacked",
+    "assumed": "a reference was fetched because a sample of the others was named",
     "settled": "a row that could not simply be copied was accepted again",
     "named": "a reference was kept, because the head names it after all",
     "open": "a reference was kept: its put may still succeed",

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 
 from peer.accounts.quotas.counting import Counting
 from peer.accounts.quotas.usage import Usage, lacks_of
@@ -57,6 +58,7 @@ class StoreOptions:
     scrub_s: float = 20.0
     day_s: float = 0.0  # length of a day in lifecycle rules; 0: nothing expires
     upkeep_s: float = 15.0
+    samples_heads: bool = False  # repair takes the rows for cold, and two chunks for many (COPY-6)
     compares_clocks: bool = (
         False  # otherwise each peer believes its own, which is harder on the order of versions
     )
@@ -107,6 +109,11 @@ class Store:
             margins.watch_attempts(self.healing.attempts)
         peer.on_epoch = self.healing.ring_changed
         garbage = self.healing.garbage
+        self._assumed = 0
+        for dataset in (self.healing.chunk_dataset, self.healing.fragment_dataset):
+            dataset.on_many = partial(self._count_assumed, dataset.on_many)
+            if options.samples_heads:
+                dataset.rows_are_cold = lambda: True
         self.objects = Objects(replica, self.chunks, self.pool, inline_max=INLINE_MAX, garbage=garbage)
         self.counting = Counting(replica)
         self.usage = Usage(replica, self.counting, lambda: lacks_of(self.healing))
@@ -116,6 +123,10 @@ class Store:
             pass_every_s=options.day_s or options.upkeep_s, day_s=options.day_s,
         )  # fmt: skip
         self.sender = None if receiver is None else Sender(replica, rows, self.objects, receiver)
+
+    def _count_assumed(self, on_many: Callable[[], None]) -> None:
+        self._assumed += 1
+        on_many()
 
     def begin(self) -> None:
         """Start the background workers. The peer's identity must be confirmed."""
@@ -152,7 +163,7 @@ class Store:
     def counts(self) -> dict[str, int]:
         """Selected non-zero counters of this process's chunk layer and of its workers, keyed by name. Those of
         transition and eviction are left to `Cluster.collect`."""
-        healing, found = self.healing, dict[str, int]()
+        healing, found = self.healing, {"assumed": self._assumed} if self._assumed else {}
         for group in (
             *(worker.detail for worker in healing.workers.statuses() if worker.name == "adoption"),
             self.chunks.store.counts, healing.garbage.detail, healing.attempts.counts, healing.anti_entropy.detail,

@@ -25,6 +25,7 @@ from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.notifications import RULES, stored
 from peer.replication.chunks import put as chunk_put
 from peer.replication.chunks.store import SMALL_BYTES
+from peer.replication.healing import chunksync
 from tools.lab.sim.cluster.belief import Belief
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
@@ -65,6 +66,8 @@ EVICTING = 0.3
 """The share of seeds in which dead members are removed automatically after that time."""
 EARLIER = 0.15
 """The share of peers that are taken for an earlier version, and so sync each chunk (CONFIRM-1)."""
+SAMPLING = 0.25
+"""The share of seeds with `samples_heads`. No run has enough chunks in one partition for the real threshold."""
 LEFT_OUT = ("rotten row", "gates raised", "ring upgraded")
 WEIGHTS = {name: weight for name, weight in FAULTS.items() if name not in LEFT_OUT} | CHUNK_FAULTS
 MIX = {linear.GET: 30, linear.PUT: 30, linear.DELETE: 12, linear.PUT_IF_ABSENT: 8}
@@ -114,6 +117,8 @@ class ObjectWorld(ObjectRun):
             options = replace(
                 options, compares_clocks=True, climate=climate, day_s=options.day_s or 4 * DAY_S
             )
+        if options.schedule is None and _drawn(f"sampling {seed}") < SAMPLING:
+            options = replace(options, samples_heads=True)
         self.options: ObjectOptions = options
         limit_s = options.faulty_s + options.calm_s + 300
         super().__init__(seed, VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s)), story)
@@ -199,7 +204,12 @@ class ObjectWorld(ObjectRun):
         small_bytes = (
             SMALL_BYTES * CHUNK_BYTES // DEFAULT_CHUNK_BYTES if self.cluster.network.lines else SMALL_BYTES
         )
-        with as_system(), patch.object(chunk_put, "SMALL_BYTES", small_bytes):
+        many, sample = (2, 1) if self.options.samples_heads else (chunksync.MANY, chunksync.SAMPLE)
+        with (
+            as_system(),
+            patch.object(chunk_put, "SMALL_BYTES", small_bytes),
+            patch.multiple(chunksync, MANY=many, SAMPLE=sample),
+        ):
             self.simulate(self._main())
         for peer in self.cluster.peers:
             self._collect(peer)
