@@ -439,14 +439,21 @@ class FolderStore:
         async with self._operation("list", prefix) as operation:
             return sorted([name async for page in operation.pages(steps()) for name in page])
 
-    async def prefetch(self, names: Sequence[str]) -> None:
-        """Have the kernel cache some files, or the listings of some folders. Failures are left to the real reads."""
+    async def prefetch(self, names: Sequence[str], *, keeps: bool = False) -> dict[str, bytes]:
+        """Have the kernel cache some files, or the listings of some folders. With `keeps`, return the small files.
+        Failures are left to the real reads."""
         are_folders = all(name.endswith("/") for name in names)
-        steps = prefetch_folders(self._root, names) if are_folders else prefetch_files(self._open, names)
+        steps = (
+            prefetch_folders(self._root, names)
+            if are_folders
+            else prefetch_files(self._open, names, keeps=keeps)
+        )
+        kept: dict[str, bytes] = {}
         with suppress(TargetError):
             async with self._operation("read", "") as operation:
-                async for _ in operation.pages(steps):
-                    pass
+                async for page in operation.pages(steps):
+                    kept.update(page)
+        return kept
 
     async def delete(self, name: str) -> None:
         """Concurrent deletions share a disk flush."""

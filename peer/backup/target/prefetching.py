@@ -1,4 +1,4 @@
-"""Brings files of a local folder into the kernel's cache in the order of their places on the disk.
+"""Brings files of a local folder into the kernel's cache, or into memory, in the order of their places on the disk.
 
 Callers then read them in any order and in parallel, without a seek. Nothing is verified or reported here: the real read
 does that. The functions are blocking generators, which yield after each file so that the caller can keep a deadline.
@@ -16,6 +16,7 @@ from typing import BinaryIO, Final
 from peer.backup.target.folder_walk import path_of, read_window
 from peer.backup.target.store import TargetError
 
+MAX_KEPT_FILE_BYTES: Final = 256 << 10
 _FS_IOC_FIEMAP: Final = 0xC020660B
 _FIEMAP: Final = struct.Struct("=QQIII4x8xQ40x")
 """struct fiemap with one extent, of which only the physical offset is read."""
@@ -35,9 +36,11 @@ def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None, None,
 
 
 def prefetch_files(
-    open_file: Callable[[ExitStack, str], tuple[BinaryIO, int]], names: Sequence[str]
-) -> Generator[None, None, None]:
-    """Does nothing unless the file system tells where files lie. That excludes network and FUSE mounts, which might
+    open_file: Callable[[ExitStack, str], tuple[BinaryIO, int]], names: Sequence[str], *, keeps: bool
+) -> Generator[tuple[str, bytes] | None, None, None]:
+    """With `keeps`, yield the name and bytes of each small file.
+
+    Does nothing unless the file system tells where files lie. That excludes network and FUSE mounts, which might
     transfer each file twice."""
     places = {}
     for name in names:
@@ -46,13 +49,13 @@ def prefetch_files(
             if (place := _place_of(file.fileno())) is None:
                 return
             places[name] = place
-        yield
+        yield None
     for name in sorted(places, key=places.__getitem__):
         with suppress(OSError, TargetError), ExitStack() as cleanup:
             file, size = open_file(cleanup, name)
             for offset in range(0, size, _BLOCK_BYTES):
-                file.read(min(_BLOCK_BYTES, size - offset))
-                yield
+                block = file.read(min(_BLOCK_BYTES, size - offset))
+                yield (name, block) if keeps and len(block) == size <= MAX_KEPT_FILE_BYTES else None
 
 
 def _place_of(fd: int) -> int | None:

@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.backup.target import prefetching
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Entry
 from tests.support.backup.aging import AGED, BUCKETS, FLAT, write_backups
@@ -22,6 +23,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
 from tests.support.storage.spindles import MKFS_OPTIONS, Spindle, spindles
 from tools.restoring.reading import saved_listings, source
+from tools.restoring.sending import entries
 
 KEYS = few(4000, 20_000)
 MAX_LISTING_SEEKS = {"ext4": 0.1, "xfs": 0.15, "btrfs": 0.3}
@@ -69,10 +71,10 @@ def test_a_command_lists_twice_at_most_and_prefetches_just_what_it_reads(
     listings, prefetched, read = list[str](), set[str](), dict[str, bool]()
     prefetch, get = source.Source.prefetch, FolderStore.get
 
-    def note_prefetch(self: source.Source, names: Sequence[str]) -> None:
+    def note_prefetch(self: source.Source, names: Sequence[str], *, keeps: bool = False) -> None:
         assert sum("_content_" in name for name in names) <= 4
         prefetched.update(name for name in names if name.startswith(BUCKETS) and not name.endswith("/"))
-        prefetch(self, names)
+        prefetch(self, names)  # keeps nothing, so that `note_get` sees each read
 
     def note_get(self: FolderStore, name: str) -> AsyncIterator[bytes]:
         if name.startswith(BUCKETS):
@@ -86,6 +88,37 @@ def test_a_command_lists_twice_at_most_and_prefetches_just_what_it_reads(
     run(Atoll(tmp_path, monkeypatch), small, command, listings.append)
     assert len(listings) <= 2 * COMMANDS[command][1]
     assert read and read == dict.fromkeys(prefetched, True)
+
+
+def test_a_restore_keeps_small_files_in_memory_and_reads_contents_ahead_only_if_most_are_missing(
+    small: Target, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    atoll, windows, from_disk = Atoll(tmp_path, monkeypatch), list[int](), list[str]()
+    prefetch, get = FolderStore.prefetch, FolderStore.get
+
+    async def note_prefetch(self: FolderStore, names: Sequence[str], *, keeps: bool) -> dict[str, bytes]:
+        kept = await prefetch(self, names, keeps=keeps)
+        windows.append(sum("_content_" in name for name in names))
+        return kept
+
+    def restore() -> tuple[list[int], int]:
+        """The contents in each prefetch, and the number of files that were not in memory."""
+        windows.clear()
+        from_disk.clear()
+        ran = atoll("backup", "restore", FLAT, "--yes", *small.restore[2:])
+        assert ran.code == 0, ran.err
+        return [count for count in windows if count], sum(name.startswith(FLAT) for name in from_disk)
+
+    monkeypatch.setattr(prefetching, "_place_of", lambda fd: 0)
+    monkeypatch.setattr(entries, "MAX_BATCH_RECORDS", 2)
+    monkeypatch.setattr(source, "KEPT_BYTES", 150_000)
+    monkeypatch.setattr(FolderStore, "prefetch", note_prefetch)
+    monkeypatch.setattr(FolderStore, "get", lambda self, name: from_disk.append(name) or get(self, name))
+    with site(tmp_path / "new") as world, world.client() as client:
+        atoll.use_real(world, 0)
+        assert restore() == ([2, 5, 5], 2)
+        client.delete(FLAT, next(iter(client.list(FLAT))).key)
+        assert restore() == ([1], 1)
 
 
 def seeks_of_listing(disk: Spindle, bucket: str) -> float:

@@ -2,6 +2,7 @@
 
 source            blocking, read-only access to the target
 saved_listings    lets the steps before a restore share one listing
+kept_files        small files that a restore has read ahead into memory
 history           the files of one key, in bounded memory
 key_versions      the versions that a key had at a time
 recovering        the versions that a full restore recovers, because their deletion may be half of a rename

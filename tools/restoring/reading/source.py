@@ -30,12 +30,15 @@ from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Los
 from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record, folder_of, is_area
 from peer.backup.target.opening import open_to_read
+from peer.backup.target.prefetching import MAX_KEPT_FILE_BYTES
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
 from tools.restoring.caveats import Caveat
 from tools.restoring.reading.history import History
+from tools.restoring.reading.kept_files import KeptFiles
+from tools.restoring.reading.key_versions import ListedVersion
 from tools.restoring.reading.saved_listings import SavedListings
 
 T = TypeVar("T")
@@ -46,6 +49,8 @@ MAX_CLOCK_SKEW_US = 300_000_000
 FOLDERS_PER_PAGE, FILES_PER_PAGE = 100, 1000
 PREFETCH_FILES, PREFETCH_BYTES = 8192, 128 << 20
 """The limits of one sweep over the disk. Its files must stay in the kernel's cache until they are read."""
+KEPT_BYTES = 64 << 20
+"""The limit of a sweep whose files are kept in memory."""
 MAX_PREFETCHED_FILE_BYTES = 8 << 20
 """The bytes of a larger file take much longer than a seek."""
 TARGET_AT_ADVICE = (
@@ -82,6 +87,7 @@ class Source:
         self._disk = FolderStore(address.folder) if address.folder else None
         self._saved = SavedListings(self._store, spool) if address.folder else None
         self._listing_store = self._store
+        self._kept = KeptFiles(self._store)
         self._cipher = PLAIN
         self.caveats: Sequence[Caveat] = ()
         """Warnings from choosing this backup among several. The code that chose it sets them."""
@@ -286,29 +292,53 @@ class Source:
         self, items: Iterable[T], records_of: Callable[[T], Iterable[Record]], *, contents: bool
     ) -> Iterator[T]:
         """Yield the items. From a disk, first prefetch the records of many, and with `contents` those, too."""
+        return self._in_windows(
+            items, lambda item: _files_of(records_of(item), contents=contents), keeps=False
+        )
+
+    def kept(
+        self, versions: Iterable[ListedVersion], wants_contents: Callable[[], bool]
+    ) -> Iterator[ListedVersion]:
+        """Like `prefetched`, but only for small files, which wait in memory until they are read."""
+
+        def small_files(version: ListedVersion) -> Iterable[tuple[str, int]]:
+            files = _files_of([version.record], contents=wants_contents())
+            return [(name, size) for name, size in files if size <= MAX_KEPT_FILE_BYTES]
+
+        return self._in_windows(versions, small_files, keeps=True)
+
+    def keeps_content(self, record: Record) -> bool:
+        return record.content is not None and record.content.name in self._kept
+
+    def _in_windows(
+        self, items: Iterable[T], files_of: Callable[[T], Iterable[tuple[str, int]]], *, keeps: bool
+    ) -> Iterator[T]:
         if self._disk is None:
             yield from items
             return
         window: list[T] = []
         names: list[str] = []
         held_files = window_bytes = 0
+        max_bytes = KEPT_BYTES if keeps else PREFETCH_BYTES
         for item in items:
             window.append(item)
             held_files += item.files if isinstance(item, History) else 1
-            for name, size in islice(_files_of(records_of(item), contents=contents), PREFETCH_FILES):
-                if size <= MAX_PREFETCHED_FILE_BYTES and window_bytes < PREFETCH_BYTES:
+            for name, size in islice(files_of(item), PREFETCH_FILES):
+                if size <= MAX_PREFETCHED_FILE_BYTES and window_bytes < max_bytes:
                     names.append(name)
                 window_bytes += size  # a large file passes through the cache, too
-            if max(held_files, len(names)) >= PREFETCH_FILES or window_bytes >= PREFETCH_BYTES:
-                self.prefetch(names)
+            if max(held_files, len(names)) >= PREFETCH_FILES or window_bytes >= max_bytes:
+                self.prefetch(names, keeps=keeps)
                 yield from window
                 window, names, held_files, window_bytes = [], [], 0, 0
-        self.prefetch(names)
+        self.prefetch(names, keeps=keeps)
         yield from window
 
-    def prefetch(self, names: Sequence[str]) -> None:
+    def prefetch(self, names: Sequence[str], *, keeps: bool = False) -> None:
         if self._disk and len(names) > 1:
-            self._wait(self._disk.prefetch(names))
+            files = self._wait(self._disk.prefetch(names, keeps=keeps))
+            if keeps:
+                self._kept.add_window(files)
 
     def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
@@ -317,7 +347,7 @@ class Source:
         async def read_one(record: Record) -> VersionDescription | AtollError:
             try:
                 async with semaphore:
-                    return await records.read_record(self._store, self._cipher, record)
+                    return await records.read_record(cast(Store, self._kept), self._cipher, record)
             except TargetError as error:
                 return _file_error(error)
 
@@ -335,7 +365,9 @@ class Source:
     def content(self, record: Record, description: VersionDescription) -> Generator[bytes, None, None]:
         """Yield the decrypted bytes of a version. If they are corrupt, this raises before the last block."""
         try:
-            yield from self._iterate(records.read_content(self._store, self._cipher, record, description))
+            yield from self._iterate(
+                records.read_content(cast(Store, self._kept), self._cipher, record, description)
+            )
         except AtollError as error:
             if isinstance(error.__cause__, TargetError):
                 raise _file_error(error.__cause__) from None

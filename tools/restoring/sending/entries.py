@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
 from peer.backup.target.names import ACCOUNTS, Record
@@ -75,6 +76,11 @@ class VersionReader:
 
     def __init__(self, plan: RestorePlan, report: RestoreReport) -> None:
         self._plan, self._report = plan, report
+        self._wants_contents = False
+
+    def note_missing(self, missing: int, asked: int) -> None:
+        """Read contents together with their records while the cluster lacks most. A resumed restore must not read all."""
+        self._wants_contents = 2 * missing > asked
 
     def object_batches(self, part: Part, progress: Transfers | None = None) -> Iterator[list[Version]]:
         scope = part.scope
@@ -106,9 +112,10 @@ class VersionReader:
     ) -> Iterator[list[ListedVersion]]:
         """Yield the planned versions of these keys. `part` is None for accounts."""
         versions = self._list_versions(histories, part)
-        return _batches(
-            self._plan.source.prefetched(versions, lambda listed: [listed.record], contents=False)
-        )
+        # The first batch is read alone, as its answers show whether the contents are needed.
+        self._wants_contents = False
+        for stretch in (islice(versions, MAX_BATCH_RECORDS), versions):
+            yield from _batches(self._plan.source.kept(stretch, lambda: self._wants_contents))
 
     def _list_versions(self, histories: Iterable[History], part: Part | None) -> Iterator[ListedVersion]:
         for history in histories:

@@ -114,6 +114,7 @@ class RestoreSender:
             self.has_warned_unversioned,
             on_counted=self._add_done_weight,
             on_restored=self._report_restored,
+            on_answered=self._reader.note_missing,
         )
         self._start_heartbeat_or_warn()
         try:

@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from threading import Semaphore
 
+from peer.backup.target.names import Record
 from peer.client.methods.restoring import EntryResult
 from peer.errors import AtollError, Conflict
 from tools.clikit.parallel import run_parallel
@@ -79,6 +80,8 @@ class Uploader:
     on_counted: Callable[[Version], None]
     """Called once for each version, whatever its result."""
     on_restored: Callable[[Version], None]
+    on_answered: Callable[[int, int], None]
+    """Called for each batch, with the numbers of versions to upload and of all versions."""
     _unrestored_by_reason: Counter[str] = field(default_factory=Counter)
 
     def restore(self, batches: Iterable[list[Version]], jobs: int | None, stop: Callable[[], None]) -> None:
@@ -111,12 +114,13 @@ class Uploader:
                     to_upload.append(version)
                 else:
                     self._count(version, answer, was_uploaded=False)
-            # Only now is it known which contents are needed: a resumed restore must not read the others.
-            prefetched = self.plan.source.prefetched(
-                to_upload, lambda version: [version.listed.record], contents=True
-            )
+            self.on_answered(len(to_upload), len(batch))
+            prefetched = self.plan.source.prefetched(to_upload, self._still_on_disk, contents=True)
             for _, versions in groupby(prefetched, lambda version: version.description.key):
                 yield list(versions)
+
+    def _still_on_disk(self, version: Version) -> list[Record]:
+        return [] if self.plan.source.keeps_content(version.listed.record) else [version.listed.record]
 
     def _select_by_dry_run(self, batch: list[Version]) -> tuple[list[Version], list[Version]]:
         """Return the missing versions that may be written: those that need only their metadata, and those to upload.
