@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cluster.throughput import store_through
 from tests.support.effort import FULL
 from tests.support.scale.filling import CHUNKS_AN_OBJECT, body_of, key_of
 from tests.support.scale.full_nas import CACHED_PART, SAMPLE, FullNas, build, full_nas, wait_idle, wait_long
@@ -193,3 +194,20 @@ def test_backup(nas: FullNas, measure: Measure, tmp_path: Path) -> None:
     restore = ("backup", "restore", SAMPLE, "--from", target, "--into", "restored", "--yes")
     measure("a restore", nas.sample, lambda: nas.atoll(*restore))
     assert nas.account.do("GET", f"restored/{key_of(7)}").body == body_of(SAMPLE, 7)
+
+
+def test_backup_of_larger_files(nas: FullNas, measure: Measure, images: Path) -> None:
+    target, keys = str(nas.usb.path), [key_of(number) for number in range(1000)]
+    nas.start()
+    nas.account.do("PUT", "photos")
+    store_through([nas.account], "photos", keys, 100_000)
+    body = nas.account.do("GET", f"photos/{keys[7]}").body
+    nas.atoll("backup", "add", "usb", "photos", "--to", target, "--plain")
+    nas.atoll("backup", "status", "usb", "--wait", exit_code=7)
+    nas.stop()
+    for disk in nas.disks:  # or the cluster would have the chunks already
+        disk.load(images / disk.path.name)
+    nas.start()
+    restore = ("backup", "restore", "photos", "--from", target, "--yes")
+    measure("a restore of files of 100 kB", len(keys), lambda: nas.atoll(*restore))
+    assert nas.account.do("GET", f"photos/{keys[7]}").body == body
