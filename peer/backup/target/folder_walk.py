@@ -12,9 +12,10 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import struct
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import groupby
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -33,6 +34,9 @@ SCRATCH_DEADLINE_S: Final = 120.0
 ABSENT: Final = (FileNotFoundError, NotADirectoryError)
 _INODE_BYTES: Final = 8
 _ROOM_CHECK_FOLDERS: Final = 32
+_FS_IOC_FIEMAP: Final = 0xC020660B
+_FIEMAP: Final = struct.Struct("=QQIII4x8xQ40x")
+"""struct fiemap with one extent, of which only the physical offset is read."""
 
 
 class Child(NamedTuple):
@@ -122,9 +126,8 @@ def _why_full(spool: Path) -> str | None:
 
 def read_window(root: bytes, folders: Sequence[str]) -> Steps:
     """Yield what lies directly in these folders, with the files of each adjacent."""
-    for folder in folders[1:]:
-        _stat(root, folder)
-        yield None
+    if len(folders) > 1:
+        folders = yield from _in_disk_order(root, folders)
     files: list[Child] = []
     for folder in folders:
         is_split = False
@@ -142,6 +145,23 @@ def read_window(root: bytes, folders: Sequence[str]) -> Steps:
             files = []
         yield None
     yield from _stat_files(root, files)
+
+
+def _in_disk_order(root: bytes, folders: Sequence[str]) -> Generator[None, None, list[str]]:
+    """Read the folders' inodes, and sort them by the places of their entries if the file system tells these.
+
+    Inodes are no good guide to that: ext4, for example, allocates from another region for each CPU.
+    After the first refusal no folder is opened: XFS would read its entries at once, and a file server needs a round trip."""
+    places: dict[str, int | None] = {}
+    has_places = True
+    for folder in folders:
+        if _stat(root, folder) and sys.platform == "linux" and has_places:
+            with suppress(OSError), ExitStack() as cleanup:  # `children` reports errors
+                cleanup.callback(os.close, fd := os.open(path_of(root, folder), os.O_DIRECTORY))
+                places[folder] = place_of(fd)
+                has_places = places[folder] is not None
+        yield None
+    return sorted(folders, key=lambda folder: places.get(folder) or 0)
 
 
 def _stat_files(root: bytes, files: list[Child], split_folder: str | None = None) -> Steps:
@@ -184,3 +204,16 @@ def _stat(root: bytes, name: str) -> Entry | None:
 
 def path_of(root: bytes, name: str) -> bytes:
     return os.path.join(root, name.replace("/", os.sep).encode())
+
+
+def place_of(fd: int) -> int | None:
+    """The offset of a file's first byte on its disk. Inodes do not show it once files have reused freed space."""
+    if sys.platform != "linux":
+        return None
+    import fcntl
+
+    try:
+        *_, offset = _FIEMAP.unpack(fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIEMAP.pack(0, 1, 0, 0, 1, 0)))
+    except OSError:
+        return None
+    return int(offset)

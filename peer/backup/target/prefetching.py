@@ -7,19 +7,14 @@ does that. The functions are blocking generators, which yield after each file so
 from __future__ import annotations
 
 import os
-import struct
-import sys
 from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, suppress
 from typing import BinaryIO, Final
 
-from peer.backup.target.folder_walk import path_of, read_window
+from peer.backup.target.folder_walk import path_of, place_of, read_window
 from peer.backup.target.store import TargetError
 
 MAX_KEPT_FILE_BYTES: Final = 256 << 10
-_FS_IOC_FIEMAP: Final = 0xC020660B
-_FIEMAP: Final = struct.Struct("=QQIII4x8xQ40x")
-"""struct fiemap with one extent, of which only the physical offset is read."""
 _BLOCK_BYTES: Final = 1 << 20
 
 
@@ -46,7 +41,7 @@ def prefetch_files(
     for name in names:
         with suppress(OSError, TargetError), ExitStack() as cleanup:
             file, _ = open_file(cleanup, name)
-            if (place := _place_of(file.fileno())) is None:
+            if (place := place_of(file.fileno())) is None:
                 return
             places[name] = place
         yield None
@@ -56,16 +51,3 @@ def prefetch_files(
             for offset in range(0, size, _BLOCK_BYTES):
                 block = file.read(min(_BLOCK_BYTES, size - offset))
                 yield (name, block) if keeps and len(block) == size <= MAX_KEPT_FILE_BYTES else None
-
-
-def _place_of(fd: int) -> int | None:
-    """The offset of a file's first byte on its disk. Inodes do not show it once files have reused freed space."""
-    if sys.platform != "linux":
-        return None
-    import fcntl
-
-    try:
-        *_, offset = _FIEMAP.unpack(fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIEMAP.pack(0, 1, 0, 0, 1, 0)))
-    except OSError:
-        return None
-    return int(offset)

@@ -109,7 +109,7 @@ def test_a_restore_keeps_small_files_in_memory_and_reads_contents_ahead_only_if_
         assert ran.code == 0, ran.err
         return [count for count in windows if count], sum(name.startswith(FLAT) for name in from_disk)
 
-    monkeypatch.setattr(prefetching, "_place_of", lambda fd: 0)
+    monkeypatch.setattr(prefetching, "place_of", lambda fd: 0)
     monkeypatch.setattr(entries, "MAX_BATCH_RECORDS", 2)
     monkeypatch.setattr(source, "KEPT_BYTES", 150_000)
     monkeypatch.setattr(FolderStore, "prefetch", note_prefetch)

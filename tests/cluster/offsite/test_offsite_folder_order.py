@@ -46,9 +46,20 @@ def listed(store: FolderStore, retry: Retry | None = None) -> list[str]:
     return asyncio.run(main())
 
 
-def test_the_keys_of_all_folders_come_in_the_order_of_their_inodes(tmp_path: Path) -> None:
+def test_the_keys_of_all_folders_come_in_the_order_of_their_inodes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store = store_with(tmp_path, KEYS)
+    monkeypatch.setattr(folder_walk, "place_of", lambda fd: None)
     assert listed(store) == sorted(KEYS, key=lambda name: (tmp_path / name).parent.stat().st_ino)
+
+
+def test_the_folders_of_a_window_are_read_in_the_order_of_their_places(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = store_with(tmp_path, keys := KEYS[: folder_walk.WINDOW_FOLDERS])
+    monkeypatch.setattr(folder_walk, "place_of", lambda fd: -os.fstat(fd).st_ino)
+    assert listed(store) == sorted(keys, key=lambda name: -(tmp_path / name).parent.stat().st_ino)
 
 
 @pytest.mark.parametrize("reserve_bytes", [0, 1 << 62])
@@ -135,6 +146,6 @@ def test_files_are_prefetched_in_the_order_of_their_places(
     store, opened = store_with(tmp_path, ["ccc", "a", "bb"]), list[str]()
     open_file = store._open
     monkeypatch.setattr(store, "_open", lambda cleanup, name: opened.append(name) or open_file(cleanup, name))
-    monkeypatch.setattr(prefetching, "_place_of", lambda fd: -os.fstat(fd).st_size if has_places else None)
+    monkeypatch.setattr(prefetching, "place_of", lambda fd: -os.fstat(fd).st_size if has_places else None)
     asyncio.run(store.prefetch(names := ["a", "lost", "ccc", "bb"]))
     assert opened == ([*names, "ccc", "bb", "a"] if has_places else ["a"])
