@@ -13,6 +13,7 @@ JOURNAL-4  A new leader relies on saved journals only if it has read every membe
     have been rolled back to a snapshot. A member that was running then, or is older than 0.30.0, may have led afterwards,
     and copied changes without a new serial (LINEAGE-4). Only a comparison finds those. Snapshots of stopped peers need no
     further rule: if one was taken after another peer had started again, it exposes that peer as an old copy (ID-1).
+    The stored claim must also have a tripwire (LINEAGE-5), or a downgrade would have left no trace. 0.30.0 stores none.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from collections.abc import Callable, Collection
 from typing import Any, Final
 
 from peer.backup.journal import Cursor
+from peer.backup.leader import tripwire
 from peer.backup.records import Progress
 from peer.base.roundtrips import FAR_S
 from peer.replication.agreement.epochs import tag_of
@@ -63,6 +65,7 @@ class Continuity:
         self.cursors = {member: Cursor(journal, number) for member, journal, number in stored.cursors}
         self._untrusted_since_s: dict[str, float] = {}
         self._stored_ids = {member: cursor.journal for member, cursor in self.cursors.items()}
+        self._has_tripwire = tripwire.folder_in(stored) is not None
         self._epoch_tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
         self._epoch: Epoch | None = None
         """None until the first `advance`: of the previous leader's epoch, only number, replicas and members are stored."""
@@ -90,7 +93,8 @@ class Continuity:
 
     def has_all_changes(self, epoch: Epoch, members: Collection[str]) -> bool:
         """Whether these members' journals have every change that was acknowledged since the last `advance` (JOURNAL-1)."""
-        if self._epoch is None and any(member.id not in members for member in epoch.everybody):
+        has_everybody = all(member.id in members for member in epoch.everybody)
+        if self._epoch is None and not (has_everybody and self._has_tripwire):
             members = set(members) - self._restarted()  # JOURNAL-4
         epochs_passed = tag_of(epoch) - self._epoch_tag
         if not self._members or unobserved_partitions(epoch, members):
