@@ -35,7 +35,7 @@ SPARE, MOVING, DATABASE, BALLAST = "rows.spare", "moving", "atoll.db", "ballast"
 _FOLDER_NAME = re.compile(r".+\.[a-z0-9_]{8}")
 _OWN_NAME = re.compile(
     r"atoll\.db(-wal|-shm|-journal)?|ballast|summary|backup-journal|erase-pending|lost(-\d+|\.new)?"
-    r"|try\.tmp|\..+\.\d+\.tmp"
+    r"|new|try\.tmp|\..+\.\d+\.tmp"
 )
 """Matches all that a peer keeps in DIR/rows."""
 PIECE_BYTES = 4 << 20

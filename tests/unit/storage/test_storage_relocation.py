@@ -114,7 +114,7 @@ def test_no_file_of_a_peer_prevents_a_second_move(places):
     disk, ssd, other = places
     move(disk, ssd)
     names = summary.FILE, summary.JOURNAL_FILE, monitor.PROBE, sqlite_erasing.PENDING_FILE
-    for name in (*names, "atoll.db-shm", "ballast", "lost", "lost-2", "lost.new", ".summary.71.tmp"):
+    for name in (*names, "atoll.db-shm", "ballast", "lost", "lost-2", "lost.new", "new", ".summary.71.tmp"):
         (disk / "rows" / name).touch()
     move(disk, other)
     assert not os.listdir(ssd)
