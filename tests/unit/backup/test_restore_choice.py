@@ -207,9 +207,9 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
 
 
 def test_a_full_restore_passes_over_tripwires():
-    """Goal: LINEAGE-5. The source has one, and a backup of one bucket a later one."""
+    """Goal: LINEAGE-5. The source has one, and another backup has one from after the source's last claim."""
     story = Story([(), ("docs",), ("docs",)], [("put", "docs", "y")])
-    for place, time_us in zip(PLACES, story.times_us, strict=False):
+    for place, time_us in (("/a", story.times_us[0]), ("/b", story.world.clock.tick())):
         asyncio.run(story.world.disks[place].store.put(Removal(f"{TRIPWIRES}1@/", time_us, NULL).name, b""))
     ran = story.world.atoll("backup", "restore", "--from", "KIT")
     assert (ran.code, story.state()) == (0, story.states[-1]), ran.said
