@@ -130,6 +130,9 @@ class Copies:
         self._slow_keys = 2  # how many registers make SLOW_FETCH_BYTES, by the last answer
         self.on_pulled: Callable[[int, int], None] = lambda number, partition: None
         """Called when a pull has completed a partition, and missed no chunk meanwhile."""
+        self._rechecked: dict[tuple[int, str, int], int] = {}
+        """(dataset, member, partition) -> the difference for which this peer last rebuilt its digest, in one epoch."""
+        self._rechecked_tag = -1
 
     def add(self, number: int, dataset: Dataset) -> None:
         """Add a dataset to copy. `number` identifies it in messages (REGISTERS, CHUNKS, FRAGMENTS)."""
@@ -249,6 +252,7 @@ class Copies:
                 if dataset.digests.root(partition) != root:
                     differ.append(partition)
                 else:
+                    self._rechecked.pop((number, member, partition), None)
                     self.on_pulled(number, partition)
             await self._throttle.each(
                 differ,
@@ -262,10 +266,9 @@ class Copies:
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
     ) -> None:
         """Compare one partition with `member`, and fetch what this peer lacks. Rows that `member` cannot read are
-        settled (COPY-3). If the digests differ but nothing is lacking, drop this peer's digest, so that it is built
-        anew. Adds to `pulled`. Raises as `pull`."""
+        settled (COPY-3). Adds to `pulled`. Raises as `pull`."""
         dataset = self._datasets[number]
-        differ = await self._differing(number, member, tag, partition, pulled)
+        differ, difference = await self._differing(number, member, tag, partition, pulled)
         behind, missing_before = False, pulled.missing
         after: bytes | None = b""
         while differ and after is not None:
@@ -279,17 +282,25 @@ class Copies:
                 pulled.settled += 1
                 await dataset.settle(key, pulled)  # COPY-3
         if differ and not behind:
-            # This peer lacks no row. Its digest is built anew, in case it was wrong.
-            dataset.digests.drop(partition)
+            self._recheck_digest(number, member, partition, difference)
         if pulled.missing == missing_before:
             self.on_pulled(number, partition)
 
+    def _recheck_digest(self, number: int, member: str, partition: int, difference: int) -> None:
+        """Have a digest rebuilt that differs although this peer lacks no row: it may be wrong. Do so once for each
+        difference, or every pass would read all rows again during the days in which a new disk is filled."""
+        if self._rechecked_tag != self._ring.tag:
+            self._rechecked, self._rechecked_tag = {}, self._ring.tag
+        if self._rechecked.get((number, member, partition)) != difference:
+            self._rechecked[number, member, partition] = difference
+            self._datasets[number].digests.drop(partition)
+
     async def _differing(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
-    ) -> list[int]:
-        """The leaves in which `member` may hold what this peer lacks. Writes that are under way make leaves differ, too,
-        and listing them reads the whole partition. So a large one is looked at again while it changes: a leaf that was
-        equal once needs no pull."""
+    ) -> tuple[list[int], int]:
+        """The leaves in which `member` may hold what this peer lacks, and a hash of the difference, which writes to both
+        leave unchanged. Writes that are under way make leaves differ, too, and listing them reads the whole partition.
+        So a large one is looked at again while it changes: a leaf that was equal once needs no pull."""
         dataset, differ, before = self._datasets[number], set(range(LEAVES)), (b"", b"")
         for look in range(LOOKS_MOST):
             if look:
@@ -302,7 +313,7 @@ class Copies:
             if not differ or (mine, theirs) == before or dataset.digests.rows_in(partition) < LIST_MOST:
                 break
             before = mine, theirs
-        return sorted(differ)
+        return sorted(differ), hash(int.from_bytes(mine) ^ int.from_bytes(theirs))
 
     async def fetch(self, number: int, member: str, tag: int, keys: list[bytes], pulled: Pulled) -> None:
         """Fetch these rows from `member` and store them. Settle those that cannot be stored as they are (COPY-2,

@@ -238,6 +238,28 @@ def test_a_write_during_a_digest_rebuild_is_seen_by_the_next_exchange() -> None:
     simulate(scenario)
 
 
+def test_an_owner_that_stays_behind_has_a_digest_rebuilt_once_but_a_wrong_one_is_still_corrected() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        with world.lost(sender=a, to=c):
+            await write(a, KEY, b"missed")
+            await asyncio.sleep(60)
+        digests, dropped = dataset_of(a).digests, []
+        for key in keys(3):
+            await write(a, key, b"reaches all")
+            await asyncio.sleep(1)
+            await a.replica.copies.pull(REGISTERS, c.id, [PARTITION])
+            dropped.append(not digests.ready(PARTITION))
+        assert dropped == [True, False, False]
+        for member in (c, b, b):
+            digests.fold(KEY, None, b"never stored")
+            for _ in range(2):
+                await a.replica.copies.pull(REGISTERS, member.id, [PARTITION])
+            await a.replica.copies.build(dataset_of(a), [PARTITION])
+            assert digests.leaves(PARTITION) == digest_by_hand(a)
+
+    simulate(scenario)
+
+
 def test_a_pull_from_an_owner_with_older_rows_changes_nothing() -> None:
     """Goal (COPY-1): a pull from an owner with older rows changes nothing."""
 
