@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from click.testing import CliRunner
@@ -13,8 +14,10 @@ from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
 from tools.lab.sim.judges import versioned
-from tools.lab.sim.judges.linear import Undecided
+from tools.lab.sim.judges.linear import UNKNOWN, Undecided
 from tools.lab.sim.judges.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
+from tools.lab.sim.objects.version_clients import VersionClients
+from tools.lab.sim.objects.whole_peer import ISSUED
 from tools.lab.sim.versions.controls import VERSION_CONTROLS
 from tools.lab.sim.versions.world import VersionOptions, run_version_seed, version_totals
 
@@ -139,3 +142,18 @@ def test_an_undecided_history_is_a_problem_but_catches_no_missing_rule(
 def test_thousands_of_seeds_pass() -> None:
     for result in run_seeds(seeds(200, 50_000), run_version_seed, VersionOptions()):
         assert not result.problems, f"seed {result.seed}: {result.problems}"
+
+
+def test_an_attempt_that_a_peer_issues_after_the_client_has_given_up_is_in_the_history() -> None:
+    async def times_out(client, peer, key, work):
+        await work(AsyncMock())
+        return UNKNOWN, None, None
+
+    async def scenario() -> None:
+        world = MagicMock(ask=times_out, new_value=str, loop=asyncio.get_running_loop())
+        clients = VersionClients(world, 1, switched=False)
+        await clients.put("client", Mock(), "v0")
+        ISSUED.get().append(bytes(range(20)))
+        assert [(type(op.act), op.end) for op in clients.history("v0")] == [(Write, versioned.NEVER)]
+
+    asyncio.run(scenario())

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import product
 from typing import Any, Generic, TypeVar
 
 from peer.errors import AtollError
@@ -104,6 +105,7 @@ class VersionClients:
         self._listings: dict[str, list[_Listing]] = {key: [] for key in self._keys}
         self._guessed: set[str] = set()
         """Ids of versions that may be null versions. Only other operations that saw them can tell."""
+        self._unanswered: list[tuple[_Answer[Any], list[Write], str]] = []
         self._switched = switched
         self.uploads = SimUploads(VERSIONED, world.cluster, world.stores, self._rng)
 
@@ -154,13 +156,19 @@ class VersionClients:
         self._world.story.bytes(f"{key}{act}".encode())
         self._world.story.note(answer.client, f"{key} {op}")
 
-    def _perhaps(self, answer: _Answer[Any], write: Write, key: str = "") -> None:
-        """If the outcome is unknown, record that the operation may have made `write`, under any attempt that it issued.
-        `key` is as for `_record`."""
-        for attempt in answer.issued if answer.outcome == linear.UNKNOWN else ():
-            version = write.version._replace(id=version_at(place_of(attempt)))
-            self._guessed.add(version.id)
-            self._record(answer, write._replace(version=version), key)
+    def _perhaps(self, answer: _Answer[Any], writes: list[Write], key: str = "") -> None:
+        """If the outcome is unknown, the operation may have made `writes`, under any attempt that it issued. Both lists can
+        still grow, because the peer works on after the client has given up. `key` is as for `_record`."""
+        if answer.outcome == linear.UNKNOWN:
+            self._unanswered.append((answer, writes, key))
+
+    def _record_unanswered(self) -> None:
+        for answer, writes, key in self._unanswered:
+            for write, attempt in product(writes, answer.issued):
+                version = write.version._replace(id=version_at(place_of(attempt)))
+                self._guessed.add(version.id)
+                self._record(answer, write._replace(version=version), key)
+        self._unanswered.clear()
 
     def _name(self, key: str) -> str:
         """A random version id to ask for: that of the null version, or a known one, in most cases one of the latest
@@ -185,7 +193,7 @@ class VersionClients:
         elif answer.result is not None:
             self._record(answer, Write(self._seen(key, answer.result), create))
         else:
-            self._perhaps(answer, Write(Version("", value), create))
+            self._perhaps(answer, [Write(Version("", value), create)])
 
     async def put_in_parts(self, client: str, peer: SimPeer, key: str) -> None:
         """Upload an object in parts, through random peers. `peer` is not used."""
@@ -197,7 +205,7 @@ class VersionClients:
         )
         if answer.result is not None and not answer.result.upload:
             # The answer says that one of the attempts has made a version, and that this is gone.
-            self._perhaps(replace(answer, outcome=linear.UNKNOWN), Write(Version("", value)))
+            self._perhaps(replace(answer, outcome=linear.UNKNOWN), [Write(Version("", value))])
             afterwards = replace(answer, start_s=self._world.loop.time())
             for attempt in answer.issued:
                 self._record(afterwards, Read(version_at(place_of(attempt)), None))
@@ -205,7 +213,7 @@ class VersionClients:
             # A repeated completion returns the object with tags that other clients have set since.
             self._record(answer, Write(self._seen(key, answer.result)._replace(tags=_text_of(None))))
         else:
-            self._perhaps(answer, Write(Version("", value)))
+            self._perhaps(answer, [Write(Version("", value))])
 
     async def create(self, client: str, peer: SimPeer, key: str) -> None:
         """Put a new value, only if there is no object."""
@@ -214,38 +222,37 @@ class VersionClients:
     async def copy(self, client: str, peer: SimPeer, key: str) -> None:
         """Copy the current or a random version of `key` to a random key, which may be the same one."""
         name = self._name(key) if self._rng.random() < 0.7 else None
-        target, source = self._rng.choice(self._keys), list[Version]()
+        target, source = self._rng.choice(self._keys), list[Write]()
 
         async def copy(store: Store) -> Head:
             """Find the version, note it in `source`, and copy it to `target`."""
             found = await store.objects.find(VERSIONED, key.encode(), version=name)
-            source.append(judged(found.head))
+            source.append(Write(judged(found.head)))
             return await store.objects.copies.copy(found, VERSIONED, target.encode())
 
         answer = await self._ask(client, peer, target, copy)
         if answer.result is not None:
             self._record(answer, Write(self._seen(target, answer.result)))
-        elif source:
-            self._perhaps(answer, Write(source[0]))
+        else:
+            self._perhaps(answer, source)
 
     async def move(self, client: str, peer: SimPeer, key: str) -> None:
         """Move the current object to another key. The source stays if it has changed meanwhile. Otherwise a delete
         marker remains, unless the bucket never kept versions. The outcome, also a failure, is recorded in the history."""
-        target, source = self._rng.choice([other for other in self._keys if other != key]), list[Version]()
+        target, source = self._rng.choice([other for other in self._keys if other != key]), list[Write]()
 
         async def move(store: Store) -> Moved:
             """Find the current object, note it in `source`, and move it to `target`."""
             found = await store.objects.find(VERSIONED, key.encode())
-            source.append(judged(found.head))
+            source.append(Write(judged(found.head)))
             return await store.objects.copies.move(found, VERSIONED, target.encode())
 
         answer = await self._ask(client, peer, target, move)
         if answer.result is None:
-            if source:
-                self._perhaps(answer, Write(MARKER), key)
-                if answer.outcome == linear.FAILED:  # the copy may exist: perhaps only the deletion failed
-                    answer.outcome = linear.UNKNOWN
-                self._perhaps(answer, Write(source[0]))
+            self._perhaps(answer, [Write(MARKER)], key)
+            if answer.outcome == linear.FAILED:  # the copy may exist: perhaps only the deletion failed
+                answer.outcome = linear.UNKNOWN
+            self._perhaps(answer, source)
             return
         head, last = answer.result.head, answer.issued[-1]
         self._record(answer, Write(self._seen(target, head)))
@@ -268,8 +275,7 @@ class VersionClients:
             self._record(answer, Write(marker))
         elif answer.result is not None or not answer.issued:
             self._record(answer, Remove(NULL))  # the bucket never kept versions
-        else:
-            self._perhaps(answer, Write(MARKER))
+        self._perhaps(answer, [Write(MARKER)])
 
     async def remove(self, client: str, peer: SimPeer, key: str, name: str = "") -> None:
         """Remove the version `name` for good. Without a name: the oldest known one if more than MANY are known,
@@ -389,6 +395,7 @@ class VersionClients:
 
     def history(self, key: str) -> list[Op]:
         """All operations on a key: those of clients and of lifecycle rules, and listings as reads."""
+        self._record_unanswered()
         history = self._history[key] + [op for expired, op in self._world.expiry.removals if expired == key]
         return [*history, *_answers(history, self._listings[key])]
 
