@@ -25,7 +25,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from peer.base.system import exists
+from peer.base.system import exists, is_file
 from peer.storage.durable import sync_directory
 from peer.storage.syscalls import UNSUPPORTED_ERRNOS, exchange, sync_file_system
 
@@ -52,7 +52,7 @@ def is_own_folder(folder: Path) -> bool:
         names = os.listdir(folder)
     except OSError:
         return False
-    is_copy = MOVING in names and (folder / MOVING).is_file()
+    is_copy = MOVING in names and is_file(folder / MOVING)
     return bool(_FOLDER_NAME.fullmatch(folder.name)) and (is_copy or all(map(_OWN_NAME.fullmatch, names)))
 
 
