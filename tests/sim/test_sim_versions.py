@@ -157,3 +157,15 @@ def test_an_attempt_that_a_peer_issues_after_the_client_has_given_up_is_in_the_h
         assert [(type(op.act), op.end) for op in clients.history("v0")] == [(Write, versioned.NEVER)]
 
     asyncio.run(scenario())
+
+
+def test_an_unanswered_delete_that_only_a_lifecycle_rule_saw_can_explain_a_create() -> None:
+    clients, marker = VersionClients(MagicMock(), 1, switched=False), Version("2", marker=True)
+    clients._guessed.add(marker.id)
+    history = [
+        Op(Write(ONE), 0, 1, "a"),
+        Op(Write(marker), 2, versioned.NEVER, "b"),
+        Op(Write(THREE, True), 4, 5, "a"),
+    ]
+    assert not clients.check(history).ok
+    assert clients.check([*history, Op(versioned.Expire(marker.id), 6, 7, "rule")]).ok

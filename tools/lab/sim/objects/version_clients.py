@@ -26,6 +26,7 @@ from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.versioned import (
     NEVER,
     Act,
+    Expire,
     Op,
     Read,
     ReadAll,
@@ -406,17 +407,18 @@ class VersionClients:
     def _resolved(self, history: list[Op]) -> Iterator[Op]:
         """The history, with the `null` flag decided for writes whose client could not know it (`_guessed`).
 
-        If a read saw the version, the flag is the one that it saw. An unanswered write that no read saw is dropped if
-        versioning is never switched. Otherwise it counts as a null version: only that kind can vanish without a removal
-        by its id.
+        If a read saw the version, the flag is the one that it saw. An unanswered write that no read saw, and no lifecycle
+        rule removed, is dropped if versioning is never switched. Otherwise it counts as a null version: only that kind can
+        vanish without a removal by its id.
         """
         seen = {version.id: version for op in history for version in found_by(op.act)}
+        expired = {op.act.name for op in history if isinstance(op.act, Expire)}
         for op in history:
             if isinstance(op.act, Write) and op.act.version.id in self._guessed:
                 version = op.act.version
                 if version.id in seen:
                     version = version._replace(null=seen[version.id].null)
-                elif op.end == NEVER:
+                elif op.end == NEVER and version.id not in expired:
                     if not self._switched:
                         continue
                     version = version._replace(null=True)
