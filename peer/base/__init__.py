@@ -29,5 +29,6 @@ words                names, counts, sizes and durations in sentences
 uncoded              the words of other programs and released peers that stand for a code
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json says while there is none
+imports              imports the server without garbage collections
 moved                the released names of modules that have moved
 """

@@ -77,6 +77,7 @@ class Peer:
         """Why this peer has to end, if it was not asked to stop."""
         self.ended = asyncio.Event()
         """Set when `fatal` is set."""
+        self.on_confirmed: Callable[[], None] = lambda: None
         self._config = config
         self._directory = directory
         self._loop = loop
@@ -284,6 +285,8 @@ class Peer:
             return self._end(error)
         log.info("identity confirmed: start %d", self._replica.identity.boot)
         self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
+        for listener in (*self._parts.changes.on_readiness, self.on_confirmed):
+            listener()
         return None
 
     async def _note_key(self) -> None:

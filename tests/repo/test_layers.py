@@ -166,7 +166,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.runtime": ("peer", "ring", "gossip"),
     "peer.machine": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),
-    "atoll.__main__": ("tools.cli",),
+    "atoll.__main__": ("tools.cli", "tools.dev.supervisor", "peer.base.imports"),
+    "atoll.testing": ("atoll.__main__",),
+    **dict.fromkeys(("tools.dev.founding", "tools.dev.supervisor"), ("tools", "peer", "ring.hashing")),
     "tui": (
         "tui",
         "peer.client",
@@ -205,6 +207,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.cli.machine.peer_command": (
         "tools",
         "peer.base.addresses",
+        "peer.base.imports",
         "peer.base.system",
         "peer.runtime.option",
         "peer.runtime.settings",
@@ -232,7 +235,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("peer.accounts.machine", "peer.accounts.sealing"),
     ),
     "tools.cli.machine.serve_command": (
-        *("tools", "peer.errors"),
+        *("tools", "peer.errors", "peer.base.imports"),
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
     "tools.cli.machine.move_databases": (

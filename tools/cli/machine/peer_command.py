@@ -6,7 +6,6 @@ import json
 import os
 from collections.abc import Callable
 from dataclasses import fields
-from importlib import import_module
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -14,6 +13,7 @@ import click
 from click.core import ParameterSource
 
 from peer.base.addresses import redacted
+from peer.base.imports import import_server
 from peer.base.system import exists, is_file
 from peer.runtime import settings
 from peer.runtime.option import Option
@@ -132,7 +132,7 @@ def peer(print_config: bool, more_seeds: tuple[str, ...], **options: Any) -> int
     decided = choice.config()
     need_key(decided)
     # Imported here, so that other commands do not import a peer.
-    import_module("peer.runtime.run").run_peer(decided)
+    import_server("peer.runtime.run").run_peer(decided)
     return 0
 
 

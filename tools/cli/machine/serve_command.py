@@ -13,6 +13,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from peer.base.imports import import_server
 from peer.errors import Invalid
 from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
@@ -121,7 +122,7 @@ def serve(
     # Imported here, so that other commands do not import a peer.
     if rows is not None:
         import_module("tools.cli.machine.move_databases").offer_move(machine)
-    exit_code: int = import_module("peer.machine.supervisor").serve(
+    exit_code: int = import_server("peer.machine.supervisor").serve(
         machine,
         partial(_listed_in, file.path) if file is not None and listed else lambda: paths,
         partial(_apply, apply, buckets) if wished else None,
