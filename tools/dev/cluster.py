@@ -110,8 +110,9 @@ class DevCluster:
     Args:
         on_change: called after a peer's state has changed, or the reason why it is unready. Until `start` has returned, a
             ready peer that becomes unready for a moment is not reported.
-        command: returns the command line of a peer.
-        founder: additional environment variables of the peer that founds the cluster.
+        command: returns the command line of a peer. Its options are unknown to `tools.dev.founding`, so with another
+            than the default, the first peer founds the cluster alone and the others join.
+        founder: additional environment variables of the founding and of the first peer.
         settings: additional environment variables of all peers.
         daemons: the peers that `launch` starts outlive this process.
     """
@@ -161,9 +162,11 @@ class DevCluster:
             raise DevError(f"not ready after {deadline_s:g} s: {'; '.join(waiting)}") from None
 
     async def _start_all(self) -> None:
-        """Start the first peer, then all others at once. In a new cluster, wait in between until the first one has
-        founded it and answers; raises DevError if it ends instead."""
+        """Start all peers, after founding the cluster if it is new. Raises DevError if the founding fails."""
         first, *others = self.peers
+        is_new = not (first.place.initialised or any(peer.place.log.exists() for peer in others))
+        if is_new and self._command is peer_command:
+            await self._found()
         founds = not first.place.initialised
         self._spawn(first)
         while founds and not (
@@ -173,6 +176,22 @@ class DevCluster:
             await asyncio.sleep(STARTING_POLL_S)
         for peer in others:
             self._spawn(peer)
+
+    async def _found(self) -> None:
+        first = self.peers[0].place
+        command = [sys.executable, "-m", "tools.dev.founding", str(self.layout.data)]
+        with self._execute(command, first) as process:
+            try:
+                while process.poll() is None:  # noqa: ASYNC110
+                    await asyncio.sleep(STARTING_POLL_S)
+            finally:
+                process.kill()
+        if process.returncode:
+            raise DevError(
+                ": ".join(
+                    ["the cluster could not start", exit_words(process.returncode), *last_words(first, 1)]
+                )
+            )
 
     async def _all_ready(self, progress: Callable[[], None] = lambda: None) -> None:
         """Update the peers' states until each is ready, dead, or unready only for a full disk. Has no deadline. Calls
@@ -317,21 +336,25 @@ class DevCluster:
             peer.pid = adopted
             self._set(peer, "starting", f"was running already, pid {adopted}")
             return
-        founds = peer is self.peers[0] and not peer.place.initialised
         peer.place.directory.mkdir(mode=0o700, exist_ok=True)
+        peer.process = self._execute(self._command(peer.place, self.layout), peer.place)
+        peer.pid = peer.process.pid
+        self._set(peer, "starting", f"pid {peer.pid}")
+
+    def _execute(self, command: list[str], place: Place) -> subprocess.Popen[bytes]:
+        """Start a process with the log and the variables of the peer in `place`."""
+        founder = self._founder if place == self.peers[0].place else {}
         launch = [] if self._daemons else [sys.executable, "-I", "-S", str(LAUNCHER), str(os.getpid())]
-        with open_log(peer.place) as log:
+        with open_log(place) as log:
             # In its own session the peer does not receive Ctrl-C: this process stops it, with a deadline.
-            peer.process = subprocess.Popen(
-                [*launch, *self._command(peer.place, self.layout)],
+            return subprocess.Popen(
+                [*launch, *command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=peer_environment(self.layout.data) | self._settings | (self._founder if founds else {}),
+                env=peer_environment(self.layout.data) | self._settings | founder,
                 start_new_session=True,
             )
-        peer.pid = peer.process.pid
-        self._set(peer, "starting", f"pid {peer.pid}")
 
     async def _update(self, peer: Peer) -> None:
         """Update the peer's state from its process and the answer of `/ready`. If no process is known, adopts one that

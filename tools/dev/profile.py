@@ -35,14 +35,16 @@ def root_keys(layout: Layout) -> Keys | None:
 
 
 def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
-    """Return the founder's additional environment variables. They set the root key, unless `keys` is None.
+    """Return the founder's additional environment variables. They name the operator to create if there is none.
 
-    For a new cluster they also set the first operator, whose password is generated here and written to
-    `layout.admin_file`.
+    For a new cluster they also set the root key, unless `keys` is None, and the operator's password is generated here
+    and written to `layout.admin_file`.
     """
     root = {} if keys is None else {"ATOLL_ROOT_ACCESS_KEY": keys[0], "ATOLL_ROOT_SECRET_KEY": keys[1]}
     if layout.places[0].initialised:
-        return root
+        # The first run may have been interrupted before it created the operator.
+        kept = {"ATOLL_FIRST_USER": ADMIN, "ATOLL_FIRST_USER_PASSWORD_FILE": str(layout.admin_file)}
+        return kept if layout.admin_file.exists() else {}
     password = secrets.token_urlsafe(9)
     handle = os.open(layout.admin_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with open(handle, "w") as file:

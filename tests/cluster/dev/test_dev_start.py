@@ -22,7 +22,9 @@ from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import DEADLINE_S, until, wait_until
 from tools.dev import cluster as devcluster
 from tools.dev import settings as devsettings
-from tools.dev.layout import is_running, live_pid, load, peer_environment
+from tools.dev.firstlink import make_link
+from tools.dev.layout import DevError, is_running, live_pid, load, peer_environment
+from tools.dev.profile import for_founder
 from tools.dev.run import add_one
 
 
@@ -45,6 +47,7 @@ def test_a_new_cluster_is_healthy_when_shown_has_the_users_settings_and_prints_m
         access, secret = layout.credentials()
         with Client(layout.places[0].api_url, access_key=access, secret_key=secret) as client:
             assert client.cluster().verdict == "healthy"
+        assert "(joint)" not in layout.places[0].log.read_text(), "no peer had to join"
         assert secret == given["ATOLL_ROOT_SECRET_KEY"] and secret not in log.read_text()
         assert "decides that itself: ATOLL_HOST\n" in log.read_text()
         wanted = {"user": "ann", "email": "ann@example.org", "password": "a long enough password"}
@@ -118,5 +121,50 @@ def test_a_peer_that_is_not_admitted_in_time_asks_again_but_not_for_ever(
             assert admitted or "no seed admitted" in late.detail
         finally:
             await cluster.stop()
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("grows", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_single_peer_is_healthy_and_a_second_one_adds_a_copy(tmp_path: Path, grows: bool) -> None:
+    layout = layout_in(tmp_path, 1)
+    cluster = devcluster.DevCluster(layout, settings={"ATOLL_PARTITION_POWER": "8"})
+
+    async def story() -> None:
+        try:
+            await cluster.start(DEADLINE_S)
+            await cluster.formed(DEADLINE_S)
+            access, secret = layout.credentials()
+            with Client(layout.places[0].api_url, access_key=access, secret_key=secret) as client:
+                assert client.cluster().verdict == "healthy"
+                if grows:
+                    await cluster.add()
+                    await until(lambda: client.cluster().raw["replicas"] == 2)
+        finally:
+            await cluster.kill_all()
+
+    asyncio.run(story())
+
+
+@pytest.mark.slow
+def test_a_refused_or_interrupted_founding_is_completed_with_its_operator(tmp_path: Path) -> None:
+    layout = layout_in(tmp_path, 2)
+
+    def cluster_with(**settings: str) -> devcluster.DevCluster:
+        return devcluster.DevCluster(layout, founder=for_founder(None, layout), settings=settings)
+
+    async def story() -> None:
+        with pytest.raises(DevError, match="--smtp"):
+            await cluster_with(ATOLL_SMTP="wrong").start(DEADLINE_S)
+        await cluster_with()._found()
+        (layout.places[0].directory / "peer.json").unlink()  # the last file of a founding
+        await cluster_with()._found()
+        cluster = cluster_with()
+        try:
+            await cluster.start(DEADLINE_S)
+            assert [peer.state for peer in cluster.peers] == ["ready", "ready"]
+            make_link(layout, DEADLINE_S)
+        finally:
+            await cluster.kill_all()
 
     asyncio.run(story())
