@@ -2,10 +2,13 @@
 
 All names come from `peer.client`, which documents them. `peer.client` is imported when a name is first used: the command
 `atoll` imports this package, too, and must first make sure that `peer` is Atoll's own (`__main__`).
+
+`atoll.testing` starts a server for tests.
 """
 
 from __future__ import annotations
 
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +19,8 @@ if TYPE_CHECKING:
 def __getattr__(name: str) -> Any:
     if name.startswith("__") and name != "__all__":
         raise AttributeError(f"module 'atoll' has no attribute {name!r}")
+    if name == "testing":
+        return import_module("atoll.testing")
     return getattr(_client(), name)
 
 

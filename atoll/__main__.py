@@ -21,6 +21,8 @@ from typing import NoReturn
 PACKAGES = frozenset({"atoll", "gossip", "peer", "ring", "tools", "tui"})
 HOME = str(Path(__file__).resolve().parent.parent)
 """The directory that holds all of Atoll's packages, whether installed or in a checkout."""
+FOR_TESTING = "--internal-testing-supervisor"
+"""With this argument, `atoll.testing` runs this file as its supervisor. The command has no such option."""
 
 
 class OwnPackages:
@@ -37,12 +39,16 @@ class OwnPackages:
         return PathFinder.find_spec(name, [HOME]) if name in PACKAGES else None
 
 
-def main() -> NoReturn:
+def main(*, for_testing: bool = False) -> NoReturn:
     """Run one command line and end the process with its exit code."""
     sys.meta_path.insert(0, OwnPackages)
     try:
         for name in PACKAGES:  # NEIGHBOUR-2
             import_module(name).__path__ = [str(Path(HOME, name))]
+        if for_testing:
+            from peer.base.imports import import_server
+
+            sys.exit(import_server("tools.dev.supervisor").main())
         from tools.cli import main as run
 
         run()
@@ -63,4 +69,4 @@ def main() -> NoReturn:
 
 
 if __name__ == "__main__":
-    main()
+    main(for_testing=sys.argv[1:2] == [FOR_TESTING])

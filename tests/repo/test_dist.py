@@ -28,7 +28,15 @@ from peer import __version__
 from peer.console.pages import pages
 from tests import ROOT
 from tests.support.console.photos import photo
-from tests.support.deploy.neighbours import NAMES, TWINS, check_own_folders, environment, run, write
+from tests.support.deploy.neighbours import (
+    NAMES,
+    TWINS,
+    check_own_folders,
+    check_testing_page,
+    environment,
+    run,
+    write,
+)
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
 
@@ -203,3 +211,8 @@ def test_the_workflow_passes_actionlint_and_calls_targets_that_exist() -> None:
     targets = " ".join(re.findall(r"run: make ([a-z -]+)", workflow.read_text())).split()
     assert {"dist", "test-soak"} <= set(targets)
     run(ROOT, "make", "--dry-run", *targets)
+
+
+def test_the_wheel_serves_the_tests_of_another_project_under_xdist(dist: Path, tmp_path: Path) -> None:
+    python = install(tmp_path, dist / WHEEL, "pytest-xdist")
+    check_testing_page(python, tmp_path / "project", "-p", "xdist", "-n", "2")

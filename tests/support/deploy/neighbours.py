@@ -6,6 +6,9 @@ import os
 import subprocess
 from pathlib import Path
 
+from tests import ROOT
+from tests.support.documents import fences
+
 NAMES = ("gossip", "peer", "ring", "tools", "tui")
 TWINS = ("gossip.config", "ring.levels", "tools.cli", "tools.demo", "tui.app")
 """Modules that Atoll has, too. `tools.demo` is the released name of one that has moved."""
@@ -41,3 +44,12 @@ def check_own_folders(python: str | Path, folder: Path, *, with_init: bool) -> N
         lines += ["from atoll import Client", "from peer.errors import Invalid", "import tools.launch"]
     write(folder, "program", text="\n".join(lines))
     run(folder, python, "program.py")
+
+
+def check_testing_page(python: str | Path, folder: Path, *options: str) -> None:
+    """Run the tests of docs/testing.md in a project whose packages are imported, and are also on PYTHONPATH."""
+    write(folder, *TWINS, "tools.dev", *(f"{name}.__init__" for name in (*NAMES, "tests")))
+    write(folder, "conftest", text="\n".join(f"from {name} import MINE" for name in (*NAMES, "tests")))
+    write(folder, "tests.test_page", text="\n".join(fences(ROOT / "docs/testing.md", "python")))
+    variables = (f"PYTHONPATH={folder}", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
+    run(folder, "env", *variables, python, "-m", "pytest", "-W", "error", "tests", *options)
