@@ -18,6 +18,9 @@ from tools.dev.layout import DevError, Layout, is_running, load
 PROFILE = "dev"
 PLACE_FILE = "dev.place"
 """Beside the profiles: contains the directory of the cluster that the profile `dev` names."""
+SMALL_CLUSTER_PEERS = 4
+SMALL_PARTITION_POWER = "9"
+"""Peers compare every partition at their start. With the usual 4,096, that doubles the CPU time until they are healthy."""
 
 Keys = tuple[str, str]
 
@@ -40,7 +43,7 @@ def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
     For a new cluster they also set the root key, unless `keys` is None, and the operator's password is generated here
     and written to `layout.admin_file`.
     """
-    root = {} if keys is None else {"ATOLL_ROOT_ACCESS_KEY": keys[0], "ATOLL_ROOT_SECRET_KEY": keys[1]}
+    variables = {} if keys is None else {"ATOLL_ROOT_ACCESS_KEY": keys[0], "ATOLL_ROOT_SECRET_KEY": keys[1]}
     if layout.places[0].initialised:
         # The first run may have been interrupted before it created the operator.
         kept = {"ATOLL_FIRST_USER": ADMIN, "ATOLL_FIRST_USER_PASSWORD_FILE": str(layout.admin_file)}
@@ -49,7 +52,9 @@ def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
     handle = os.open(layout.admin_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with open(handle, "w") as file:
         file.write(f"{password}\n")
-    return root | {"ATOLL_FIRST_USER": ADMIN, "ATOLL_FIRST_USER_PASSWORD": password}
+    if layout.peers <= SMALL_CLUSTER_PEERS and not os.environ.get("ATOLL_PARTITION_POWER"):
+        variables["ATOLL_PARTITION_POWER"] = SMALL_PARTITION_POWER
+    return variables | {"ATOLL_FIRST_USER": ADMIN, "ATOLL_FIRST_USER_PASSWORD": password}
 
 
 @contextmanager

@@ -168,3 +168,11 @@ def test_a_refused_or_interrupted_founding_is_completed_with_its_operator(tmp_pa
             await cluster.kill_all()
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize(("peers", "given", "power"), [(3, "", "9"), (48, "", None), (3, "12", None)])
+def test_a_small_cluster_has_fewer_partitions_unless_the_user_chooses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peers: int, given: str, power: str | None
+) -> None:
+    monkeypatch.setenv("ATOLL_PARTITION_POWER", given)
+    assert for_founder(None, layout_in(tmp_path, peers)).get("ATOLL_PARTITION_POWER") == power
