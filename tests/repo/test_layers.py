@@ -5,10 +5,13 @@ from __future__ import annotations
 
 import ast
 import re
+import subprocess
+import sys
 from functools import cache
 from graphlib import TopologicalSorter
 
 from tests.support.sources import PACKAGES, assert_none, sources
+from tools.cli.root import COMMANDS, LINUX_ONLY
 
 BASE = ("peer.errors", "peer.base", "peer.reports")
 """Every room may import these, and they import no room."""
@@ -259,7 +262,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "tools.cli.admin.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
     "tools.cli.cluster.ringchange": (
-        *("tools", "peer.client", "peer.errors", "peer.base.words", "peer.runtime.settings", "ring.levels"),
+        *("tools", "peer.client", "peer.errors", "peer.base.words", "peer.runtime.option", "ring.levels"),
     ),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": ("tools.cli", "tools.clikit", "peer.errors", "peer.base", "peer.storage"),
@@ -296,6 +299,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.filetimes",
         "peer.base.labels",
         "peer.base.pace",
+        "peer.runtime.option",
         "peer.runtime.settings",
         "peer.base.system",
         "peer.base.textfile",
@@ -377,6 +381,29 @@ def test_imports_go_down_only() -> None:
     own = [(module, name) for module, name in imports() if "." in name and within(name, PACKAGES)]
     assert own
     assert_none(f"{module} imports {name}" for module, name in own if not may_import(module, name))
+
+
+def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
+    """Goal: they start about as fast as `ls`. That is every command which is not declared to need a peer's code."""
+    modules = {target.partition(":")[0] for name, target in COMMANDS.items() if name not in LINUX_ONLY}
+    script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
+    loaded = set(subprocess.check_output([sys.executable, "-c", script], text=True, timeout=120).split())
+    light = (*BASE, *JUDGES, "peer.client", "peer.runtime.option", "peer.access.actions", "ring")
+    heavy = ("peer", "gossip", "aiohttp", "botocore", "cryptography", "sqlite3", "textual")
+
+    def is_heavy(name: str) -> bool:
+        is_light = any(within(name, (room,)) or within(room, (name,)) for room in light)
+        return within(name, heavy) and not is_light
+
+    assert_none(filter(is_heavy, loaded))
+    # An import within a function, such as an option's parser, costs as much. These read local disks or a backup.
+    late = {module for module, name in imports() if module in loaded and is_heavy(name)}
+    assert late == {
+        "tools.cli.admin.root_key",
+        "tools.cli.backup.restore",
+        "tools.cli.setup.kit",
+        "tools.clikit.folders",
+    }
 
 
 def test_a_tool_imports_no_tool_above_it() -> None:

@@ -53,7 +53,7 @@ class Seconds(click.FloatRange):
             try:
                 value = float(value)
             except ValueError:
-                from peer.runtime.settings import parse_time  # imported here, as few commands get a time
+                from peer.runtime.option import parse_time  # imported here, as few commands get a time
 
                 try:
                     value = parse_time(value)

@@ -22,7 +22,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all ver
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Parse a size such as 500GB into bytes. NONE gives 0, which means no limit."""
-        from peer.runtime.settings import parse_size  # imported here, as few commands get a size
+        from peer.runtime.option import parse_size  # imported here, as few commands get a size
 
         if value == NONE:
             return 0

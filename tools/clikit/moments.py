@@ -61,7 +61,7 @@ def moment_text(moment: datetime) -> str:
 
 
 def _ago(words: str, now: datetime) -> datetime | None:
-    from peer.runtime.settings import parse_time  # imported here, as few commands get a time
+    from peer.runtime.option import parse_time  # imported here, as few commands get a time
 
     if words == "now":
         return now

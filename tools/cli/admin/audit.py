@@ -10,6 +10,8 @@ import click
 
 from peer.client.model import parse_time
 from peer.client.sync import Client
+from peer.errors import Invalid
+from peer.runtime.option import parse_time as seconds_in
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Column, emit, time_text
 from tools.clikit.rules import Case, needs
@@ -23,11 +25,6 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
         """Parse an ISO time (UTC unless it has a zone), or a duration such as 7d, meaning that long ago."""
-        from peer.errors import Invalid
-        from peer.runtime.settings import (
-            parse_time as seconds_in,  # imported here, as few commands get a time
-        )
-
         if isinstance(value, datetime):
             return value
         try:

@@ -26,7 +26,7 @@ from peer.bucketsettings.table import (
 )
 from peer.errors import Invalid
 from peer.objects.versions.locks import Default
-from peer.runtime.settings import parse_time
+from peer.runtime.option import parse_time
 from tools.cli.apply.tables import Table, about, called, converted, flag_in, suggestion, text_in
 from tools.cli.data import bucket_settings
 from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws

@@ -14,7 +14,7 @@ from peer import __version__
 from peer.base.words import counted
 from peer.client.sync import Client
 from peer.errors import Conflict
-from peer.runtime.settings import parse_size
+from peer.runtime.option import parse_size
 from ring.levels import READS
 from tools.clikit.candidates import peers, peers_and_machines
 from tools.clikit.common_options import F, confirms, connects, current, lists
