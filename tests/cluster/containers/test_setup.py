@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 
@@ -337,3 +339,30 @@ def test_a_kit_has_the_key_of_a_command_and_rows_on_an_ssd_change_their_owner(si
     server = Server(site, 1, server.disks)
     server.sh(f"useradd --system other; atoll setup /mnt/disk1 --from - --yes; {COMPARE}", kit)
     assert server.sh("find /mnt -type f ! -user atoll") == "/mnt/disk1/letter\n"
+
+
+def test_a_user_with_sudo_follows_the_s3_page_and_then_works_without_sudo(site):
+    page = ROOT / "docs/s3.md"
+    first_lines = fences(page, "sh")[0]
+    lines = {name: re.search(rf"\| {name} \| `(.+?)`", page.read_text())[1] for name in ("rclone", "restic")}
+    (own_profile,) = (block for block in fences(ROOT / "docs/use.md", "sh") if "sudo" in block)
+    debians = {f"/usr/bin/{name}": Path(shutil.which(name, path="/usr/bin")) for name in lines}
+    server = Server(site, 1, disks("s3", 1), folders=debians)
+
+    def ann(*script):
+        return server.sh("\n".join(script), user="ann")
+
+    ann("sudo atoll setup /mnt/disk1 --yes", "mkdir docs", "echo first > docs/first")
+    ann(first_lines, "export RESTIC_PASSWORD=secret", *lines.values())
+    assert "with sudo" in ann(first_lines.splitlines()[0], "! atoll ls"), "the variables choose no cluster"
+
+    ann(own_profile)
+    server.sh("rm /etc/sudoers.d/ann")
+    ann("atoll status", "atoll get demo/docs/first copy", "cmp copy docs/first", "test -O copy")
+    ann(
+        "atoll rm -r demo/docs --yes",
+        "atoll rb demo --yes",
+        first_lines.replace("sudo ", ""),
+        lines["rclone"],
+    )
+    assert ann("atoll cat demo/docs/first") == "first\n"

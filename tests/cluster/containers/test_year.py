@@ -180,7 +180,7 @@ def upgrade_from_0_24(year: Year) -> None:
 
 
 def connect_an_s3_program(year: Year) -> None:
-    (lines,) = re.findall(r"`(eval .\$\(sudo atoll env\).)`", (ROOT / "docs/s3.md").read_text())
+    lines = fences(ROOT / "docs/s3.md", "sh")[0].splitlines()[0]
     year.ann(f"umask 077; {lines}; $(dirname $(readlink $(command -v atoll)))/python -c '{S3_PROGRAM}'")
     assert not year.ann("grep -rls 'PRIVATE KEY\\|secret_key' /etc/atoll /root /usr/local/share /mnt || true")
 
