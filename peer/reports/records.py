@@ -364,6 +364,8 @@ class Redundancy(TypedDict):
     """Every object has all its replicas, or all its fragments."""
     lacking: Count
     """About how many objects do not; 0 if that is not known. After damage it counts chunks or rows."""
+    moving: NotRequired[bool]
+    """True if only their new owners lack them, and the former ones still have their copies."""
     objects: Count
     """About how many there are; 0 until that is counted."""
     left_s: Amount | None

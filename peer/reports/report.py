@@ -44,6 +44,8 @@ class HealingReport(TypedDict, total=False):
     """About how many partitions have chunks that it has still to fetch."""
     spreading: bool
     """Whether some of those chunks may be on too few machines until it has them."""
+    relocating: bool
+    """Whether it only takes copies over from members, which keep them until then. Absent before 0.31."""
     moving_s: float | None
     """About how long `merging` and `fetching` still take; None while that is not known."""
     bytes_per_s: int

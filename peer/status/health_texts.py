@@ -821,7 +821,7 @@ def fragments_share_machine(
 def no_machine_until_repaired(*, has_fragments: bool) -> Reason:
     pieces = "fragments" if has_fragments else "copies"
     return NO_MACHINE_MAY_FAIL(
-        f"no machine may fail now, because {pieces} on others are missing or out of reach",
+        f"the failure of a machine could stop storage now, because {pieces} on others are missing or out of reach",
         **advice(step("wait", purpose=f"all {pieces} are there again before you stop a machine")),
     )
 

@@ -35,6 +35,13 @@ class Earlier:
             found.update(dict.fromkeys(table.owners(partition)))
         return list(found)
 
+    def keeps_all_copies(self, epoch: Epoch) -> bool:
+        """Whether the last change of owners only moves copies: it has lost no owner, and asks for no further copy."""
+        before = epoch.previous or next((table for _, table in self.tables), None)
+        if before is None or before.width < epoch.table.width:
+            return False
+        return {member.id for member in epoch.members}.issuperset(before.member_ids)
+
     def replaced(self, old: Epoch | None, new: Epoch) -> tuple[list[Write], Callable[[], None]]:
         """Prepare to keep the tables that the epoch `new` replaces: those of `old`, and `new.previous`. A kept table
         that equals the one of `new` is dropped, as are the oldest beyond KEPT.

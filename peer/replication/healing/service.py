@@ -76,6 +76,7 @@ class Healing:
         self._chunks = chunks
         self._storage = storage
         self._is_spreading = False  # whether what it fetches may be on too few machines until then
+        self._is_rebuilding = False  # whether what it fetches may lack a copy until then
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
         self.workers = Workers(env, replica.notes, replica.throttle)
         self.rate_limit = RateLimit(replica, self.workers.bandwidth_changed)
@@ -170,6 +171,7 @@ class Healing:
         for an adoption.
         """
         self._note_spreading()
+        self._note_rebuilding()
         self.workers.add(self.transition)
         if adopting:
             adoption = Adoption(self._replica.env, self._storage, self._chunks.store, self._begin)
@@ -199,6 +201,19 @@ class Healing:
         for _, before in self._replica.epochs.earlier.tables[:1]:
             self._is_spreading |= spreads(before, self._replica.epoch.table, self._replica.zones)
 
+    def _note_rebuilding(self) -> None:
+        self._is_rebuilding |= not self._replica.epochs.earlier.keeps_all_copies(self._replica.epoch)
+
+    def _is_relocating(self, *, has_work: bool) -> bool:
+        """A rebuild stays one through further changes of the ring, until a report finds no work left."""
+        if not has_work:
+            self._is_rebuilding = False
+            return False
+        if self.recovery.unfinished:
+            return False
+        self._note_rebuilding()
+        return not self._is_rebuilding
+
     def ring_changed(self, epoch: Epoch) -> None:
         """Wake the workers that depend on the ring, because another epoch is in force. If it is final and lacks this
         peer, begin to leave (`Departure`)."""
@@ -206,6 +221,7 @@ class Healing:
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
         self._note_spreading()
+        self._note_rebuilding()
         for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
         self.rate_limit.tell_all()
@@ -350,6 +366,8 @@ class Healing:
         }
         if self._is_spreading and report["fetching"]:
             report["spreading"] = True
+        if self._is_relocating(has_work=bool(report["merging"] or report["fetching"])):
+            report["relocating"] = True
         if self._replica.throttle.bandwidth.is_slowing:
             report["throttled"] = True
         movers = {

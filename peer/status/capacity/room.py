@@ -27,6 +27,8 @@ from ring.space import usable_bytes
 
 MIB = 1 << 20
 SAMPLED_PARTITIONS = 64
+NOTABLE_LOSS = 0.8
+"""Status names the machine that limits the room if less than this fraction of the free space can be used."""
 
 
 @cache
@@ -88,6 +90,8 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ())
     cause = f" with {epoch.table.width} copies, limited by {machines}" if machines else ""
     if size < MIB:
         return {"bytes": 0, "message": f"no room for more{cause or ': a disk is full'}"}
+    if not cause and not out:
+        cause = _uneven_machines_clause(epoch, free)
     return {"bytes": size, "message": f"room for about {_format_size(size)} more{cause}"}
 
 
@@ -137,6 +141,24 @@ def _limiting_machines(epoch: Epoch, free: Mapping[str, int]) -> str:
     )
     all_copies_fit_elsewhere = free_elsewhere >= twice_as_much * table.width
     return names(sorted(too_small)) if all_copies_fit_elsewhere else ""
+
+
+def _uneven_machines_clause(epoch: Epoch, free: Mapping[str, int]) -> str:
+    """Name the machine that is full first, if the others have much space left then; otherwise "".
+
+    The ring spreads data over machines before it balances it (SHARE-2, SEAT-2), so a small one can get a large share.
+    """
+    held_by = epoch.seats.seats_of if epoch.seats else epoch.table.partitions_of
+    held = {member: count for member in epoch.members if (count := held_by(member.id))}
+    if not held or any(member.id not in free for member in held):
+        return ""
+    _, machine = min((free[member.id] / count, member.zone) for member, count in held.items())
+    disks = [member for member in held if member.zone == machine]
+    share = sum(held[disk] for disk in disks) / sum(held.values())
+    free_there, free_in_all = (sum(free[disk.id] for disk in group) for group in (disks, held))
+    if free_there >= NOTABLE_LOSS * share * free_in_all:
+        return ""
+    return f", limited by {machine}, which gets {share * 100:.0f} % of the data"
 
 
 def unused_space_notes(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:

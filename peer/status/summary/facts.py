@@ -154,6 +154,17 @@ def stoppable_machines(cluster: ClusterFacts) -> list[str]:
     ]
 
 
+def needed_machines(cluster: ClusterFacts) -> list[str]:
+    """The running machines that must not fail, if another one may. Otherwise there is no need to name them."""
+    if not is_by_machine(cluster) or not stoppable_machines(cluster):
+        return []
+    return [
+        machine["name"]
+        for machine in cluster["machines"]["each"]
+        if not (machine["may_fail"] or machine["down"])
+    ]
+
+
 def split_by_certificate(cluster: ClusterFacts) -> tuple[list[str], list[str]]:
     """The running peers whose TLS certificate clients accept, and those whose certificate they refuse."""
     subjects = {

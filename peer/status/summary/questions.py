@@ -123,6 +123,8 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
     if "coding" not in cluster and (lacking := redundancy["lacking"]):
         total = redundancy["objects"]
         how_many = "all" if lacking >= total else f"about {lacking:,} of {total:,}"
+        if redundancy.get("moving"):
+            return "No", f"{how_many} files are being moved, and keep their old copies meanwhile", FINE
         return "No", f"{how_many} files have {_copies_left(cluster)}", FINE
     return "No", "all files can be read", FINE
 
@@ -238,11 +240,12 @@ def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable
         because = "fragments are missing"
     else:
         because = f"{pieces_text(cluster)} share a machine"
-    if stoppable:
-        because += f"; only {stoppable} may fail"
     spare_disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
-    answer = "No" if facts.unwritable_peers(cluster) else f"No, but {spare_disks} may"
-    return answer, because, CAUTION
+    is_writable = not facts.unwritable_peers(cluster)
+    if needed := facts.needed_machines(cluster):
+        spare = f"{spare_disks} or {stoppable}" if is_writable else stoppable
+        return f"Not {names(needed)}", f"{because}; {spare} may fail", CAUTION
+    return f"No, but {spare_disks} may" if is_writable else "No", because, CAUTION
 
 
 # --- When is repair done?

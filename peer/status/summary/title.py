@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from peer.base.words import with_verb
+from peer.base.words import names, with_verb
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
 from peer.status.summary.causes import Cause, causes, disks
@@ -111,7 +111,8 @@ def _for_changes(cluster: ClusterFacts) -> Title | None:
 def _for_warnings(cluster: ClusterFacts) -> Title | None:
     codes = codes_of(cluster["warnings"])
     if "no_machine_may_fail" in codes:
-        return _working_but("no machine may fail")
+        needed = facts.needed_machines(cluster)
+        return _working_but(f"{names(needed)} must not fail" if needed else "no machine may fail")
     if (
         facts.is_by_machine(cluster)
         and cluster["replicas"] < 3

@@ -43,9 +43,9 @@ class Coded(CodedTolerance):
     def _progress(self) -> recoding.Recoding:
         return recoding.Recoding(self._snapshot, self.seatmap)
 
-    def to_map(self, peers: int, machines: int | None) -> Coding:
+    def to_map(self, peers: int, machines: int | None, needed: str = "") -> Coding:
         """Build the `coding` part of the API's status, given how many `peers` and how many `machines` may fail."""
-        return summarize_coding(self._snapshot, self, self._progress, peers, machines)
+        return summarize_coding(self._snapshot, self, self._progress, peers, machines, needed)
 
     def left_s(self) -> float | None:
         """Seconds until recoding is done; None if that is unknown."""

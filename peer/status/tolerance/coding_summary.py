@@ -26,6 +26,7 @@ def summarize_coding(
     progress: Recoding,
     peers_may_fail: int,
     machines_may_fail: int | None,
+    needed: str = "",
 ) -> Coding:
     """`peers_may_fail` and `machines_may_fail` count the failures that clients would not notice. The latter is None if
     status does not group the peers by machine; it then speaks of peers instead of disks."""
@@ -50,7 +51,7 @@ def summarize_coding(
         safety = f"No further {noun} may fail."
     else:
         safety = join_clauses(
-            describe_client_impact(peers_may_fail, machines_may_fail),
+            describe_client_impact(peers_may_fail, machines_may_fail, needed=needed),
             # This is empty unless fewer disks may be lost for good than may be down for a while.
             loss_limit_clause(survives_disks, peers_may_fail, noun),
         )

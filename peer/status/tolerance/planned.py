@@ -90,9 +90,10 @@ def _names_of_dead_owners(wanted: Epoch, spread: Spread, dead: Collection[str]) 
 
 
 def describe_client_impact(
-    peers_may_fail: int, machines_may_fail: int | None, article: str = "another"
+    peers_may_fail: int, machines_may_fail: int | None, article: str = "another", needed: str = ""
 ) -> str:
-    """Say which failures clients would notice. If `machines_may_fail` is None, speak only of peers."""
+    """Say which failures clients would notice. If `machines_may_fail` is None, speak only of peers.
+    `needed` names the machines that must not fail, if others may."""
     noun = "peer" if machines_may_fail is None else "disk"
     if not peers_may_fail:
         return f"Some requests fail if {article} {noun} does"
@@ -103,7 +104,7 @@ def describe_client_impact(
     if machines_may_fail is None:
         return f"Reads and writes continue if any {peers} {verb}"
     if machines_may_fail == 0:
-        return f"Reads and writes continue if any {peers} {verb}, but not if a machine does"
+        return f"Reads and writes continue if any {peers} {verb}, but not if {needed or 'a machine'} does"
     machines = "machine" if peers_may_fail == 1 else counted(machines_may_fail, "machine")
     return f"Reads and writes continue if any {peers} or {machines} {verb}"
 

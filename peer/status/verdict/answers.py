@@ -16,6 +16,7 @@ from peer.status import health_texts, node_status
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts as queries
 from peer.status.summary import todo
+from peer.status.summary.causes import one_of
 from peer.status.summary.facts import Refused as Refused
 from peer.status.summary.facts import (
     codes_of,
@@ -171,7 +172,8 @@ def _tolerance_of(cluster: ClusterFacts) -> str:
     when = "for reads" if unwritable_peers(cluster) and less_for_writes else "now"
     if machines:
         return f"tolerates the failure of {counted(machines, 'machine')} {when}"
-    return f"tolerates the failure of {counted(peers, 'disk')} {when}, but not of a machine"
+    needed = one_of(queries.needed_machines(cluster)) or "a machine"
+    return f"tolerates the failure of {counted(peers, 'disk')} {when}, but not of {needed}"
 
 
 def no_tolerance_warning(verdict: str, tolerates: int | None) -> list[Reason]:

@@ -15,6 +15,7 @@ from peer.status import health_texts as texts
 from peer.status.capacity import shortage
 from peer.status.members import Snapshot
 from peer.status.placement import rezoning
+from peer.status.summary.causes import one_of
 from peer.status.tolerance.coding import Coded
 from peer.status.verdict import clocks, machines, missing, peer_remedies, rules, stalled_disks
 from peer.status.verdict.answers import no_tolerance_warning
@@ -71,12 +72,17 @@ def _erasure_coding_report(cluster: Assessment, coded: Coded, peers_may_fail: in
     """The status of erasure coding, including how many peers and machines may fail."""
     snapshot = cluster.snapshot
     machines_may_fail = None  # stays None unless status groups the peers by machine
+    needed = ""  # the machines that must not fail, if others may
     if (copies_by_machine := cluster.spread) is not None:
         # A margin says how many machines may fail. Metadata is kept as copies; the fragments can only lower its margin.
         unreliable_members = snapshot.lacking_or_spreading  # down, behind, or still fetching chunks
         metadata_margin = snapshot.reach.margin(copies_by_machine, unreliable_members)  # counts cut links
-        machines_may_fail = max(0, coded.margin(metadata_margin).machines)
-    report = coded.to_map(peers_may_fail, machines_may_fail)
+        margin = coded.margin(metadata_margin)
+        machines_may_fail = max(0, margin.machines)
+        running = {member.zone for member in snapshot.living} & copies_by_machine.machines
+        if not running.issubset(margin.needed):
+            needed = one_of(sorted(margin.needed))
+    report = coded.to_map(peers_may_fail, machines_may_fail, needed)
     # The report assumes that each member has a physical disk of its own. If some share one, it promises too much.
     if cluster.shared_disks and report["survives_disks"]:
         report["survives_disks"] = min(report["survives_disks"], cluster.tolerates)

@@ -91,9 +91,20 @@ class Redundancy:
             "left_s": None if left_s is None else round(left_s, 1),
             "message": message or f"Every object {complete}.",
         }
+        if lacking and self._is_only_moving():
+            answer["moving"] = True
         if message and self._limits:
             answer["bytes_per_s"] = max(self._limits.values())
         return answer
+
+    def _is_only_moving(self) -> bool:
+        """Whether data is being moved, and nothing suggests that a copy is missing."""
+        movers, snapshot = self._movers(), self._snapshot
+        if not movers or not all(self._healing[member].get("relocating") for member in movers):
+            return False
+        if self._too_few_peers() or self._sum("missing") or snapshot.hints_dropped:
+            return False
+        return snapshot.lacking_copies.issubset(self._epoch.joining)  # these have no copies to lose
 
     # --- reasons why copies are missing, the worst first
 

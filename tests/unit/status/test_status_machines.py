@@ -561,3 +561,13 @@ def test_a_disk_that_is_too_full_to_start_is_freed_first(counts: tuple[int, ...]
     world.dead = {"m1-2"}
     world.disk("m1", "/mnt/disk2", "member", world.member("m1-2").id, problem)
     assert world.told()["summary"]["todo"]["remedy"].startswith("Free space on /mnt/disk2 on m1 (a few MiB")
+
+
+@pytest.mark.parametrize("code", ["", "2+2"])
+def test_if_only_one_machine_is_needed_every_sentence_names_it(code: str) -> None:
+    told = Machines(4, 2, code=code).told()
+    summary = told["summary"]
+    assert short(told) == ("healthy", "Working, but m1 must not fail", "Not m1", ["no_machine_may_fail"])
+    assert summary["answers"][2]["because"].endswith("; a disk or m2 may fail")
+    assert summary["tolerance"].endswith("but not of m1")
+    assert summary["told"].endswith("but not if m1 does." if code else "on one machine.")

@@ -62,7 +62,7 @@ def test_cut_links_count_for_fragments_where_the_metadata_has_copies_to_spare() 
 def test_cut_links_count_for_the_metadata_where_the_code_has_fragments_to_spare() -> None:
     world = Machines(2, 2, 2, 2, replicas=5, code="4+4")
     world.cuts = {("m1", "m3-1")}
-    assert "but not if a machine does" in world.told()["coding"]["message"]
+    assert "but not if one of m2 and m4 does" in world.told()["coding"]["message"]
 
 
 @pytest.mark.parametrize(

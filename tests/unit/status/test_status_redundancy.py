@@ -41,7 +41,7 @@ def judged(
 ) -> Any:  # fmt: skip
     for one in ids(epoch, *behind):
         told[one]["healing"]["behind"] = True
-    alive: Any = SimpleNamespace(state="alive")
+    alive: Any = SimpleNamespace(state="alive", flags=())
     views = {one.id: alive for one in epoch.everybody if one.id not in ids(epoch, *dead)}
     return Redundancy(Snapshot(epoch, member(1).id, views, told, views, ids(epoch, *silent), {})).to_map()
 
@@ -227,3 +227,17 @@ def test_a_few_throttled_hints_are_not_promised_within_seconds() -> None:
     reports = infos(THREE, bytes_per_s=200_000, throttled=True)
     reports[member(2).id]["healing"]["hints"] = {member(1).id: 5}
     assert judged(THREE, reports)["left_s"] is None
+
+
+def test_a_change_is_a_move_only_if_nothing_suggests_a_missing_copy() -> None:
+    def reports(*dead: int, **more: Any) -> dict[str, Any]:
+        return infos(FIVE, *dead, fetching=32, relocating=True, **more)
+
+    assert judged(FIVE, reports())["moving"]
+    assert "moving" not in judged(FIVE, reports(2), dead=(2,))
+    assert "moving" not in judged(FIVE, reports(), behind=(2,))
+    for fault in ({"damaged": 1}, {"missing": 1}, {"hints": {member(2).id: 1}}):
+        assert "moving" not in judged(FIVE, reports(**fault))
+    rebuilding_or_older = reports()
+    rebuilding_or_older[member(2).id]["healing"]["fetching"] = 1
+    assert "moving" not in judged(FIVE, rebuilding_or_older)

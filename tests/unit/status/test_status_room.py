@@ -71,3 +71,17 @@ def test_a_new_disk_does_not_share_its_room_with_the_one_that_it_replaces() -> N
 
 def test_peers_that_do_not_tell_their_free_space_give_no_figure() -> None:
     assert "room" not in Machines(1, 1, 1).told()
+
+
+@pytest.mark.parametrize(
+    ("world", "ending"),
+    [
+        (Filled(4, code="2+2"), "140 GiB more"),
+        (Filled(4, 2, code="2+2"), "140 GiB more, limited by m2, which gets 50 % of the data"),
+        (Filled(4, 4, code="2+2"), "280 GiB more"),
+        (Filled(4, 2), "140 GiB more"),
+        (Filled(4, 2, m2=40), "80 GiB more, limited by m2, which gets 33 % of the data"),
+    ],
+)
+def test_a_machine_that_leaves_the_space_of_others_unused_is_named(world: Filled, ending: str) -> None:
+    assert world.told()["room"]["message"].endswith(ending)

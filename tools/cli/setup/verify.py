@@ -124,7 +124,7 @@ def offer_safer_code(host: Host) -> None:
         return
     recoded = _with_auto_code(ring)
     if recoded is None or survives(recoded).zones <= 0:
-        note("No machine may fail yet: that takes three.")  # three machines, so that two are still a majority
+        note("It takes three machines until any one may fail.")  # so that two are still a majority
         return
     capacity = size_text(usable_capacity(recoded))
     benefit = f"With {recoded.code or 'copies'}, which holds {capacity}, any machine may fail"
@@ -136,7 +136,7 @@ def offer_safer_code(host: Host) -> None:
             client.set_code(AUTO)
             note(f"{benefit}, once the data is recoded.")
     except (UnsafeRefusal, Conflict):  # the user has not confirmed, or the cluster cannot switch now
-        note(f"No machine may fail yet. {benefit}. When status is healthy, run: atoll ring set-code auto")
+        note(f"{benefit}. When status is healthy, run: atoll ring set-code auto")
 
 
 def _with_auto_code(ring: Epoch) -> Epoch | None:

@@ -54,3 +54,20 @@ def test_chunks_are_spreading_through_further_changes_until_all_are_fetched() ->
         healing.anti_entropy.detail = {"fetching": fetching}
         Healing._note_spreading(healing)
         assert healing._is_spreading == expected
+
+
+def test_a_rebuild_stays_one_through_further_changes_until_all_is_fetched() -> None:
+    healing, earlier = Mock(_is_rebuilding=False), Earlier.__new__(Earlier)
+    healing._replica.epochs.earlier = earlier
+    healing._replica.epoch = Mock(previous=None, table=Mock(width=3), members=[Mock(id=id) for id in "abcd"])
+    healing.recovery.unfinished = False
+    for owners_before, width_before, has_work, expected in (
+        ("abx", 3, True, False),
+        ("abc", 3, True, False),
+        ("abc", 3, False, False),
+        ("abc", 3, True, True),
+        ("abc", 2, True, False),
+    ):
+        earlier.tables = [(1, Mock(member_ids=owners_before, width=width_before))]
+        Healing._note_rebuilding(healing)
+        assert Healing._is_relocating(healing, has_work=has_work) == expected
