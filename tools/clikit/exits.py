@@ -89,7 +89,7 @@ def remedy(error: BaseException) -> str | None:
     if advice := misread_name(error):
         return advice
     if error.code == "NoSuchProfile" and os.path.exists("/etc/atoll/setup.json") and os.geteuid():
-        return "on this server, run it with sudo; or give yourself a profile: see docs/use.md, Which cluster"
+        return "on this server, run it with sudo; or give yourself a profile (docs/use.md, Which cluster)"
     if error.code == "NoSuchProfile":
         return (
             "start a local cluster with `atoll dev`, or add a running one:\n"
