@@ -26,6 +26,8 @@ TYPES: Final = {
     "js": "text/javascript; charset=utf-8",
     "css": "text/css; charset=utf-8",
     "svg": "image/svg+xml",
+    "png": "image/png",
+    "webmanifest": "application/manifest+json",
 }
 
 
@@ -76,17 +78,16 @@ def _walk(folder: Traversable, path: str) -> Iterator[tuple[str, bytes]]:
         if entry.is_dir():
             yield from _walk(entry, f"{path}{entry.name}/")
         elif entry.name.rpartition(".")[2] in TYPES and not entry.name.endswith(".test.js"):
-            yield (
-                path + entry.name,
-                _without_comments(entry.read_text(), entry.name.rpartition(".")[2]).encode(),
-            )
+            yield path + entry.name, _without_comments(entry.read_bytes(), entry.name.rpartition(".")[2])
 
 
-def _without_comments(text: str, kind: str) -> str:
+def _without_comments(content: bytes, kind: str) -> bytes:
     """Remove the comments that _COMMENTS matches for the file extension `kind`; other kinds stay unchanged. Lines keep
     their numbers."""
     comments = _COMMENTS.get(kind)
-    return text if comments is None else comments.sub(lambda one: "\n" * one[0].count("\n"), text)
+    if comments is None:
+        return content
+    return comments.sub(lambda one: "\n" * one[0].count("\n"), content.decode()).encode()
 
 
 def _file(name: str, content: bytes) -> File:

@@ -14,6 +14,7 @@ def test_buttons_have_the_labels_that_users_know_from_other_programs() -> None:
     found = {
         (path.split("/", 3)[3], label)
         for path, file in pages().assets.items()
+        if file.type != "image/png"
         for label in UNUSUAL.findall(file.content.decode())
     }
     assert not found

@@ -4,7 +4,7 @@ import { addCommands } from "../core/commands.js";
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { go, place, to } from "../core/route.js";
-import { derived, effect, signal, untracked } from "../core/signal.js";
+import { derived, effect, scope, signal, untracked } from "../core/signal.js";
 import { seesCluster, signOut, user } from "../link/api.js";
 import { lost, stranded } from "../link/members.js";
 import { dialog, field } from "../ui/dialog.js";
@@ -25,12 +25,12 @@ import {
   account,
   allDrives,
   buckets,
-  connect,
   deleted,
   dot,
   driveItems,
   links,
   marks,
+  noDrive,
   part,
   place as put,
   recent,
@@ -153,30 +153,17 @@ function sheet() {
   }
   const [drive] = known;
   if (!first) {
-    const many = known.length > 1 && narrow.matches;
+    // An operator's drives include the buckets of programs, such as a repository of restic.
+    const lists = user.value?.operator || (known.length > 1 && narrow.matches);
     if (drive) {
       const [start = ""] = drive.folders?.length === 1 ? drive.folders : [];
       queueMicrotask(() => {
         const elsewhere = location.hash.length > 2; // the address was changed a moment ago
-        if (!elsewhere) location.replace(many ? to("~drives") : to(drive.name, ...start.split("/")));
+        if (!elsewhere) location.replace(lists ? to("~drives") : to(drive.name, ...start.split("/")));
       });
       return untracked(() => waiting());
     }
-    return h(
-      "div",
-      { class: "empty" },
-      icon("drive"),
-      h("h2", {}, "No drive yet"),
-      h(
-        "p",
-        { class: "soft" },
-        user.value?.limited
-          ? "Create one if your policy allows it, or ask an operator for one."
-          : `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`,
-      ),
-      h("button", { class: "main", onclick: newDrive }, "Create a drive"),
-      h("button", { onclick: () => connect() }, "Connect a phone or app"),
-    );
+    return untracked(() => noDrive(newDrive));
   }
   return untracked(() => folderPage(first, prefix));
 }
@@ -187,8 +174,11 @@ export async function rest() {
   await others();
 }
 
+let endRoom = () => {};
+
 /** The whole page. */
 export function room() {
+  endRoom(); // the one from before a visit to the control room would also open each folder, and poll it
   loadDrives().catch(fail);
   learnUsage();
   stored.add(learnUsage);
@@ -219,7 +209,7 @@ export function room() {
         page("~links"),
         page("~deleted"),
         page("~storage"),
-        page("~buckets"),
+        ...(user.value?.operator ? [page("~buckets")] : []),
       ],
     },
     {
@@ -256,5 +246,8 @@ export function room() {
     { ...shared(), name: "Shared" },
     page("~you"),
   ];
-  return shell({ groups, tabs, foot, sheet, home: to(), line: () => (lost() || stranded.value ? elsewhere() : "") });
+  const line = () => (lost() || stranded.value ? elsewhere() : "");
+  const [element, end] = scope(() => shell({ groups, tabs, foot, sheet, home: to(), line }));
+  endRoom = end;
+  return element;
 }

@@ -14,13 +14,25 @@ import { chosen, droppedFiles } from "../upload/pick.js";
 import { stored } from "../upload/queue.js";
 import { actsOf, backItems } from "./file-list/acts.js";
 import { cut, dropTarget, filesIn } from "./file-list/carried.js";
+import { hasPanel } from "./file-list/chosen.js";
 import { follow } from "./listing/changes.js";
 import { order, sortItems } from "./file-list/columns.js";
 import { drives } from "./drives/drives.js";
 import { narrow } from "./file-list/files.js";
 import { searchField } from "./search/field.js";
 import { typeOf } from "./listing/kinds.js";
-import { aboutFolder, connect, driveItems, marks, newFolder, place, seenBy, upload } from "./later.js";
+import {
+  aboutFolder,
+  connect,
+  driveItems,
+  folderTotal,
+  keepLive,
+  marks,
+  newFolder,
+  place,
+  seenBy,
+  upload,
+} from "./later.js";
 import { layoutButton } from "./file-list/layout.js";
 import { openFolder } from "./listing/listing.js";
 import { entryOf, folderAround, folderOf } from "./listing/names.js";
@@ -163,18 +175,20 @@ const missing = ({ bucket, prefix, root, title, name }) =>
  * @param {Reading} reading @param {Place} here @param {{value: boolean}} isMissing */
 function about(reading, { bucket, prefix, name }, isMissing) {
   const used = () => usage.value?.buckets.find((one) => one.name === bucket);
+  /** Whether the list's own files are not all that the folder holds. Folders come first. */
+  const hasMore = derived(() => reading.state.value.cut || reading.state.value.entries[0]?.folder);
   const inside = () => {
-    const { entries, as_of } = reading.state.value;
+    const { entries, as_of, cut } = reading.state.value;
     const files = entries.filter((one) => !one.folder);
     const folders = entries.length - files.length;
     const bytes = files.reduce((sum, one) => sum + one.size, 0);
     if (bytes > (untracked(used)?.bytes ?? bytes)) learnUsage(); // others have stored files
     const told = [
       folders && counted(folders, "folder"),
-      files.length && `${counted(files.length, "file")} (${size(bytes)})`,
+      files.length && counted(files.length, "file") + (folders || cut ? "" : ` (${size(bytes)})`),
     ];
     if (isMissing.value) return "No such folder";
-    return as_of ? told.filter(Boolean).join(", ") || "Nothing" : "…";
+    return as_of ? (cut ? "At least " : "") + told.filter(Boolean).join(", ") || "Nothing" : "…";
   };
   const held = () => {
     const line = used();
@@ -184,7 +198,11 @@ function about(reading, { bucket, prefix, name }, isMissing) {
     h("div", {}, h("dt", {}, term), h("dd", {}, value));
   return [
     h("h2", { class: "title" }, name),
-    h("dl", {}, fact("Here", inside), !isForeign(bucket) && fact("Drive", held)),
+    show(h("dl"), () => [
+      fact("Here", inside),
+      hasMore.value && hasPanel() && fact("Size", folderTotal(bucket, prefix, reading)),
+      !isForeign(bucket) && fact("Drive", held),
+    ]),
     show(
       h("div", { class: "soon" }),
       () => (isMissing.value ? "" : untracked(() => aboutFolder(bucket, prefix, reading))),
@@ -296,6 +314,7 @@ export function folderPage(bucket, prefix) {
       name,
       from,
       bar,
+      above: keepLive(reading),
       below,
       nothing: () => (isMissing.value ? missing(place) : !edits ? bare() : nothing(place, open(uploads))),
       about: () => about(reading, place, isMissing),

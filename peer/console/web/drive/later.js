@@ -50,6 +50,8 @@ const lent = part(() => import("./shared-with-me/with-me.js"));
 const marking = part(() => import("./sharing/marks.js"));
 const news = part(() => import("./sharing/news.js"));
 const facts = part(() => import("./details/details.js"));
+const totals = part(() => import("./details/total.js"));
+const live = part(() => import("./listing/live.js"));
 const saving = part(() => import("./download/download.js"));
 const all = part(() => import("./all-drives.js"));
 const whole = part(() => import("./drive-menu.js"));
@@ -100,6 +102,10 @@ export const driveItems = (...given) => whole.run((its) => its.driveItems(...giv
 export const details = (...given) => facts.view((its) => its.details(...given));
 /** @param {Parameters<typeof import("./details/details.js").aboutFolder>} given */
 export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(...given));
+/** @param {Parameters<typeof import("./details/total.js").folderTotal>} given */
+export const folderTotal = (...given) => totals.beside((its) => its.folderTotal(...given));
+/** @param {import("./listing/reading.js").Reading} reading */
+export const keepLive = (reading) => live.beside((its) => its.keepLive(reading));
 /** @param {Parameters<typeof import("./sharing/marks.js").marks>} given */
 export const marks = (...given) => marking.beside((its) => its.marks(...given));
 /** @param {Parameters<typeof import("./sharing/marks.js").seenBy>} given */
@@ -110,6 +116,8 @@ export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */
 export const allDrives = (make) => all.view((its) => its.allDrives(make));
+/** @param {() => void} make */
+export const noDrive = (make) => all.view((its) => its.noDrive(make));
 /** @param {string} text */
 export const searchPage = (text) => search.view((its) => its.searchPage(text));
 export const recent = () => places.view((its) => its.recent());

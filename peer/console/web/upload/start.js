@@ -2,17 +2,18 @@
  * that are too small. */
 
 import { h } from "../core/dom.js";
-import { count, counted, size, when } from "../core/format.js";
+import { count, counted, listed, size, when } from "../core/format.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/move-copy-delete/clash.js";
 import { beforeStoring } from "../drive/sharing/following.js";
+import { folderAround } from "../drive/listing/names.js";
 import { isForeign } from "../drive/drives/received.js";
 import { ask, at, Problem, query } from "../link/api.js";
 import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
-import { fail } from "../ui/toast.js";
+import { fail, toast } from "../ui/toast.js";
 import { existing, isUnchanged, respelled } from "./names.js";
 import { again as read, chosen, handlesOf, preparation, renamed } from "./pick.js";
 import { add, arrived, changedIn, checking, drop, ended, idOf, underWay } from "./queue.js";
@@ -26,15 +27,30 @@ const SHOWN = 100;
 const KEY_BYTES = 1_024;
 /** For this long the list of uploads does not say that names are being looked up. */
 const QUIET_MS = 500;
+/** What macOS and Windows leave in folders. A file that was chosen by itself has no slash in its path. */
+const SYSTEM_FILE = /\/(\.DS_Store|Thumbs\.db)$/i;
+
+/** A folder that holds nothing else is kept, as an empty one. @param {Picked[]} picked */
+function withoutSystemFiles(picked) {
+  const kept = picked.filter((one) => !SYSTEM_FILE.test(one.path));
+  const omitted = picked.filter((one) => SYSTEM_FILE.test(one.path));
+  const emptied = new Map(omitted.map((one) => [folderAround(one.path), one.handle]));
+  for (const { path } of kept) {
+    for (let folder = path; folder && emptied.size; folder = folderAround(folder)) emptied.delete(folder);
+  }
+  for (const [path, handle] of emptied) kept.push({ path, file: null, handle });
+  return { kept, omitted: omitted.map(({ path }) => path.slice(folderAround(path).length)) };
+}
 
 /** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they
  * are sent. `resumed`: these files continue an earlier upload, so those that are stored already are left out.
  * `follows`: the id of an earlier row whose place this upload takes. The browser forgets that row, unless the user cancels.
  * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string, follows?: string}} [how] */
 export async function upload(bucket, prefix, picked, { resumed = false, replace = false, note = "", follows } = {}) {
-  checkNames(prefix, picked);
-  if (!picked.length) return;
-  const [{ spelled, there }, usage] = await lookAround(bucket, prefix, picked);
+  const { kept, omitted } = withoutSystemFiles(picked);
+  checkNames(prefix, kept);
+  if (!kept.length) return;
+  const [{ spelled, there }, usage] = await lookAround(bucket, prefix, kept);
   const found = (/** @type {Picked} */ one) => there.get(prefix + one.path);
   // A folder that exists needs no question: leave it out.
   let wanted = spelled.filter((one) => one.file || !found(one));
@@ -63,6 +79,9 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
   if (keys.length && !(await beforeStoring(bucket, keys, "upload", { bucket, prefix }))) return;
   if (follows) forget(follows);
   if (wanted.length) add(bucket, prefix, wanted, replace, note);
+  if (omitted.length) {
+    toast(`Left out ${counted(omitted.length, "system file")}: ${listed([...new Set(omitted)].sort())}`);
+  }
 }
 
 /** @param {Picked[]} picked */

@@ -64,5 +64,12 @@ export function ownDrives() {
     h("header", {}, h("h2", {}, "Drives"), h("span", { class: "soft" }, total)),
     h("p", { class: "soft wide" }, "Other programs use the name in the middle, which is the drive's bucket."),
     show(h("div", {}), () => (drives.value?.length ? h("table", {}, h("tbody", {}, ...drives.value.map(row))) : "")),
+    h(
+      "p",
+      { class: "soft" },
+      "Public access, old versions and other settings are under ",
+      h("a", { class: "link onward", href: to("~buckets") }, "Buckets"),
+      ".",
+    ),
   );
 }

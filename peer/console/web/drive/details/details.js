@@ -3,7 +3,7 @@
 import { h, show } from "../../core/dom.js";
 import { counted, exactly, size } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
-import { ended, signal, untracked } from "../../core/signal.js";
+import { signal, untracked } from "../../core/signal.js";
 import { menuButton } from "../../ui/menu.js";
 import { fail } from "../../ui/toast.js";
 import { download } from "../download/download.js";
@@ -15,7 +15,8 @@ import { isForeign } from "../drives/received.js";
 import { stays } from "../drives/retention.js";
 import { share, sharedNote } from "../sharing/share.js";
 import { versions } from "../versions/versions.js";
-import { weigh, weights } from "../listing/weights.js";
+import { typeName } from "../listing/type-names.js";
+import { folderTotal } from "./total.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
 /** @typedef {import("../move-copy-delete/organise.js").Here} Here */
@@ -43,18 +44,6 @@ function pictureFacts(told) {
     taken ? fact("Taken", exactly(Date.parse(taken))) : "",
     pixels ? fact("Pixels", pixels.replace("x", " × ")) : "",
   ];
-}
-
-/** How much is in a folder. It is counted when the user asks for it. @param {string} bucket @param {string} key */
-function weight(bucket, key) {
-  const stop = new AbortController();
-  ended(() => stop.abort());
-  return show(h("span", { role: "status" }), () => {
-    const known = weights.value.get(`${bucket}/${key}`);
-    const count = () => void weigh(bucket, key, stop.signal).catch(fail);
-    if (!known) return h("button", { class: "bare link", onclick: count }, "Calculate size");
-    return `${size(known.bytes)}, ${counted(known.files, "file")}${known.busy ? " so far…" : ""}`;
-  });
 }
 
 /** @param {string} bucket @param {Entry} entry @param {() => void} share @param {import("../../core/dom.js").Child} [more] */
@@ -89,10 +78,10 @@ export function details(here, entry, { open, share, more }) {
     buttons(bucket, entry, share, menuButton("More", more)),
   ];
   if (entry.folder) {
-    const facts = h("dl", {}, fact("Size", weight(bucket, entry.key)), fact("Type", "Folder"));
+    const facts = h("dl", {}, fact("Size", folderTotal(bucket, entry.key)), fact("Type", "Folder"));
     return [...top, facts, sharedNote(bucket, entry), forDevelopers(address(bucket, entry.key))];
   }
-  const { known, lock, rest } = factsOf(bucket, entry.key);
+  const { known, lock, rest } = factsOf(bucket, entry.key, entry.type);
   const { stored = entry.modified } = entry;
   const facts = () => [
     ...pictureFacts(of_picture.value),
@@ -100,7 +89,7 @@ export function details(here, entry, { open, share, more }) {
     fact("Changed", exactly(entry.modified)),
     Math.abs(stored - entry.modified) < MINUTE_MS ? "" : fact("Added", exactly(stored)),
     entry.by ? fact("Added by", entry.by) : "",
-    fact("Type", entry.type.split(";")[0] || "unknown"),
+    fact("Type", typeName(entry)),
     entry.needs_key ? fact("Content", "Encrypted with its owner's key (SSE-C), so it cannot be opened here") : "",
     known()?.encrypted ? fact("On disk", "Encrypted") : "",
   ];
@@ -122,7 +111,7 @@ function kinds(entries) {
       h("span", { class: "soft" }, size(bytes)),
       h("div", { class: "meter" }, h("i", { style: { width: `${(100 * bytes) / total}%` } })),
     );
-  return all.length > 1 ? [h("h3", {}, "Kinds of files"), h("ul", {}, all.map(line))] : [];
+  return all.length > 1 ? [h("h3", {}, "Kinds of files here"), h("ul", {}, all.map(line))] : [];
 }
 
 /** More about the open folder, while nothing is selected.

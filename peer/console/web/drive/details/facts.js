@@ -144,8 +144,8 @@ function lock({ retention, legal_hold }) {
 }
 
 /** Asks for the facts of a file. `top` and `rest` are places that show them when they arrive.
- * @param {string} bucket @param {string} key */
-export function factsOf(bucket, key) {
+ * @param {string} bucket @param {string} key @param {string} type */
+export function factsOf(bucket, key, type) {
   const told = signal(/** @type {Described | Error | null | undefined} */ (undefined));
   const load = () => {
     told.value = undefined;
@@ -173,6 +173,7 @@ export function factsOf(bucket, key) {
       hidden && h("p", { class: "soft" }, `You may not see its ${hidden}.`),
       forDevelopers(
         where,
+        group("Content", type ? [["MIME type", type]] : [], "codes"),
         group("Metadata", otherMetadata(found)),
         checksums(found),
         group("Version", found.version === "null" ? [] : [["Id", found.version]], "codes"),

@@ -1,5 +1,6 @@
 /** Keeps the drives up to date: other clients change their settings while the page is open. */
 
+import { poll } from "../../core/attention.js";
 import { ask, at, user } from "../../link/api.js";
 import { driveNamed, driveOf, drives } from "./drives.js";
 import { loadDrives } from "./load.js";
@@ -24,6 +25,6 @@ export async function freshDrive(name) {
   return await ask(at(name)).then(learnDrive, () => ({ versions: false, suspended: true }));
 }
 
-const look = () => void (user.value && drives.value && !document.hidden && loadDrives(true).catch(() => {}));
+const look = () => user.value && drives.value && !document.hidden && loadDrives(true).catch(() => {});
 addEventListener("focus", look);
-setInterval(look, EVERY_MS);
+poll(look, EVERY_MS);

@@ -7,10 +7,10 @@ import { effect, ended, untracked } from "../../core/signal.js";
 import { visible } from "../../core/visible.js";
 import "../../ui/virtual-list.js";
 import { cut, drag, dropTarget } from "./carried.js";
+import { order } from "./columns.js";
 import { marks, thumbnail } from "../later.js";
 import { tiled } from "./layout.js";
 import { isPictured } from "../listing/kinds.js";
-import { weights } from "../listing/weights.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
 /** @typedef {import("./selection.js").Selection} Selection */
@@ -59,7 +59,7 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
       if (event.shiftKey) selection.go(at, { shift: true, control: event.ctrlKey });
       else if (event.ctrlKey || event.metaKey) selection.toggle(at);
       else if (!finger(event)) selection.go(at);
-      else if (chosen.value.size) selection.toggle(at);
+      else if (selection.all.length) selection.toggle(at);
       else open(entry);
     };
     const toggle = (/** @type {Event} */ event) => {
@@ -80,10 +80,6 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
     const more = (/** @type {MouseEvent} */ event) => {
       event.stopPropagation();
       menu(/** @type {Element} */ (event.currentTarget), [entry]);
-    };
-    const weight = () => {
-      const known = weights.value.get(`${bucket}/${entry.key}`);
-      return entry.folder ? (known ? size(known.bytes) : "") : size(entry.size);
     };
     return h(
       "div",
@@ -119,7 +115,7 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
         where ? h("small", {}, where(entry)) : entry.by && h("small", {}, `by ${entry.by}`),
       ),
       h("span", { class: "modified", role: "gridcell" }, entry.folder ? "" : when(entry.modified)),
-      h("span", { class: "size", role: "gridcell" }, weight),
+      h("span", { class: "size", role: "gridcell" }, entry.folder ? "" : size(entry.size)),
       h(
         "span",
         { class: "more", role: "gridcell" },
@@ -211,9 +207,13 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
   const id = (/** @type {Entry} */ one) => `${one.key}\n${one.etag}\n${one.modified}`;
   const as_rows = { row, id, shape: () => ({ columns: 1, height: narrow.matches ? 60 : 44 }) };
   const as_tiles = { row: tile, id, shape: tiles };
+  let sorted = untracked(() => order.value);
   effect(() => {
     const [all, look] = [entries.value, tiled.value ? as_tiles : as_rows];
-    untracked(() => list.fill(all, look));
+    untracked(() => {
+      list.fill(all, look, sorted === order.value);
+      sorted = order.value;
+    });
   });
   return { list, keys };
 }

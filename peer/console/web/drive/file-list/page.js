@@ -5,7 +5,7 @@ import { addCommands } from "../../core/commands.js";
 import { h, show } from "../../core/dom.js";
 import { counted } from "../../core/format.js";
 import { file, go, place as address, to } from "../../core/route.js";
-import { derived, effect, ended, untracked } from "../../core/signal.js";
+import { derived, effect, ended, scope, untracked } from "../../core/signal.js";
 import { visible } from "../../core/visible.js";
 import { dialog } from "../../ui/dialog.js";
 import { menu } from "../../ui/menu.js";
@@ -35,6 +35,7 @@ import { Selection } from "./selection.js";
  * @property {(entry: Entry) => string} [where] The path of a file, in lists with files of many folders.
  * @property {Record<string, unknown>} [area] More properties of the element around the list.
  * @property {string} [from] The key of the folder that was left: it is selected, as in a file manager.
+ * @property {Child} [above] Precedes the list.
  * @property {Child} [below] Follows the list: the button that floats on phones, or further hits.
  */
 
@@ -59,8 +60,8 @@ function workOn(here, selection, reveal) {
       more: () => acts([one]),
     });
   const inform = (/** @type {Entry} */ one) => {
-    const content = h("div", { class: "details" }, ...[about(one)].flat());
-    void dialog("Details", [content], () => true, { does: "Done", told: true });
+    const [content, end] = scope(() => h("div", { class: "details" }, ...[about(one)].flat()));
+    void dialog("Details", [content], () => true, { does: "Done", told: true }).then(end);
   };
   const acts = (entries = selection.all) => actsOf(here, entries, { open, details: hasPanel() ? undefined : inform });
   const press = (/** @type {string} */ key) => {
@@ -97,7 +98,7 @@ function openAddressed({ bucket, prefix }, reading, open) {
 
 /** @param {Parts} parts */
 export function listPage(
-  { here, reading, name, bar, nothing, about, ground, where, area = {}, from = "", below = "" },
+  { here, reading, name, bar, nothing, about, ground, where, area = {}, from = "", above = "", below = "" },
 ) {
   const selection = new Selection();
   const work = workOn(here, selection, () => list.reveal(selection.at));
@@ -115,13 +116,15 @@ export function listPage(
 
   let wanted = from;
   let laid_out = false;
+  let arriving = true;
   effect(() => {
-    const { entries } = reading.state.value;
+    const { entries, busy } = reading.state.value;
     const found = wanted ? entries.findIndex((one) => one.key === wanted) : -1;
     untracked(() => {
       if (!laid_out) layOut(entries);
       laid_out = entries.length > 0;
-      const follows = selection.fill(entries);
+      const follows = selection.fill(entries, arriving);
+      arriving = busy;
       if (found >= 0) selection.go(found, { control: !hasPanel() }); // on narrow pages a selection would hide the path
       if (found >= 0 || follows) queueMicrotask(() => list.reveal(selection.at));
     });
@@ -155,7 +158,7 @@ export function listPage(
     h(
       "div",
       { class: "split", "data-closed": () => !hasPanel() },
-      h("div", { class: "files", ...area }, heads(), listState(reading, nothing), list, below),
+      h("div", { class: "files", ...area }, heads(), listState(reading, nothing), above, list, below),
       h(
         "aside",
         {},

@@ -39,13 +39,14 @@ export class Selection {
     return size ? this.entries.value.filter((one) => this.chosen.value.has(one.key)) : [];
   }
 
-  /** Takes over a new state of the list. Entries that still exist stay selected.
+  /** Takes over a new state of the list. Entries that still exist stay selected. `arriving`: it is still being read
+   * for the first time; a file that somebody adds later must not take the selection.
    * @param {Entry[]} entries @returns {boolean} Whether the current entry moved with the end. */
-  fill(entries) {
+  fill(entries, arriving = true) {
     const at = this.at;
     const anchor = this.entries.value[this.#anchor]?.key;
     this.entries.value = entries;
-    if (this.#to_end && entries.length) {
+    if (arriving && this.#to_end && entries.length) {
       this.#choose(entries.length - 1);
       return true;
     }

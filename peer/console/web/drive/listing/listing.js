@@ -1,5 +1,6 @@
 /** Reads names from the cluster: those of a folder, which are kept for a while, and all below a prefix. */
 
+import { pause } from "../../core/attention.js";
 import { effect } from "../../core/signal.js";
 import { ask, at, query, user } from "../../link/api.js";
 import { within } from "../drives/drives.js";
@@ -73,7 +74,7 @@ export const folderPages = (bucket, prefix, seen = new Set()) => async (after, e
  * @param {string} bucket @param {string} prefix @param {import("./names.js").Order} order */
 export function openFolder(bucket, prefix, order) {
   const place = `${bucket}/${prefix}`;
-  const reading = new Reading(folderPages(bucket, prefix), order, { known: known.get(place) });
+  const reading = new Reading(folderPages(bucket, prefix), order, { known: known.get(place), pause });
   const close = () => {
     reading.end();
     const { as_of, looked } = reading.state.value;

@@ -37,6 +37,8 @@ export class Reading {
   #stop = new AbortController();
   #running = false;
   #wanted = false;
+  /** Time of the last reading, without failed tries and their pauses, which last as long as the user is away. */
+  #spent_ms = 0;
   #wake = () => {};
   /** Changes that may be missing in the names that are being read. @type {{change: Change, settled: boolean}[]} */
   #changes = [];
@@ -71,6 +73,12 @@ export class Reading {
     if (this.#running || this.#stop.signal.aborted) return;
     this.#running = true;
     this.done = this.#rest(LEAST_MS).then(() => this.#run());
+  }
+
+  /** Reads all names now, unless that is under way. Resolves when they are read. */
+  refresh() {
+    if (!this.#running) this.done = this.#run();
+    return this.done;
   }
 
   /** Ends the pause before the next try. */
@@ -132,10 +140,10 @@ export class Reading {
     this.#running = true;
     do {
       this.#wanted = false;
-      const start = this.now();
+      this.#spent_ms = 0;
       await this.#all();
       if (this.#wanted && !this.#stop.signal.aborted) {
-        await this.#rest(Math.max(LEAST_MS, RESTS * (this.now() - start)));
+        await this.#rest(Math.max(LEAST_MS, RESTS * this.#spent_ms));
       }
     } while (this.#wanted && !this.#stop.signal.aborted);
     this.#running = false;
@@ -159,7 +167,7 @@ export class Reading {
     for (const { change } of this.#changes) this.#apply(names, change);
     names.sort(this.order);
     this.names = names;
-    this.#tell({ entries: names.all, busy: false, looked, as_of: this.now(), cut: Boolean(after) });
+    this.#tell({ entries: names.all, busy: false, looked, as_of: this.now(), refused: "", cut: Boolean(after) });
   }
 
   /** Reads one page, and tries until a peer answers. null if the request was refused or the reading has ended.
@@ -167,13 +175,16 @@ export class Reading {
   async #page(after) {
     for (let tries = 0;; tries += 1) {
       try {
+        const start = this.now();
         const page = await this.read(after, this.#stop.signal);
+        this.#spent_ms += this.now() - start;
         if (this.state.value.waits) this.#tell({ waits: "" });
         return this.#stop.signal.aborted ? null : page;
       } catch (error) {
         if (this.#stop.signal.aborted) return null;
         const told = error instanceof Error ? error.message : String(error);
         if (refused(error)) {
+          if (this.state.value.as_of) this.#tell({ entries: [], as_of: 0 }); // the user may no longer see them
           this.#tell({ busy: false, refused: told, waits: "" });
           return null;
         }

@@ -1,5 +1,6 @@
 /** Reads through whole drives for a page, which shows what was found while the reading goes on. */
 
+import { pause } from "../../core/attention.js";
 import { h, show } from "../../core/dom.js";
 import { count } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
@@ -81,8 +82,7 @@ export function survey(drives, reader, shows = () => false) {
     untracked(() => read(mine)).catch((error) => {
       if (mine.aborted) return;
       wrong.value = String(error.message);
-      const timer = setTimeout(again, AGAIN_MS);
-      mine.addEventListener("abort", () => clearTimeout(timer));
+      pause(AGAIN_MS).then(() => mine.aborted || again());
     });
   };
   again();

@@ -1,5 +1,6 @@
 /** Shows the user's moves that still run or have left files behind, wherever they were started. */
 
+import { poll } from "../../core/attention.js";
 import { h } from "../../core/dom.js";
 import { each } from "../../core/each.js";
 import { counted } from "../../core/format.js";
@@ -89,5 +90,4 @@ effect(() => {
   else jobs.value = [];
 });
 effect(() => ended().length && messages());
-document.addEventListener("visibilitychange", look);
-setInterval(look, LOOK_MS);
+poll(look, LOOK_MS);

@@ -14,6 +14,7 @@ import { follow } from "../listing/changes.js";
 import { glimpse, reader } from "./document.js";
 import { download, NEEDS_KEY, signed } from "../download/download.js";
 import { UNKNOWN } from "../listing/kinds.js";
+import { typeName } from "../listing/type-names.js";
 import { folderAround } from "../listing/names.js";
 import { isKept, original, picture, prefetch } from "./pictures.js";
 import { isForeign } from "../drives/received.js";
@@ -167,7 +168,7 @@ function stage(bucket, entry, { again, shown, left }) {
         h("dt", {}, "Changed"),
         h("dd", {}, exactly(entry.modified)),
         h("dt", {}, "Type"),
-        h("dd", {}, UNKNOWN.test(entry.type) ? "unknown" : entry.type.split(";")[0] || "unknown"),
+        h("dd", {}, typeName(entry)),
       ),
       retry ? h("button", { onclick: again }, "Try again") : "",
       !entry.needs_key &&

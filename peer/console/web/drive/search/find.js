@@ -1,6 +1,7 @@
 /** Searches the names of a whole drive. Hits appear as they are found. Without words it lists everything, for example to
  * show the largest files first. */
 
+import { pause } from "../../core/attention.js";
 import { h } from "../../core/dom.js";
 import { count } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
@@ -37,7 +38,7 @@ export function foundPage(bucket, text, by, root = "") {
       return { entries: hitsIn(objects, root, text, known), next, looked: objects.length };
     },
     order.value,
-    text ? { most: HITS_MOST } : {},
+    text ? { most: HITS_MOST, pause } : { pause },
   );
   follow((name, change, work) => {
     if (name === bucket) reading.change({ gone: change.gone }, work);

@@ -1,5 +1,6 @@
 /** What a recipient sees when a share is taken back, changed or moved while the page is open. */
 
+import { poll } from "../../core/attention.js";
 import { h } from "../../core/dom.js";
 import { icon } from "../../core/icons.js";
 import { file, go, place, to } from "../../core/route.js";
@@ -76,8 +77,8 @@ refusals.explain = async (error, path, json, method) => {
   return words ? new Problem(words, error.code, error.status, error.more) : error;
 };
 
-setInterval(() => {
+poll(() => {
   const [first = "", second = ""] = place.value;
   const looks = first === "~shared" || isForeign(first === "~find" ? second : first);
-  if (looks && user.value && !document.hidden) loadReceived();
+  return looks && user.value && loadReceived();
 }, EVERY_MS);

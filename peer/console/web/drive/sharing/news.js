@@ -1,5 +1,6 @@
 /** Marks for new shares and for files that guests have sent. The peers know what the user has seen, on any device. */
 
+import { poll } from "../../core/attention.js";
 import { h } from "../../core/dom.js";
 import { derived, effect, signal, untracked } from "../../core/signal.js";
 import { ask, user } from "../../link/api.js";
@@ -48,14 +49,11 @@ export function looking(page) {
 }
 
 const polls = signal(0);
-function poll() {
-  visible.value = !document.hidden;
-  if (!user.value || document.hidden) return;
+poll(() => {
+  if (!user.value) return;
   polls.value += 1;
-  loadReceived();
-  loadOwn().catch(() => {});
-}
+  return Promise.allSettled([loadReceived(), loadOwn()]);
+}, EVERY_MS);
 
-document.addEventListener("visibilitychange", poll);
-setInterval(poll, EVERY_MS);
+document.addEventListener("visibilitychange", () => (visible.value = !document.hidden));
 if (user.value) loadOwn().catch(() => {});

@@ -14,8 +14,10 @@ import { fail } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
 import { opens, recipient, targetOf } from "./reach.js";
 import { linksInto, loadOwn, nameAt, noted, reload, revoke } from "./shared.js";
+import { suggestions } from "./suggestions.js";
 
 /** @typedef {import("./reach.js").Link} Link */
+/** @typedef {import("./reach.js").Recipient} Recipient */
 
 /** Peers allow so many shares with one recipient in a drive. */
 const MAX_SHARES = 100;
@@ -100,7 +102,7 @@ function commonHolders(bucket, entries) {
  * @param {string} bucket @param {{key: string, name: string, folder: boolean}} entry @param {import("../../core/dom.js").Child} links */
 export async function shareWithPeople(bucket, entry, links, all = [entry]) {
   const several = all.length > 1;
-  const [group, edit, wrong] = [signal(false), signal(false), signal("")];
+  const [group, edit, wrong, typed] = [signal(false), signal(false), signal(""), signal("")];
   reload(bucket).catch((error) => (wrong.value = `Who has this already is not known. ${error.message}`));
   const label = () => (group.value ? "Name of the group" : "User name or e-mail");
   const input = /** @type {HTMLInputElement} */ (
@@ -115,6 +117,17 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
     h("option", { value: "user" }, "Person"),
     h("option", { value: "group" }, "Group"),
   );
+  input.addEventListener("input", () => (typed.value = input.value));
+  const has = (/** @type {Recipient} */ who) => {
+    const shares = linksInto(bucket, false).filter((one) => one.to && recipient(one.to) === recipient(who));
+    return all.every(({ key }) => shares.some((one) => targetOf(one) === key));
+  };
+  const choose = (/** @type {Recipient} */ who) => {
+    group.value = Boolean(who.group);
+    /** @type {HTMLSelectElement} */ (kind).value = who.group ? "group" : "user";
+    input.value = who.user ?? who.group ?? "";
+    input.focus();
+  };
   const add = async () => {
     wrong.value = "";
     if (all.length > MAX_SHARES) throw new Error(`For more than ${MAX_SHARES} items, share a folder or make a link.`);
@@ -133,7 +146,7 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
       if (made) noted(made, made);
       if (several) loadOwn().catch(() => {});
     }
-    input.value = "";
+    input.value = typed.value = "";
     input.focus();
     say(`Shared with ${whoOf(made)}`);
   };
@@ -159,6 +172,7 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
         "div",
         { class: "add-people" },
         input,
+        suggestions(typed, has, choose),
         kind,
         rightChoice(bucket, false, "What they can do", (now) => (edit.value = now)),
         h("small", { class: "soft" }, hint),
