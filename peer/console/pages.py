@@ -2,7 +2,7 @@
 can cache them.
 
 They are served as they are in the repository, with two changes. Comments are removed, because they are half of what a
-first view would load; lines keep their numbers. The style sheets are joined into one.
+first view would load; lines keep their numbers. The style sheets are joined into one, without indentation.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ TYPES: Final = {
 
 _COMMENTS: Final = {
     "js": re.compile(r"^[ \t]*(?:/\*\*(?:(?!\*/).)*\*/|//[^\n]*)[ \t]*$", re.MULTILINE | re.DOTALL),
-    "css": re.compile(r"/\*.*?\*/", re.DOTALL),
+    "css": re.compile(r"/\*.*?\*/|^ +", re.MULTILINE | re.DOTALL),
 }
-"""Comments that are removed. In scripts, comments within a line stay, such as types."""
+"""What is removed. In scripts, comments within a line stay, such as types."""
 _IMPORT: Final = re.compile(r'@import "\./([\w-]+\.css)";')
 
 
