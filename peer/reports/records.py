@@ -674,7 +674,7 @@ class Ring(TypedDict):
     partition_power: Count
     replicas: Count
     members: list[Member]
-    """Whom the owners refer to; in a joint epoch those of the old ring, too."""
+    """Whom the owners refer to; with `before` or `former`, those of the old ring, too."""
     owners: list[list[Count]]
     """For each partition, indices into `members`, in order of preference."""
     code: NotRequired[str]
@@ -683,6 +683,8 @@ class Ring(TypedDict):
     """For each partition and each index of a fragment, an index into `members`; null for a vacant seat."""
     before: NotRequired[list[list[Count]]]
     """In a joint epoch: the former owners, like `owners`."""
+    former: NotRequired[list[list[Count]]]
+    """After a joint epoch, while chunks move: the former owners, without those that have left the cluster."""
     pending: NotRequired[Annotated[str, about(contentEncoding="base64")]]
     """In a joint epoch, and afterwards while chunks move: a bitmap of the partitions that some new owner has still to
     merge, or whose chunks it has still to fetch. Partition p is bit p & 7 of byte p >> 3."""

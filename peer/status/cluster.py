@@ -337,7 +337,7 @@ class ClusterView:
         return self.ring_of(self.snapshot())
 
     def ring_of(self, snapshot: Snapshot) -> records.Ring:
-        return self._ring.to_map(snapshot)
+        return self._ring.to_map(snapshot, self._replica.epochs.earlier.tables)
 
     async def views(self) -> records.Views:
         """Each peer's view of the others: which of them it does not believe alive, and when it last heard of those."""

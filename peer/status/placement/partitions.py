@@ -77,6 +77,8 @@ class Ownership:
     seats: Owners | None = None
     """With an erasure code, the members that hold each partition's fragments. `k` of them are needed to read."""
     k: int = 0
+    former: Owners | None = None
+    """The owners before a change that has ended, while its chunks still move. They do not affect the ranks."""
 
     @property
     def partitions(self) -> int:
@@ -85,9 +87,9 @@ class Ownership:
     def owners(self, partition: int, *, before: bool = False) -> list[tuple[str, str]]:
         """The (id, name) of the partition's owners, in order of preference. Unknown owners are left out.
 
-        `before` selects the owners before the change under way; without a change there are none.
+        `before` selects the owners before the change whose data is moving; otherwise there are none.
         """
-        table = self.before if before else self.now
+        table = (self.before or self.former) if before else self.now
         if table is None or not 0 <= partition < len(table.rows):
             return []
         row = _as_list(table.rows[partition])
@@ -108,15 +110,17 @@ def parse_ring(ring: Ring, known: Ownership | None = None) -> Ownership:
     """Parse the answer of `GET /v1/cluster/ring`. Returns `known` itself if epoch, members and owners are unchanged."""
     members = tuple((member["id"], member["name"] or member["id"] or "?") for member in ring["members"])
     rows, rows_before = ring["owners"], ring.get("before", ())
+    rows_former = ring.get("former", ())
     if known is not None and (known.epoch, known.members) == (ring["epoch"], members):
         before = known.before.rows if known.before is not None else ()
-        if known.now.rows == rows and before == rows_before:
+        if known.now.rows == rows and before == rows_before and bool(known.former) == bool(rows_former):
             return known
     ids = [member for member, _ in members]
     now = _parse_owners(rows, ids)
     seats, k = _parse_seats(ring, ids)
     if len(rows_before) != len(rows):
-        return Ownership(ring["epoch"], members, now, None, seats=seats, k=k)
+        former = _parse_with_gaps(rows_former, ids) if rows_former else None
+        return Ownership(ring["epoch"], members, now, None, seats=seats, k=k, former=former)
     pairs = enumerate(zip(rows, rows_before, strict=True))
     changed = frozenset(partition for partition, pair in pairs if _owners_differ(*pair))
     return Ownership(ring["epoch"], members, now, _parse_owners(rows_before, ids), changed, seats, k)
@@ -127,11 +131,15 @@ def _parse_seats(ring: Ring, ids: Sequence[str]) -> tuple[Owners | None, int]:
     rows, k = ring.get("holders", ()), ring.get("code", "").partition("+")[0]
     if not rows or len(rows) != len(ring["owners"]) or not k.isdecimal():
         return None, 0
+    return _parse_with_gaps(rows, ids), int(k)
+
+
+def _parse_with_gaps(rows: Sequence[object], ids: Sequence[str]) -> Owners:
     held = [array("I") for _ in ids]
     for partition, row in enumerate(rows):
         for index in {entry for entry in _as_list(row) if isinstance(entry, int) and 0 <= entry < len(ids)}:
             held[index].append(partition)
-    return Owners(rows, len(_as_list(rows[0])), dict(zip(ids, held, strict=True)), ()), int(k)
+    return Owners(rows, len(_as_list(rows[0])), dict(zip(ids, held, strict=True)), ())
 
 
 def _owners_differ(row: object, other_row: object) -> bool:

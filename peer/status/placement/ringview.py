@@ -8,7 +8,7 @@ its chunks, which can outlast the joint epoch. With an erasure code, `epoch.seat
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from peer.replication.agreement.epochs import tag_of
 from peer.reports import records
@@ -32,12 +32,15 @@ class RingView:
         self._static_part: records.Ring | None = None
         self._gained_partitions: dict[str, bytearray] = {}
 
-    def to_map(self, snapshot: Snapshot) -> records.Ring:
+    def to_map(self, snapshot: Snapshot, earlier: Sequence[tuple[int, Table]] = ()) -> records.Ring:
+        """`earlier`: past tables, newest first, each with the tag of the last epoch that had it."""
         epoch = snapshot.epoch
-        if self._static_part is None or self._epoch is not epoch:
-            self._static_part, self._gained_partitions = _static_part(epoch), _gained_partitions(epoch)
-            self._epoch = epoch
+        if self._epoch is not epoch:
+            self._epoch, self._static_part, self._gained_partitions = epoch, None, _gained_partitions(epoch)
         pending = self._pending_bitmap(snapshot)
+        former = _just_replaced(snapshot, earlier) if any(pending) else None
+        if self._static_part is None or ("former" in self._static_part) != (former is not None):
+            self._static_part = _static_part(epoch, former)
         ring = self._static_part | {"upgrade_to": snapshot.upgrade_to}
         if epoch.kind == "joint" or any(pending):
             ring["pending"] = b64encode(pending).decode()
@@ -69,12 +72,27 @@ def epoch_of(epoch: Epoch) -> records.Epoch:
     return {"generation": epoch.generation, "number": epoch.number, "kind": epoch.kind}
 
 
-def _static_part(epoch: Epoch) -> records.Ring:
-    """The part of the answer that is constant within an epoch. `to_map` fills in `upgrade_to`, and adds `pending`."""
+def _just_replaced(snapshot: Snapshot, earlier: Sequence[tuple[int, Table]]) -> Table | None:
+    """The table before the change that this epoch ended. In later epochs, data may move for other reasons."""
+    epoch = snapshot.epoch
+    if epoch.kind == "joint" or not earlier:
+        return None
+    reported = (
+        snapshot.info(member.id).get("replication", {}).get("epoch_tag", 0) for member in epoch.members
+    )
+    if max(reported) > tag_of(epoch):
+        return None  # what is pending belongs to the next change
+    tag, table = earlier[0]
+    return table if tag_of(epoch) - tag <= 2 else None  # the joint epoch lies between them
+
+
+def _static_part(epoch: Epoch, former: Table | None) -> records.Ring:
+    """The part of the answer that does not change with progress. `to_map` fills in `upgrade_to`, and adds `pending`."""
     table, before = epoch.table, epoch.previous
     names = {member.id: member.name for member in epoch.everybody}  # including those that are being removed
     placements = [placement for placement in (table, before, epoch.seats) if placement is not None]
-    ids = sorted({member for placement in placements for member in placement.member_ids})
+    givers = names.keys() & (former.member_ids if former is not None else ())
+    ids = sorted(givers.union(*(placement.member_ids for placement in placements)))
     ring: records.Ring = {
         "epoch": epoch_of(epoch),
         "format_level": epoch.format_level,
@@ -90,13 +108,15 @@ def _static_part(epoch: Epoch) -> records.Ring:
         ring["holders"] = [[index[holder] if holder else None for holder in row] for row in epoch.seats.rows]
     if before is not None:
         ring["before"] = _owner_indices(before, ids)
+    if former is not None:
+        ring["former"] = _owner_indices(former, ids)
     return ring
 
 
 def _owner_indices(table: Table, ids: Iterable[str]) -> list[list[int]]:
-    """The owners of each partition, as positions in `ids`."""
+    """The owners of each partition, as positions in `ids`. Others are left out."""
     index = {member: number for number, member in enumerate(ids)}
-    return [[index[owner] for owner in owners] for owners in table.all_owners]
+    return [[index[owner] for owner in owners if owner in index] for owners in table.all_owners]
 
 
 def _gained_partitions(epoch: Epoch) -> dict[str, bytearray]:

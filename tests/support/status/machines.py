@@ -86,7 +86,7 @@ class Machines:
         self.me = self.member("m1-1").id
         self.env, self.is_member, self._now_s = self, True, 0.0
         self.identity = SimpleNamespace(confirmed=True, boot=1)
-        self.epochs = SimpleNamespace(current=self.epoch, fenced=False)
+        self.epochs = SimpleNamespace(current=self.epoch, fenced=False, earlier=SimpleNamespace(tables=[]))
         self.preference = Preference(self, self.me, lambda member: True)  # type: ignore[arg-type]
         self.view = ClusterView(self, lambda: self, lambda: self._report(self.me), "1")  # type: ignore[arg-type]
 

@@ -50,7 +50,8 @@ class Peers:
         epoch.holders = lambda partition: ()
         epoch.voters = lambda: tuple(NAMES)
         replica: Any = SimpleNamespace(
-            me="one", epoch=epoch, owners_of=lambda partition: OWNERS, epochs=SimpleNamespace(current=epoch, fenced=False),
+            me="one", epoch=epoch, owners_of=lambda partition: OWNERS,
+            epochs=SimpleNamespace(current=epoch, fenced=False, earlier=SimpleNamespace(tables=[])),
             identity=SimpleNamespace(confirmed=True, boot=1), is_member=True, serve=lambda *_, **__: None,
             send=self._send, env=self, preference=Preference(self, "", bool),
         )  # fmt: skip

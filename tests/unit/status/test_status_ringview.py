@@ -3,6 +3,7 @@ move."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from peer.replication.agreement.epochs import tag_of
@@ -91,3 +92,15 @@ def test_a_partition_stays_pending_after_the_change_while_chunks_are_copied() ->
     ring = completed(JOINT)
     told = RingView().to_map(snapshot(ring, infos(ring, **{PEERS[2].name: bytes(bitmap({7}, POWER))})))
     assert pending_in(told) == {7} and "before" not in told
+
+
+def test_former_owners_are_shown_only_while_the_chunks_of_their_change_move() -> None:
+    ring, view, earlier = completed(JOINT), RingView(), [(tag_of(FINAL), FINAL.table)]
+    pending = {PEERS[2].name: bytes(bitmap({7}, POWER))}
+    told = view.to_map(snapshot(ring, infos(ring, **pending)), earlier)
+    ids = [member["id"] for member in told["members"]]
+    assert [tuple(ids[o] for o in owners) for owners in told["former"]] == list(FINAL.table.all_owners)
+    assert "former" not in view.to_map(snapshot(ring, infos(ring)), earlier)
+    later = replace(ring, number=ring.number + 1)
+    for own in (ring, later):
+        assert "former" not in view.to_map(snapshot(own, infos(later, **pending)), earlier)
