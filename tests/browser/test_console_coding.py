@@ -7,6 +7,7 @@ import random
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import expect
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, page_of, until, violations
@@ -56,6 +57,14 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             until(page, "No further disk", ".coding")
             page.keyboard.press("3")
             until(page, "256 with 2 of 3 fragments", ".legend")
+            page.get_by_role("button", name="peer-1").click()
+            until(page, "a copy or a fragment on peer-1", ".wheel")
+            assert page.locator("path.band").count() == page.locator(".cells.degraded").count() == 1
+            expect(page.locator(".wheel")).to_have_css("display", "grid")
+            page.get_by_role("searchbox", name="Drive and path").fill("films/a")
+            page.keyboard.press("Enter")
+            assert "fragments" in until(page, "Chunk 1", ".close-up")
+            assert not (found := violations(page)), found
             page.evaluate("location.hash = '#/~control/objects/films/a'")
             chunk = until(page, "2 of 3 fragments", ".page").partition("Chunk 1")[2]
             assert (

@@ -28,11 +28,7 @@ import { fragmentsOf, freeOf, isDown, usedPart } from "./health/judged.js";
 import { beliefOf } from "./health/opinions.js";
 import { SEVERAL } from "./log/folding.js";
 const given = await new Response(Deno.stdin.readable).json();
-const classes = ([ring, nodes]) => {
-  const { order, runs } = ranked(ring, nodes);
-  const sorted = runs.flatMap((run) => Array(run.count).fill(CLASSES[run.kind]));
-  return ring.owners.map((_, partition) => sorted[order.indexOf(partition)]);
-};
+const classes = ([ring, nodes]) => Array.from(ranked(ring, nodes).kinds, (kind) => CLASSES[kind]);
 console.log(JSON.stringify({
   rings: given.rings.map(classes),
   nodes: given.nodes.map((one) => [isDown(one), freeOf(one), usedPart(one)]),

@@ -1,24 +1,23 @@
-/** The page of the ring: its partitions as a map, the worst first, and how far a change is. */
+/** The page of the ring: who owns its partitions, their health, where an object is, and how far a change is. */
 
-import { h, s, show, showFor } from "../../core/dom.js";
-import { count, counted } from "../../core/format.js";
-import { place, to } from "../../core/route.js";
-import { derived, ended, signal, untracked } from "../../core/signal.js";
-import { ask } from "../../link/api.js";
+import { h, show, showFor } from "../../core/dom.js";
+import { count, counted, listed } from "../../core/format.js";
+import { go, place, to } from "../../core/route.js";
+import { derived, signal, untracked } from "../../core/signal.js";
+import { ask, query } from "../../link/api.js";
 import { states } from "../../link/events.js";
 import { fail } from "../../ui/toast.js";
 import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "../health/beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
-import { CLASSES, DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNKNOWN } from "./partitions.js";
+import { CLASSES, DEGRADED, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
 import { standingOf } from "../health/judged.js";
+import { viewOf, wheel } from "./wheel.js";
 
 /** @typedef {Record<string, any>} Told */
 /** @typedef {import("./partitions.js").Run} Run */
 
-const GRID_MOST = 20_000;
-const NARROW = matchMedia("(width < 760px)");
 const REASONS_MOST = 4;
 const EPOCHS_MOST = 12;
 
@@ -32,118 +31,52 @@ function words({ kind, seats, live }, { replicas: copies, holders }) {
   return kind === DEGRADED ? `with ${left}` : `${seats ? "unreadable" : "out of reach"}, with ${left}`;
 }
 
-/** @param {{value: Told | undefined}} ring @param {() => Told[]} nodes */
-function map(ring, nodes) {
-  const narrow = signal(NARROW.matches);
-  const change = () => {
-    narrow.value = NARROW.matches;
+/** Asks for an object, and moves the cursor to its partition.
+ * @param {{value: Told | null}} found The answer of the lookup. @param {{value: number}} at */
+function locator(found, at) {
+  let newest = 0;
+  const open = async (/** @type {string[]} */ ...path) => {
+    const [bucket, key, turn] = [path[0], path.slice(1).join("/"), ++newest];
+    if (!key || key.endsWith("/")) return go("~control", "objects", ...path);
+    found.value = null;
+    const answer = await ask(`/v1/cluster/ring/lookup${query({ bucket, key, chunks: "true" })}`).catch(fail);
+    if (answer && turn === newest) [found.value, at.value] = [answer, answer.partition];
   };
-  NARROW.addEventListener("change", change);
-  ended(() => NARROW.removeEventListener("change", change));
-  const at = signal(-1);
-  const found = derived(() => (ring.value ? ranked(ring.value, nodes()) : null));
-  const columns = () => {
-    const total = ring.value?.owners.length ?? 1;
-    return Math.ceil(Math.sqrt(total * (narrow.value ? 1.3 : 5)));
+  const result = () => {
+    if (!found.value) return "";
+    const { bucket, key, partition, owners, object } = found.value;
+    const names = listed(owners.map((/** @type {Told} */ owner) => owner.name));
+    return [
+      object ? "" : "There is no such object. ",
+      `Its name hashes to partition ${count(partition)} (the large dot), which belongs to ${names}. `,
+      object?.chunks.length ? "Each chunk has a hash of its own (the small dots). " : "",
+      object && h("a", { href: to("~control", "objects", bucket, ...key.split("/")) }, "Check every copy →"),
+    ];
   };
-  const about = () => {
-    const partition = found.value?.order[at.value];
-    if (partition === undefined || !ring.value) return "Point at a partition to see its peers.";
-    const peers = new Map(nodes().map((one) => [one.id, one]));
-    const named = (/** @type {number | null} */ owner) => {
-      if (owner === null) return "nobody";
-      const member = ring.value?.members[owner];
-      const { word, look } = standingOf(peers.get(member.id) ?? { state: "unknown" });
-      return look === "fine" ? member.name : `${member.name} (${word})`;
-    };
-    const [owners, holders] = [ring.value.owners, ring.value.holders].map((rows) =>
-      rows?.[partition].map(named).join(", ")
-    );
-    return `Partition ${count(partition)}: ${owners}${holders ? `; fragments on ${holders}` : ""}`;
-  };
-  const point = (/** @type {PointerEvent} */ event) => {
-    const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
-    const total = ring.value?.owners.length ?? 0;
-    const rows = Math.ceil(total / columns());
-    const row = Math.floor(((event.clientY - box.top) / box.height) * rows);
-    const cell = row * columns() + Math.floor(((event.clientX - box.left) / box.width) * columns());
-    at.value = cell >= 0 && cell < total ? cell : -1;
-  };
-  const step = (/** @type {KeyboardEvent} */ event) => {
-    const by = {
-      ArrowRight: 1,
-      ArrowLeft: -1,
-      ArrowDown: columns(),
-      ArrowUp: -columns(),
-      Home: -Infinity,
-      End: Infinity,
-    }[event.key];
-    if (!by) return;
-    event.preventDefault();
-    at.value = Math.max(0, Math.min((ring.value?.owners.length ?? 1) - 1, at.value + by));
-  };
-  const drawn = () => {
-    const ranks = found.value;
-    if (!ranks) return h("div", { class: "map-waits" });
-    const [across, total] = [columns(), ranks.order.length];
-    const rows = Math.ceil(total / across);
-    let start = 0;
-    const runs = ranks.runs.map((run) => {
-      const d = outline(start, start + run.count, across);
-      start += run.count;
-      return s("path", { d, class: `cells ${CLASSES[run.kind]}` });
-    });
-    const lines = total <= GRID_MOST
-      ? [
-        s(
-          "defs",
-          {},
-          s(
-            "pattern",
-            { id: "cells", width: 1, height: 1, patternUnits: "userSpaceOnUse" },
-            s("path", { d: "M0 0H1M0 0V1", class: "between" }),
-          ),
-        ),
-        s("rect", { width: across, height: rows, fill: "url(#cells)" }),
-      ]
-      : [];
-    const cursor = s("rect", {
-      class: "cursor",
-      width: 1,
-      height: 1,
-      x: () => (at.value < 0 ? -2 : at.value % across),
-      y: () => (at.value < 0 ? -2 : Math.floor(at.value / across)),
-    });
-    return s("svg", { viewBox: `0 0 ${across} ${rows}`, "aria-hidden": "true" }, ...runs, ...lines, cursor);
-  };
-  const box = h(
+  return h(
     "div",
-    {
-      class: "partition-map",
-      role: "slider",
-      tabindex: 0,
-      "aria-label": "Partitions, the worst first",
-      "aria-valuemin": 0,
-      "aria-valuemax": () => (ring.value?.owners.length ?? 1) - 1,
-      "aria-valuenow": () => Math.max(0, at.value),
-      "aria-valuetext": about,
-      onpointermove: point,
-      onpointerdown: point,
-      onpointerleave: () => {
-        at.value = -1;
-      },
-      onkeydown: step,
-    },
+    { oninput: () => (found.value = null) },
+    h("h2", {}, "Where is an object stored?"),
+    finder("", open),
+    show(h("p", { class: "pointed", "aria-live": "polite" }), result),
   );
-  const legend = () => {
-    return (found.value?.runs ?? []).map((run) =>
-      h("li", { class: CLASSES[run.kind] }, h("b", {}, count(run.count)), ` ${words(run, ring.value ?? {})}`)
+}
+
+/** @param {() => Told} ring @param {() => Told[]} nodes */
+function map(ring, nodes) {
+  const [at, found] = [signal(0), signal(/** @type {Told | null} */ (null))];
+  const view = derived(() => viewOf(ring(), nodes()));
+  const pins = () =>
+    (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []).map((part) => part.partition);
+  const legend = () =>
+    ranked(ring(), nodes()).runs.map((run) =>
+      h("li", { class: CLASSES[run.kind] }, h("b", {}, count(run.count)), ` ${words(run, ring())}`)
     );
-  };
   return [
     show(h("ul", { class: "legend" }), legend),
-    show(box, drawn),
-    h("p", { class: "soft pointed" }, about),
+    show(h("ul", { class: "reasons" }), () => reasons(ring(), nodes())),
+    h("div", { class: "wheel" }, wheel(() => view.value, at, pins)),
+    mayAct() ? locator(found, at) : "",
   ];
 }
 
@@ -245,7 +178,11 @@ function ring() {
     JSON.stringify(nodes().map((/** @type {Told} */ one) => [one.id, one.whole, standingOf(one).word]))
   );
   const steady = () => (standing.value ? untracked(nodes) : []);
-  const why = () => (told.value ? reasons(told.value, steady()) : []);
+  const known = derived(() => Boolean(told.value));
+  const drawn = () => {
+    const first = told.value;
+    return first ? map(() => told.value ?? first, steady) : h("div", { class: "map-waits" });
+  };
   return [
     h(
       "header",
@@ -257,7 +194,7 @@ function ring() {
         h(
           "p",
           { class: "soft" },
-          "Data is divided into partitions by a hash. Each partition is stored on several peers.",
+          "A hash puts all data into partitions around a ring. Each partition is stored on several peers, its owners.",
         ),
       ),
       mayAct()
@@ -271,8 +208,7 @@ function ring() {
     ),
     coding(),
     show(h("section", { class: "changing" }), () => (told.value ? changing(told.value) : [])),
-    h("section", { class: "map-part" }, ...map(told, steady), show(h("ul", { class: "reasons" }), why)),
-    mayAct() ? h("section", {}, h("h2", {}, "Where is an object stored?"), finder()) : "",
+    showFor(h("section", { class: "map-part" }), known, drawn),
     h(
       "section",
       {},

@@ -17,8 +17,9 @@ import { ring } from "./ring.js";
 const AT_ONCE = 2_000;
 const SHOWN = 100;
 
-/** A field that takes `drive/path`, and opens the page of that object. @param {string} [before] */
-export function finder(before = "") {
+/** A field that takes `drive/path`, and by default opens the page of that object.
+ * @param {string} [before] @param {(...path: string[]) => unknown} [open] */
+export function finder(before = "", open = (...path) => go("~control", "objects", ...path)) {
   const input = /** @type {HTMLInputElement} */ (h("input", {
     type: "search",
     value: before,
@@ -30,7 +31,7 @@ export function finder(before = "") {
   const find = (/** @type {Event} */ event) => {
     event.preventDefault();
     const [bucket, ...key] = input.value.trim().split("/");
-    if (bucket) go("~control", "objects", bucket, ...key);
+    if (bucket) open(bucket, ...key);
   };
   ended(shortcut("/", "Find an object", () => input.focus()));
   return h("form", { class: "finder", role: "search", onsubmit: find }, input, h("button", {}, icon("search"), "Find"));

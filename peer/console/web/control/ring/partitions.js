@@ -14,9 +14,9 @@ const LIVE_MOST = 31;
 const OF_SEATS = 32;
 const RANKS = 64 * CLASSES.length;
 
-/** Partitions with the same state, which lie side by side on the map. `seats`: `live` counts fragments, not copies.
+/** Partitions with the same state. `seats`: `live` counts fragments, not copies.
  * @typedef {{kind: number, seats: boolean, live: number, count: number}} Run */
-/** `order`: the numbers of all partitions, the worst first. @typedef {{order: Uint32Array, runs: Run[]}} Ranked */
+/** `kinds`: the class of each partition. `runs`: the worst first. @typedef {{kinds: Uint8Array, runs: Run[]}} Ranked */
 
 /** The rank of a partition; the greater, the worse. It consists of the class, and of how few copies live.
  * @param {number} kind @param {number} live */
@@ -50,12 +50,12 @@ const differ = (before, owners) =>
 
 /** Returns a function that tells whether a bitmap contains a partition.
  * @param {string | undefined} bitmap In base64; partition p is bit p & 7 of byte p >> 3. */
-function pendingIn(bitmap) {
+export function pendingIn(bitmap) {
   const bytes = atob(bitmap ?? "");
   return (/** @type {number} */ partition) => ((bytes.charCodeAt(partition >> 3) >> (partition & 7)) & 1) === 1;
 }
 
-/** Ranks all partitions, and sorts them with the worst first.
+/** Ranks all partitions.
  * @param {Told} ring The answer of GET /v1/cluster/ring. @param {Told[]} nodes @returns {Ranked} */
 export function ranked(ring, nodes) {
   const known = new Map(nodes.map((node) => [node.id, node]));
@@ -67,7 +67,7 @@ export function ranked(ring, nodes) {
   const is_pending = pendingIn(ring.pending);
   const total = ring.owners.length;
   const k = parseInt(ring.code ?? "0");
-  const ranks = new Uint16Array(total);
+  const kinds = new Uint8Array(total);
   const counts = new Uint32Array(RANKS);
   for (let at = 0; at < total; at += 1) {
     const owners = /** @type {number[]} */ (ring.owners[at]);
@@ -78,32 +78,16 @@ export function ranked(ring, nodes) {
     }
     if (is_pending(at)) found = Math.max(found, rank(MOVING, owners.length));
     if (ring.holders) found = Math.max(found, rankOfSeats(ring.holders[at], k, whole, votes));
-    ranks[at] = found;
+    kinds[at] = found >> 6;
     counts[found] = (counts[found] ?? 0) + 1;
   }
-  return inOrder(ranks, counts);
-}
-
-/** Sorts the partitions by their ranks. `counts` has how many partitions have each rank.
- * @param {Uint16Array} ranks @param {Uint32Array} counts @returns {Ranked} */
-function inOrder(ranks, counts) {
-  const starts = new Uint32Array(RANKS);
   /** @type {Run[]} */
   const runs = [];
-  let start = 0;
   for (let found = RANKS - 1; found >= 0; found -= 1) {
-    starts[found] = start;
     const count = counts[found] ?? 0;
-    start += count;
     if (count) runs.push({ kind: found >> 6, seats: Boolean(found & OF_SEATS), live: LIVE_MOST - (found & 31), count });
   }
-  const order = new Uint32Array(ranks.length);
-  ranks.forEach((found, partition) => {
-    const place = starts[found] ?? 0;
-    order[place] = partition;
-    starts[found] = place + 1;
-  });
-  return { order, runs };
+  return { kinds, runs };
 }
 
 /** How far a change is: how many partitions have moved, and how many have to; null if there is no change.
@@ -115,7 +99,7 @@ export function moved(ring) {
   ring.owners.forEach((/** @type {number[]} */ owners, /** @type {number} */ at) => {
     const waits = is_pending(at);
     if (waits) left += 1;
-    if (waits || differ(ring.before?.[at], owners)) all += 1;
+    if (waits || differ((ring.before ?? ring.former)?.[at], owners)) all += 1;
   });
   return { all, done: all - left };
 }
@@ -139,13 +123,4 @@ export function missing(ring, nodes) {
       one.count && (isDown(one.peer) || one.peer.whole === false)
     )
     .sort((/** @type {Told} */ a, /** @type {Told} */ b) => b.count - a.count);
-}
-
-/** The outline of the cells from `from` to before `to`, as the path of an SVG.
- * @param {number} from @param {number} to @param {number} columns */
-export function outline(from, to, columns) {
-  const [row, column] = [Math.floor(from / columns), from % columns];
-  const [last, end] = [Math.floor((to - 1) / columns), ((to - 1) % columns) + 1];
-  if (row === last) return `M${column} ${row}H${end}V${row + 1}H${column}Z`;
-  return `M${column} ${row}H${columns}V${last}H${end}V${last + 1}H0V${row + 1}H${column}Z`;
 }

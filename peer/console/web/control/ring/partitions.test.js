@@ -1,5 +1,5 @@
 import { same } from "../../core/same.test.js";
-import { DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNAVAILABLE } from "./partitions.js";
+import { DEGRADED, FULL, missing, MOVED, moved, MOVING, ranked, UNAVAILABLE } from "./partitions.js";
 
 const members = ["a", "b", "c", "d"].map((id) => ({ id, name: id }));
 /** @param {Record<string, string>} [states] */
@@ -16,7 +16,7 @@ Deno.test("the worst partitions come first, and no copy of a dead peer counts", 
     live: 3,
     count: 1,
   }]);
-  same([...one.order], [0, 2, 3, 1]);
+  same([...one.kinds], [DEGRADED, FULL, DEGRADED, DEGRADED]);
   const two = ranked({ members, owners }, nodes({ a: "dead", b: "dead" }));
   same(two.runs, [{ kind: UNAVAILABLE, seats: false, live: 1, count: 2 }, {
     kind: DEGRADED,
@@ -56,10 +56,4 @@ Deno.test("under a code a partition also needs its holders, and a vacant seat co
     count: 3,
   }]);
   same(missing(ring, dead)[0].count, 4);
-});
-
-Deno.test("the outline of a run of partitions encloses exactly its cells", () => {
-  same(outline(1, 3, 5), "M1 0H3V1H1Z");
-  same(outline(3, 12, 5), "M3 0H5V2H2V3H0V1H3Z");
-  same(outline(0, 10, 5), "M0 0H5V1H5V2H0V1H0Z");
 });

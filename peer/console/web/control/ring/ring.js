@@ -16,7 +16,7 @@ const LETTERS_MOST = 10;
 
 /** The place on a circle after a fraction of a turn, as "x y". It begins at the top, and goes clockwise.
  * @param {number} turn @param {number} radius */
-function point(turn, radius) {
+export function point(turn, radius) {
   const angle = turn * 2 * Math.PI;
   return `${(Math.sin(angle) * radius).toFixed(2)} ${(-Math.cos(angle) * radius).toFixed(2)}`;
 }

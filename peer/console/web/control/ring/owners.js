@@ -1,0 +1,70 @@
+/** Which peer owns what, and which copies a ring change moves, as in `tui/partitions/owners.py`. Pure.
+ *
+ * A member is an index into the ring's `members`, or NOBODY. */
+
+import { isDown } from "../health/judged.js";
+import { pendingIn } from "./partitions.js";
+
+/** @typedef {Record<string, any>} Told */
+/** @typedef {{giver: number, taker: number}} Move */
+
+export const NOBODY = -1;
+
+/** For each partition, the copies that change their owner. Empty without a change.
+ * @param {Told} ring @returns {Move[][]} */
+export function movesOf(ring) {
+  return (ring.before ?? ring.former ?? []).map((/** @type {number[]} */ old, /** @type {number} */ partition) => {
+    const now = /** @type {number[]} */ (ring.owners[partition]);
+    const givers = old.filter((member) => !now.includes(member));
+    const takers = now.filter((member) => !old.includes(member));
+    const length = Math.max(givers.length, takers.length);
+    return Array.from({ length }, (_, at) => ({ giver: givers[at] ?? NOBODY, taker: takers[at] ?? NOBODY }));
+  });
+}
+
+/** The nodes, with those counted as complete that take copies, all from peers that are up. Their partitions count as
+ * degraded, but are drawn as a move: otherwise every join would look like a failure.
+ * @param {Told} ring @param {Move[][]} moves @param {Told[]} nodes */
+export function asReceived(ring, moves, nodes) {
+  const up = new Set(nodes.filter((node) => !isDown(node)).map((node) => node.id));
+  const receives = new Map();
+  for (const { giver, taker } of moves.flat()) {
+    const id = ring.members[taker]?.id;
+    receives.set(id, (receives.get(id) ?? true) && up.has(ring.members[giver]?.id));
+  }
+  return nodes.map((node) => (up.has(node.id) && receives.get(node.id) ? { ...node, whole: true } : node));
+}
+
+/** For each partition, the member in whose colour it is drawn.
+ * @param {Told} ring @param {Move[][]} moves @param {number} selected @returns {number[]} */
+export function shownOwners(ring, moves, selected) {
+  const is_pending = pendingIn(ring.pending);
+  return ring.owners.map((/** @type {number[]} */ owners, /** @type {number} */ partition) => {
+    if (selected !== NOBODY) {
+      return owners.includes(selected) || ring.holders?.[partition].includes(selected) ? selected : NOBODY;
+    }
+    if (!moves.length) return owners[0] ?? NOBODY;
+    return moves[partition]?.[0]?.[is_pending(partition) ? "giver" : "taker"] ?? NOBODY;
+  });
+}
+
+/** How often each value occurs, the most frequent first. @template T @param {T[]} values @returns {Map<T, number>} */
+export function tally(values) {
+  const counts = new Map();
+  for (const value of values) counts.set(value, (counts.get(value) ?? 0) + 1);
+  return new Map([...counts].sort((a, b) => b[1] - a[1]));
+}
+
+/** The runs of each value, as [first, behind the last]. @param {ArrayLike<number>} values */
+export function runsOf(values) {
+  /** @type {Map<number, [number, number][]>} */
+  const runs = new Map();
+  for (let from = 0, to = 1; to <= values.length; to += 1) {
+    const value = Number(values[from]);
+    if (values[to] === value) continue;
+    if (!runs.has(value)) runs.set(value, []);
+    runs.get(value)?.push([from, to]);
+    from = to;
+  }
+  return runs;
+}
