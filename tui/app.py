@@ -297,13 +297,13 @@ class TopApp(Top, TellsTroubles):
         for active in self.screen.active_bindings.values():
             binding, node = active.binding, active.node
             # bindings of this package that the footer has no room for have a tooltip
-            named = binding.show or binding.tooltip
+            named = binding.show or (binding.tooltip and node is not self)
             if active.enabled and named and not isinstance(node, Screen):
                 keys = everywhere if node is self else own
                 keys.setdefault(binding.description, self.get_key_display(binding))
         self.push_screen(
             HelpScreen(
-                self.page.TITLE, own, everywhere, self.page.MEANING, columns=1 if self.size.width < 72 else 2
+                self.page.TITLE, own, everywhere, self.page.MEANING, columns=1 if self.size.width < 78 else 2
             )
         )
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from peer.reports import records
 
 DASH = "-"
-LABELS = "123456789abcdefghijklmnopqrstuvwxyz"
+LABELS = "123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
 # One colour for each peer or machine, in the table's order; none is close to the green, yellow and red that mean states.
 PEER_COLOURS = ("#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968")

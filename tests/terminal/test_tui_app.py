@@ -384,3 +384,16 @@ def test_each_page_has_its_title_in_the_header() -> None:
     """Goal: each page's title agrees with the one in the header."""
     for page in PAGES.values():
         assert page.title == page.load().TITLE
+
+
+def test_every_page_offers_its_help_and_all_of_it_fits_80_by_24() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        for number in PAGES:
+            await pilot.press(str(number))
+            await tell(app, pilot)
+            await until(pilot, lambda: "? help" in screen(app))
+            await pilot.press("question_mark")
+            await until(pilot, lambda: "Any key closes this." in screen(app))
+            await pilot.press("x")
+
+    play(healthy_events(), story)

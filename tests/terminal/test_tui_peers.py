@@ -103,7 +103,7 @@ def test_enter_opens_a_peer_and_escape_leads_back(size: tuple[int, int]) -> None
         text = screen(app)
         for words in (
             "peer-2  alive",
-            "a whole copy    yes",
+            "has all copies  yes",
             "clock ahead by  -7.5 s",
         ):
             assert words in text, words
@@ -234,8 +234,8 @@ def test_a_wide_table_shows_clock_skew_and_whether_a_peer_has_all_its_data() -> 
         await pilot.press("2")
         await tell(app, pilot)
         row = next(line for line in screen(app).splitlines() if "peer-2" in line)
-        assert " NO " in row and "-7.5 s" in row
-        assert "+0.0 s" in screen(app)
+        assert "clock 7.5 s behind, lacks copies" in row
+        assert "ahead" not in screen(app)
 
     play(healthy_events(cluster(nodes=nodes)), story, size=(140, 24))
 

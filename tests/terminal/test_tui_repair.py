@@ -134,7 +134,7 @@ def test_a_sum_is_unknown_if_the_value_of_one_peer_is() -> None:
     stuck = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=5)]})["workers"]
     assert left_s(stuck) is None and left_s(reports[:1]) == 100.0
     idle = summary(repair_of({"workers": [worker("hints", 1)]}))[-1][0]
-    assert idle == "; 0 queued, 0/s"
+    assert idle == " nothing to do"
     assert "time left not known" in summary(repair_of({"workers": [worker("hints", 2, queue=5)]}))[-1][0]
 
 
@@ -213,7 +213,7 @@ def test_every_usual_size_shows_the_workers_and_their_failures(size: tuple[int, 
         await tell(app, pilot)
         text = " ".join(screen(app).split())
         for words in (
-            "4 workers on 2 peers: 1 failing",
+            "work on 2 peers: 1 worker failing",
             "anti-entropy",
             "1 failing",
             "anti-entropy on 2 peers: 14 done",
@@ -331,7 +331,7 @@ def test_with_300_peers_a_filter_finds_the_last_peer_of_a_worker() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("5", "enter")
         await tell(app, pilot)
-        assert "10 workers on 300 peers" in screen(app) and "peer-300" not in screen(app)
+        assert "work on 300 peers" in screen(app) and "peer-300" not in screen(app)
         await pilot.press("slash", *"peer-300 hints", "enter", "end")
         await tell(app, pilot)
         assert "  peer-300" in screen(app) and "hints on peer-300" in screen(app)

@@ -6,7 +6,6 @@ import asyncio
 import json
 from base64 import b64encode
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 from unittest import mock
 
@@ -87,6 +86,16 @@ async def shown(app: TopApp, pilot: Pilot[None], *keys: str) -> str:
     return screen(app)
 
 
+def drawn(app: TopApp) -> str:
+    """The map's cells, without the numbers of the rows."""
+    view = app.query_one(MapView)
+    return "".join(view.render_line(y).text[6:] for y in range(view.size.height))
+
+
+ONE_TO_ONE = (136, 70)
+"""A size at which each of 4,096 partitions is one character."""
+
+
 async def answered(app: TopApp, pilot: Pilot[None], holds: Callable[[], bool]) -> None:
     """Redraw until the condition holds."""
     async with asyncio.timeout(20):
@@ -120,39 +129,40 @@ def test_every_usual_size_shows_the_map_its_legend_and_the_selected_partition(si
             assert words in text, (words, text)
         for name in ("peer-1", "peer-2", "peer-3"):
             assert f"● {name}" in " ".join(text.split())
-        assert "▀" in text and "fewer" not in text
+        assert set("12345") <= set(drawn(app)) and "fewer" not in text
 
     play(events(), story, size=size)
 
 
 @pytest.mark.parametrize("no_color", [True, False])
-def test_without_colour_or_unicode_cells_show_live_replicas_as_digits(
+def test_without_colour_or_unicode_cells_show_owners_and_trouble(
     no_color: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: without colour or Unicode, cells show the number of live replicas as a digit."""
+    """Goal: without colour or Unicode, cells show owners and trouble; after `d`, the number of live replicas."""
     if no_color:
         monkeypatch.setenv("NO_COLOR", "1")
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
-        assert "▀" not in text and "333332233333222" not in text
+        assert "1234512345" in text and "5  peer-5 20.0 %" in text
         assert no_color or text.isascii()
         await tell(app, pilot, Event("cluster", nodes(5, 2, 3)))
-        assert "!!232!!232" in screen(app) and "! unavailable 1,639" in screen(app)
+        assert "!!-4-!!-4-" in screen(app)
+        assert "!!232!!232" in await shown(app, pilot, "d") and "! unavailable 1,639" in screen(app)
 
-    play(events(), story, unicode=no_color, size=(200, 70))
+    play(events(), story, unicode=no_color, size=ONE_TO_ONE)
 
 
 def test_a_map_without_the_focus_has_no_cursor() -> None:
-    """Goal: without the focus no cell is drawn as the cursor, not even in a last line that has no lower half."""
+    """Goal: without the focus no cell is drawn as the cursor."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await shown(app, pilot, "3")
+        assert ">" in drawn(app)
         app.screen.set_focus(None)
         view = app.screen.query_one(MapView)
         await answered(app, pilot, lambda: not view.has_focus)
-        view.fit = replace(view.fit, columns=view.fit.cells, zoom_x=1, zoom_y=1)
-        assert set(view.render_line(0).text) == set(" 0▀")
+        assert ">" not in drawn(app)
 
     play(events(), story)
 
@@ -169,7 +179,7 @@ def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once()
         part["nodes"][0]["whole"] = False
         await tell(app, pilot, Event("cluster", part))
         text = screen(app)
-        assert "2 of 3 replicas live: degraded" in text and "◒ peer-1 catching up but no full copy" in text
+        assert "2 of 3 replicas live: degraded" in text and "◒ peer-1 catching up" in text
         assert "degraded 2,458" in text and "full 1,638" in text
         await tell(app, pilot, Event("cluster", nodes(5)))
         assert "full 4,096" in screen(app)
@@ -198,8 +208,8 @@ def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends
         assert "+ moved 256  ~ moving 256" in text and "full 3,584" in text
         assert "256 of 512 partitions have moved" in text
         assert "a new owner has still to fetch it" in text
-        assert "before ● peer-1 alive  ● peer-2 alive  ● peer-3 alive" in text
-        assert "now    ● peer-2 alive  ● peer-3 alive  ● peer-4 alive" in text
+        assert "before 1 ● peer-1 alive  2 ● peer-2 alive  3 ● peer-3 alive" in text
+        assert "now    2 ● peer-2 alive  3 ● peer-3 alive  4 ● peer-4 alive" in text
         await tell(app, pilot, Event("ring", draining(range(0))))
         text = screen(app)
         assert "512 of 512 partitions have moved; the change is about to end" in text
@@ -246,7 +256,7 @@ def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> Non
     """Goal: keys and mouse reach every partition, and `n` jumps to the next one with a problem."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        text = await shown(app, pilot, "3", "end")
+        text = await shown(app, pilot, "3", "end", *["full_stop"] * 5)
         assert "partition 4,095" in text and "hash fff00000 to ffffffff" in text
         assert "partition 1 " in await shown(app, pilot, "home", "full_stop")
         view = app.query_one(MapView)
@@ -259,8 +269,8 @@ def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> Non
         await tell(app, pilot, Event("ring", bad))
         assert "partition 3,001  its owners are not known" in await shown(app, pilot, "n")
         await shown(app, pilot, "home")
-        await pilot.click(MapView, offset=(6 + 5, 3))
-        assert view.cursor == (6 * view.fit.columns + 5) * view.fit.per_cell
+        await pilot.click(MapView, offset=(view.size.width - 1, 3))
+        assert view.cursor == (4 * view.fit.columns - 1) * view.fit.per_cell
 
     play(events(), story)
 
@@ -270,14 +280,45 @@ def test_o_highlights_the_partitions_of_each_peer_in_turn() -> None:
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3", "o")
-        assert "peer-1 owns 2,458 partitions" in text and "█··███··███··███" in text
+        assert "peer-1 owns 2,458 partitions" in text and "··1  ··1  ··1  " in text
         assert "peer-2 owns" in await shown(app, pilot, "o")
         assert "peer-1 owns" in await shown(app, pilot, "O")
-        assert "owns" not in await shown(app, pilot, "escape")
+        assert "owns 2," not in await shown(app, pilot, "escape")
         assert "peer-5 owns" in await shown(app, pilot, "O")
-        assert "owns" not in await shown(app, pilot, "o")
+        assert "owns 2," not in await shown(app, pilot, "o")
 
-    play(events(), story, size=(200, 60))
+    play(events(), story, size=ONE_TO_ONE)
+
+
+@pytest.mark.parametrize("field", ["before", "former"])
+def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str) -> None:
+    """Goal: the new peer lacks copies, as in a real join. That is counted as degraded, but drawn as a move."""
+    old = wide_ring(members=4)["owners"]
+    new = [[4, *row[1:]] if part % 4 < 2 else row for part, row in enumerate(old)]
+    ring = wide_ring(owners=new, pending=draining(range(2048))["pending"], **{field: old})
+    told, failed = nodes(), nodes(5, 1)
+    told["nodes"][4]["whole"] = failed["nodes"][4]["whole"] = False
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = await shown(app, pilot, "3")
+        assert "peer-5 takes 1,024 from peer-1, 1,024 from peer-2" in text and "degraded 2,048" in text
+        assert "5 ··5 ··" in text and "~" in drawn(app) and "-" not in drawn(app)
+        assert "peer-1 gives 1,024 to peer-5" in await shown(app, pilot, "o")
+        await tell(app, pilot, Event("cluster", failed))
+        assert "-" in drawn(app) and "~" not in drawn(app)
+
+    play(events(told, ring), story, size=ONE_TO_ONE)
+
+
+def test_the_legend_of_48_peers_with_a_code_shows_the_dead_one_and_follows_the_selection() -> None:
+    holders = [[(part + seat) % 48 for seat in range(6)] for part in range(480)]
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert "peer-40  2.1 % dead" in await shown(app, pilot, "3")
+        text = await shown(app, pilot, "O")
+        assert "peer-48 owns 30 partitions, and holds fragments of 60" in text and "M  peer-48" in text
+
+    play(events(nodes(48, 40), wide_ring(480, 48, code="4+2", holders=holders)), story)
 
 
 class Asked:
@@ -372,11 +413,11 @@ def test_highlighting_a_peer_hides_the_marks_of_a_key_until_escape() -> None:
         await pilot.press(*asks("photos/a/b.jpg"), "enter")
         await answered(app, pilot, lambda: bool(app.query_one("#ring-rows", Rows).rows))
         text = await shown(app, pilot, "o")
-        assert "peer-1 owns" in text and "█··███··███··███" in text
+        assert "peer-1 owns" in text and "··1  ··1  ··1  " in text
         text = await shown(app, pilot, "escape")
-        assert "owns" not in text and "◉" in text
+        assert "owns 2," not in text and "◉" in text
 
-    play(events(), story, size=(200, 60), client=Asked(answer()))
+    play(events(), story, size=ONE_TO_ONE, client=Asked(answer()))
 
 
 def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup() -> None:
@@ -476,10 +517,10 @@ def test_the_map_appears_once_the_ring_is_known_and_stays_if_no_peer_answers() -
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3", "n", "o", "end")
-        assert "the ring is not known yet" in text and "▀" not in text
+        assert "the ring is not known yet" in text and not drawn(app).strip()
         await tell(app, pilot, *events(), Event("unreachable", {"failures": [[PEERS[0], "refused"]]}))
         text = screen(app)
-        assert "NO PEER ANSWERS" in text and "▀" in text
+        assert "NO PEER ANSWERS" in text and set("12345") <= set(drawn(app))
 
     play(healthy_events()[:1], story)
 

@@ -139,7 +139,7 @@ def test_long_lists_of_names_are_shortened_and_labels_have_equal_width() -> None
     assert [names(some) for some in ("", "a", "ab", "abcd", "abcdef")] == [
         "", "a", "a and b", "a, b, c and d", "a, b, c and 3 others",
     ]  # fmt: skip
-    assert labels_of(3) == ["1", "2", "3"] and labels_of(36)[8:10] == [" 9", "10"]
+    assert labels_of(3) == ["1", "2", "3"] and labels_of(62)[8:10] == [" 9", "10"]
 
 
 def events(told: dict[str, Any]) -> list[Event]:

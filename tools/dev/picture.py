@@ -1,8 +1,7 @@
-"""`python -m tools.dev.picture`: saves the picture of `atoll top` in docs/monitoring.md, taken of a live cluster.
+"""`python -m tools.dev.picture`: saves the picture of `atoll top` in the README, taken of a live cluster.
 
-Founds five peers in a temporary directory, stores objects through one, kills another with SIGKILL, stores more and reads
-everything back through a third. When gossip has noticed the death, it saves what `atoll top` shows as an SVG. Nothing in the
-picture is drawn by hand.
+Founds four peers in a temporary directory, stores objects, and lets a fifth peer join. When part of its partitions have
+moved, it saves the Ring page as an SVG. Nothing in the picture is drawn by hand.
 """
 
 from __future__ import annotations
@@ -12,72 +11,73 @@ import os
 import re
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 import click
 
 from peer.client import AsyncClient
+from peer.errors import AtollError
 from tools.dev.cluster import DevCluster
 from tools.dev.demo import until
 from tools.dev.layout import Layout, Place, check_ports, peer_command
 from tui.app import TopApp
+from tui.partitions.owners import moves_of
 from tui.source import Live
 
-PEERS, VICTIM = 5, 1
-SIZE = (116, 32)
-OBJECTS, OBJECT_BYTES = 24, 4 << 20
-WORK_S = 45.0
-"""The load lasts this long, so that the sparklines are filled."""
+PEERS = 4
+SIZE = (136, 31)
+OBJECTS, OBJECT_BYTES = 24, 1 << 20
+PARTITION_POWER = 11
+"""Each partition gets a cell of its own at this SIZE."""
 DEADLINE_S = 120.0
 FONTS = '"Fira Code", "DejaVu Sans Mono", Menlo, Consolas, monospace'
 
 
 def command(place: Place, layout: Layout) -> list[str]:
     """The command line of a peer, with a zone of its own and a round capacity, as if it ran on its own machine."""
-    return [*peer_command(place, layout), "--zone", f"rack-{place.name[-1]}", "--capacity", "500GB"]
+    founding = ["--partition-power", str(PARTITION_POWER)] if place == layout.places[0] else []
+    return [
+        *peer_command(place, layout),
+        *founding,
+        "--zone",
+        f"rack-{place.name[-1]}",
+        "--capacity",
+        "500GB",
+    ]
 
 
-async def store_and_kill(layout: Layout, cluster: DevCluster) -> None:
-    """Store half of the objects, kill a peer, store the other half. Then read all of them repeatedly until gossip has
-    noticed the death and the load has lasted for `WORK_S`. Raises DevError if that does not happen."""
+async def store(layout: Layout) -> None:
     access, secret = layout.credentials()
-    first, third = layout.places[0], layout.places[2]
-    began = asyncio.get_running_loop().time()
-    async with AsyncClient(first.api_url, access_key=access, secret_key=secret, pin=True) as client:
+    async with AsyncClient(
+        layout.places[0].api_url, access_key=access, secret_key=secret, pin=True
+    ) as client:
         await client.create_bucket("photos")
         for number in range(OBJECTS):
-            if number == OBJECTS // 2:
-                await cluster.kill(cluster.peers[VICTIM])
             await client.put("photos", f"{number:04}.jpg", os.urandom(OBJECT_BYTES))
-    async with AsyncClient(third.api_url, access_key=access, secret_key=secret, pin=True) as client:
-
-        async def noticed() -> bool:
-            """Read all objects once. Return whether WORK_S has passed and a peer is believed dead."""
-            for number in range(OBJECTS):
-                async with await client.get("photos", f"{number:04}.jpg") as download:
-                    await download.read()
-            worked_s = asyncio.get_running_loop().time() - began
-            return worked_s > WORK_S and any(node.state == "dead" for node in (await client.cluster()).nodes)
-
-        await until(noticed, "no peer is believed dead")
 
 
 async def screenshot(layout: Layout, cluster: DevCluster) -> str:
-    """Run `atoll top` while `store_and_kill` works, and return what it shows at the end as SVG."""
+    """Run `atoll top` while a peer joins, and return what it shows in the middle of that as SVG."""
     source = Live([place.api_url for place in layout.places], layout.credentials)
     app = TopApp(source)
     try:
         async with app.run_test(size=SIZE) as pilot:
-            await store_and_kill(layout, cluster)
+            await pilot.press("3")
+            new = await cluster.add()
 
-            async def settled() -> bool:
-                """Let the UI handle its messages, then return whether it has the ring and counts exactly one dead peer."""
-                await pilot.pause()
-                seen = app.state.cluster
-                dead = [peer for peer in seen.peers if peer.node["state"] == "dead"] if seen else []
-                return len(dead) == 1 and app.state.ring is not None
+            async def under_way() -> bool:
+                if client := source.client():  # or else the join may end between two looks
+                    with suppress(AtollError):
+                        await client.command_workers(
+                            "throttle", "anti-entropy", node=new.place.name, per_second=60
+                        )
+                ranking = app.state.ranking()
+                if ranking.table is None or len(ranking.table.members) == PEERS:
+                    return False
+                return 0.2 < len(ranking.pending) / max(1, len(moves_of(ranking.table))) < 0.75
 
-            await until(settled, "the view shows no dead peer")
+            await until(under_way, "the view did not show the join half done")
             app.redraw()
             await pilot.pause()
             return app.export_screenshot(title="atoll top")
@@ -99,6 +99,8 @@ async def take(data: Path, port: int) -> str:
     cluster = DevCluster(layout, command=command)
     try:
         await cluster.start(DEADLINE_S)
+        await cluster.formed(DEADLINE_S)
+        await store(layout)
         return await screenshot(layout, cluster)
     finally:
         await cluster.stop()
@@ -108,7 +110,7 @@ async def take(data: Path, port: int) -> str:
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @click.option("--port", type=click.IntRange(1, 65000), default=7500, show_default=True, help="First port.")
 def main(file: Path, port: int) -> None:
-    """Found a cluster, kill a peer, and save what `atoll top` shows as FILE, an SVG."""
+    """Found a cluster, let a peer join, and save what `atoll top` shows as FILE, an SVG."""
     with tempfile.TemporaryDirectory(prefix="atoll-picture-") as directory:
         svg = standalone(asyncio.run(take(Path(directory), port)))
     file.write_text(svg, "utf-8")

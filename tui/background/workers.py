@@ -104,16 +104,18 @@ def oldest(reports: Iterable[Worker]) -> float | None:
 
 
 def summary(repair: Workers) -> list[tuple[str, str]]:
-    """The line above the table, as parts (words, style): how many workers are in each state, their total queue and
+    """The line above the table, as parts (words, style): how many workers are not idle, their total queue and
     rate, and the time left."""
     reports, kinds = repair["workers"], repair["kinds"]
     if not reports and not repair["failed"]:
         return [("the background workers are not known yet", "bright_black")]
-    parts = [(f"{counted(len(kinds), 'worker')} on {counted(peers_in(repair), 'peer')}:", "bold")]
-    parts += [(f" {len(ones):,} {look.word}", look.colour) for look, ones in _by_look(reports)]
+    parts = [(f"Background work on {counted(peers_in(repair), 'peer')}:", "bold")]
+    active = [(look, ones) for look, ones in _by_look(reports) if look.word != "idle"]
+    parts += [(f" {counted(len(ones), 'worker')} {look.word},", look.colour) for look, ones in active]
     queue, rate = total(kind["queue"] for kind in kinds), total(one.get("rate") for one in reports)
-    ending = f", {_left_words(left_s(reports))}" if queue != 0 else ""
-    parts.append((f"; {_many(queue)} queued, {rate_words(rate)}{ending}", ""))
+    if queue == 0:
+        return [*parts, (" nothing queued" if active else " nothing to do", "")]
+    parts.append((f" {_many(queue)} items to do at {rate_words(rate)}, {_left_words(left_s(reports))}", ""))
     return parts
 
 

@@ -32,9 +32,9 @@ Fields = Mapping[str, object]
 FACTS: Mapping[str, str] = {
     "state": "state",
     "ring": "on the ring",
-    "whole": "a whole copy",
-    "flags": "says of itself",
-    "last_heard_s": "heard",
+    "whole": "has all copies",
+    "flags": "flags",
+    "last_heard_s": "last seen",
     "clock_skew_s": "clock ahead by",
     "incarnation": "incarnation",
     "boot": "starts",

@@ -15,7 +15,7 @@ from peer.status.node_status import free_bytes
 from tui.commands.acting import ActsOnPeers
 from tui.members.machines import grouped
 from tui.members.peerview import PeerView
-from tui.model import DASH, Peer, age_words, colour_of, epoch_words, numbers_of, share_words, size_words
+from tui.model import DASH, Peer, age_words, colour_of, share_words, size_words
 from tui.page import matches
 from tui.state import State
 from tui.top import Top
@@ -77,26 +77,18 @@ def _used(peer: Peer) -> str:
     return f"{size_words(peer.node.get('used_bytes'))}/{size_words(free_bytes(peer.node))}"
 
 
-def _behind(peer: Peer) -> str:
-    """The style of the epoch: yellow if the peer's is older than the cluster's."""
-    return "yellow" if peer.behind else ""
-
-
-def _whole(peer: Peer) -> str:
-    """Whether the peer counts as a copy in the verdict: "yes", "NO", or a dash if that is unknown."""
-    return DASH if "whole" not in peer.node else "yes" if peer.node["whole"] else "NO"
-
-
-def _skew(peer: Peer) -> str:
-    """How far the peer's clock is ahead of most peers'; negative if it is behind."""
-    skew_s = peer.node["clock_skew_s"]
-    if skew_s is None:
-        return DASH
-    return f"{'-' if skew_s <= -0.05 else '+'}{age_words(abs(skew_s))}"
-
-
-def _skewed(peer: Peer) -> str:
-    return "" if peer.standing["clock"] in (None, "fine") else colour_of(peer.standing["clock"])
+def _notes(row: PeerRow) -> Cell:
+    """What is unusual about the peer, beyond its state."""
+    peer, clock = row.peer, row.peer.standing["clock"]
+    notes, colour = list(peer.node["flags"]), "yellow"
+    if clock not in (None, "fine") and (skew_s := peer.node["clock_skew_s"]):
+        notes.insert(0, f"clock {age_words(abs(skew_s))} {'ahead' if skew_s > 0 else 'behind'}")
+        colour = colour_of(clock)
+    if not peer.node.get("whole", True) and not peer.standing["down"]:
+        notes.append("lacks copies")
+    if peer.behind:
+        notes.append("old ring")
+    return ", ".join(notes), colour if notes else ""
 
 
 PEER_COLUMNS: Sequence[Column[PeerRow]] = (
@@ -106,14 +98,10 @@ PEER_COLUMNS: Sequence[Column[PeerRow]] = (
     Column("zone", 8, 4, _plain(lambda peer: peer.node["zone"] or DASH), grows=True),
     Column("used/free", 16, 1, _plain(_used), right=True),
     Column("share", 6, 2, _plain(lambda peer: share_words(peer.node.get("share"))), right=True),
-    Column("heard", 6, 1, _heard, right=True),
-    Column("inc", 3, 5, _plain(lambda peer: str(peer.node.get("incarnation", DASH))), right=True),
+    Column("last seen", 10, 1, _heard, right=True),
     Column("version", 7, 3, _plain(lambda peer: peer.node["version"] or DASH)),
-    Column("whole", 5, 6, _plain(_whole, lambda peer: "" if peer.node.get("whole", True) else "yellow")),
-    Column("epoch", 6, 7, _plain(lambda peer: epoch_words(numbers_of(peer.node["epoch"])), _behind), right=True),
-    Column("skew", 7, 8, _plain(_skew, _skewed), right=True),
-    Column("flags", 10, 9, _plain(lambda peer: ",".join(peer.node["flags"]) or DASH), grows=True),
-)  # fmt: skip
+    Column("notes", 20, 5, _notes, grows=True),
+)
 
 
 def _place(row: PeerRow) -> Cell:
@@ -157,7 +145,7 @@ SORTS: Mapping[str, Callable[[Peer], Any]] = {
     "zone": lambda peer: peer.node["zone"],
     "used/free": lambda peer: -(peer.used_part or 0.0),
     "share": lambda peer: -peer.node.get("share", 0.0),
-    "heard": lambda peer: -(inf if (heard_s := peer.node["last_heard_s"]) is None else heard_s),
+    "last seen": lambda peer: -(inf if (heard_s := peer.node["last_heard_s"]) is None else heard_s),
     "version": lambda peer: peer.node["version"] or "",
 }
 """Sort keys by column title. The peers in trouble, the fullest, and those not heard from for longest come first."""
@@ -185,9 +173,9 @@ def marked(by: str, *, backwards: bool, unicode: bool) -> list[Column[PeerRow]]:
 
 
 MEANING = (
-    'Enter opens a peer. "<" marks the peer whose view this is; "heard" is how long ago it last heard of the other; "inc" is'
-    ' the incarnation, raised to refute a suspicion; "whole" says whether it counts as a copy in the verdict; "skew" is by'
-    " how much its clock is ahead of most. On the row of a machine, the actions apply to all its peers."
+    'Enter shows the details of a peer. "<" marks the peer whose view this is, and "last seen" is its last contact with'
+    ' the other. "share" is the part of all copies that a peer owns. On the row of a machine, the actions apply to all'
+    " its peers."
 )
 
 

@@ -22,11 +22,12 @@ from tui.state import State
 if TYPE_CHECKING:
     from peer.reports.records import View
 
-MEANING = """\
-Each row is the view of one peer, each column one peer as the others see it.
-"!" marks a row or a column with a view that deviates from most.
-Views may differ for some seconds, until gossip has spread. If they differ for
-longer, the network between two peers is broken, or a process stands still."""
+MEANING = (
+    'Each row is the view of one peer, each column one peer as the others see it. "!" marks a row or a column with a view'
+    " that deviates from most.\n\n"
+    "Views may differ for some seconds, until gossip has spread. If they differ for longer, the network between two peers"
+    " is broken, or a process stands still."
+)
 
 
 class Views(Page):

@@ -1,13 +1,14 @@
 """The map of all partitions: how many share a cell, and how a cell looks. Pure.
 
 A row holds a power of two of cells if that wastes no space, else a multiple of eight, so that rows begin at round
-numbers. A cell that stands for several partitions looks like the worst of them.
+numbers. A cell that stands for several partitions has the health of the worst of them, and the first owner shown in it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from peer.status.placement.partitions import (
     DEGRADED,
@@ -53,7 +54,7 @@ class Fit:
 
 
 def fit(partitions: int, width: int, height: int) -> Fit:
-    """Lay out all partitions in `width` × `height` units: characters across, and lines or half lines down. A cell gets
+    """Lay out all partitions in `width` × `height` units: characters across, and lines down. A cell gets
     as few partitions as possible, and is then drawn as large as possible while it stays about square. An empty Fit if
     there is no room or no partition."""
     if partitions <= 0 or width <= 0 or height <= 0:
@@ -111,10 +112,26 @@ LAST_COPY = "#e0701a"
 """The colour of a degraded partition with one live replica at most."""
 SIGNS: Mapping[int, str] = {MOVED: "+", MOVING: "~", UNAVAILABLE: "!", UNKNOWN: "?"}
 """Signs that are drawn instead of the number of live replicas."""
-SHADES, PLAIN_SHADES = "·░▒▓█", ".-=+#"
+SHADES, PLAIN_SHADES = "·░▒▓█", ".,:%#"
 """From none of a cell's partitions to all of them."""
 KEY, CHUNK = "key", "chunk"
-SPOTS: Mapping[str, tuple[str, str]] = {KEY: ("◉", "K"), CHUNK: ("◆", "C")}
+SPOTS: Mapping[str, tuple[str, str]] = {KEY: ("◉", "@"), CHUNK: ("◆", "*")}
+INK = "#101418"
+"""The colour of text on a coloured background."""
+MISSING = "-"
+"""The sign of a degraded partition where digits stand for peers."""
+Badge = tuple[str, str]
+"""A peer's label and colour."""
+
+
+class Tile(NamedTuple):
+    """How a cell is drawn. A run of equal tiles begins with `label`, if there is room. `solid`: the colour is the
+    background."""
+
+    fill: str
+    colour: str
+    solid: bool = False
+    label: str = ""
 
 
 def colour_of(rank: int) -> str:
@@ -128,13 +145,30 @@ def sign_of(rank: int) -> str:
     return SIGNS.get(class_of(rank)) or str(min(live_of(rank), 9))
 
 
-def shares_of(held: Iterable[int], fitted: Fit) -> list[int]:
-    """For each cell: how many of its partitions are among `held`."""
-    found = [0] * fitted.cells
-    for partition in held:
-        if 0 <= partition < fitted.partitions:
-            found[partition // fitted.per_cell] += 1
-    return found
+def tile_of(rank: int, owners: Sequence[Badge | None], *, solid: bool, unicode: bool) -> Tile:
+    """The look of a cell, from its worst rank and the owner to show for each of its partitions. Without `solid`, only
+    trouble gets a background."""
+    health, shown = class_of(rank), [owner for owner in owners if owner]
+    if health >= UNAVAILABLE:
+        return Tile(SIGNS[health], colour_of(rank), solid=True)
+    if not shown:
+        if health == FULL:
+            return Tile(shade(0, 1, unicode=unicode), COLOURS[UNKNOWN])
+        return Tile(SIGNS.get(health, MISSING), colour_of(rank) if health == DEGRADED else COLOURS[UNKNOWN])
+    label, colour = shown[0]
+    if health == DEGRADED:
+        return Tile(MISSING, colour_of(rank), solid=True, label=label)
+    if health == MOVING:
+        return Tile(SIGNS[MOVING], colour, solid, label)
+    if len(shown) < len(owners):
+        return Tile(shade(len(shown), len(owners), unicode=unicode), colour)
+    return Tile(" " if solid else label, colour, solid, label)
+
+
+def run_text(tile: Tile, width: int) -> str:
+    """A run of equal tiles. In a single column, a sign of health is more important than the label."""
+    has_room = width > 1 or tile.fill == " "
+    return (tile.label if has_room else "").ljust(width, tile.fill)
 
 
 def shade(share: int, of: int, *, unicode: bool) -> str:

@@ -1,13 +1,12 @@
 """The widget that draws the map of all partitions, fitted to its size, with a cursor.
 
-With colour and Unicode two rows of cells share a line of half blocks. Otherwise, and while something is marked, a cell is
-the number of its live replicas, or a sign. The map is drawn again only when its contents or its size change.
+Rows are stretched to the widget's width. The map is drawn again only when its contents or its size change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import groupby
 from typing import ClassVar
@@ -20,50 +19,49 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from peer.status.placement.partitions import UNAVAILABLE, class_of
+from peer.status.placement.partitions import DEGRADED, class_of
 from tui.partitions.heatmap import (
+    INK,
     SPOTS,
+    Badge,
     Fit,
+    Tile,
     cells_of,
     colour_of,
     fit,
     next_trouble,
-    shade,
-    shares_of,
+    run_text,
     sign_of,
     spots_of,
+    tile_of,
     worst_in,
 )
 
 AXIS = 6
 """Columns for the number of the first partition of a row."""
 AXIS_FROM = 36
-NOTHING = -1
 
 
 @dataclass(frozen=True, slots=True)
 class Marks:
-    """What is marked on the map: the partitions of one peer (`held`), or those of a key and its chunks (`spots`)."""
+    """What the map shows beside health: an owner for each partition, and the `spots` of a key and its chunks."""
 
-    held: Collection[int] | None = None
-    spots: Mapping[int, str] | None = None
-
-    def __bool__(self) -> bool:
-        """Whether `held` or `spots` is given, even if it is empty."""
-        return self.held is not None or self.spots is not None
+    owners: Sequence[Badge | None] = ()
+    spots: Mapping[int, str] = field(default_factory=dict)
 
 
 @lru_cache(maxsize=512)
-def _style(colour: str, behind: str, dim: bool, reverse: bool) -> Style:
-    """The style with `colour` on the background `behind`; "" leaves either as it is."""
-    return Style(color=colour or None, bgcolor=behind or None, dim=dim or None, reverse=reverse or None)
+def _style(tile: Tile, colour: bool, dim: bool) -> Style:
+    if not (colour and tile.colour):
+        return Style(reverse=tile.solid, bold=tile.solid, dim=dim and not tile.solid)
+    return Style(color=INK, bgcolor=tile.colour) if tile.solid else Style(color=tile.colour, dim=dim)
 
 
 class MapView(Widget, can_focus=True):
     """The map of all partitions, with a cursor.
 
     The page sets three attributes. `unicode` and `colour` say what the terminal can show. `digits` draws the numbers of
-    live replicas even where coloured blocks are possible.
+    live replicas instead of the owners.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -89,10 +87,8 @@ class MapView(Widget, can_focus=True):
         self.digits = False
         self.fit = Fit()
         self._ranks = b""
-        self._cells = b""
         self._marks = Marks()
-        self._shares: list[int] = []
-        self._spots: dict[int, str] = {}
+        self._tiles: list[Tile] = []
         self._dim = False
         self._cursor, self.exact = 0, False
 
@@ -109,19 +105,24 @@ class MapView(Widget, can_focus=True):
 
     def relay(self) -> None:
         """Fit the map to the current size and draw it."""
-        across = self.size.width - self._axis
-        self.fit = fit(len(self._ranks), across, self.size.height * (2 if self.blocks else 1))
-        self._cells = cells_of(self._ranks, self.fit)
-        held, spots = self._marks.held, self._marks.spots
-        self._shares = shares_of(held, self.fit) if held is not None else []
-        self._spots = spots_of(spots, self.fit) if spots is not None else {}
+        self.fit = fit(len(self._ranks), self._across, self.size.height)
+        cells, marks = cells_of(self._ranks, self.fit), self._marks
+        # The peers' colours recede if something else must stand out.
+        is_calm = class_of(max(cells, default=0)) < DEGRADED and not marks.spots and not self._dim
+        self._tiles = []
+        for cell, rank in enumerate(cells):
+            owners = marks.owners[cell * self.fit.per_cell : (cell + 1) * self.fit.per_cell]
+            if self.digits:
+                self._tiles.append(Tile(sign_of(rank), colour_of(rank)))
+            else:
+                self._tiles.append(tile_of(rank, owners, solid=is_calm and self.colour, unicode=self.unicode))
+        for cell, kind in spots_of(marks.spots, self.fit).items():
+            self._tiles[cell] = Tile(" ", "", solid=True, label=SPOTS[kind][not self.unicode])
         self.refresh()
 
     @property
-    def blocks(self) -> bool:
-        """Whether the map is drawn as coloured half blocks, two rows of cells a line. That needs Unicode and colour,
-        and neither `digits` nor marks."""
-        return self.unicode and self.colour and not self.digits and not self._marks
+    def _across(self) -> int:
+        return self.size.width - self._axis
 
     @property
     def _axis(self) -> int:
@@ -166,74 +167,27 @@ class MapView(Widget, can_focus=True):
         self.post_message(self.Moved())
 
     def render_line(self, y: int) -> Strip:
-        """Draw line `y`: its label if there is room for labels, then its cells as half blocks or glyphs."""
-        columns = self._blocks(y) if self.blocks else self._glyphs(y)
-        surface = self.rich_style
-        segments = [Segment(self._label(y), surface + Style(dim=True))] if self._axis else []
-        for style, run in groupby(columns, key=lambda column: column[1]):
-            segments.append(Segment("".join(words for words, _ in run), surface + style))
+        """Draw line `y`: the number of its first partition if there is room, then its cells."""
+        surface, dim = self.rich_style, self._dim or bool(self._marks.spots)
+        cells = [cell for x in range(self._across) if (cell := self._cell_at(x, y)) is not None]
+        is_top = y % self.fit.zoom_y == 0
+        segments = []
+        if cells and self._axis:
+            label = f"{cells[0] * self.fit.per_cell} " if is_top else ""
+            segments.append(Segment(label.rjust(AXIS), surface + Style(dim=True)))
+        for tile, run in groupby(cells, key=self._tile):
+            text = run_text(tile if is_top else tile._replace(label=""), len(list(run)))
+            segments.append(Segment(text, surface + _style(tile, self.colour, dim)))
         return Strip(segments).adjust_cell_length(self.size.width, surface)
 
-    def _label(self, y: int) -> str:
-        """The number of the first partition of the row at the top of line `y`; blanks if the line above has that label,
-        or if there is no such row."""
-        lines = 2 if self.blocks else 1
-        row = y * lines // self.fit.zoom_y
-        began = y > 0 and (y - 1) * lines // self.fit.zoom_y == row
-        first = row * self.fit.columns * self.fit.per_cell
-        if began or row >= self.fit.rows:
-            return " " * AXIS
-        return f"{first:>{AXIS - 1}} "
+    def _cell_at(self, x: int, y: int) -> int | None:
+        return self.fit.cell_at(x * self.fit.columns * self.fit.zoom_x // self._across, y)
 
-    def _row(self, row: int) -> range:
-        """The cells of a row of the map."""
-        first = row * self.fit.columns
-        return (
-            range(first, min(first + self.fit.columns, self.fit.cells)) if row < self.fit.rows else range(0)
-        )
-
-    def _blocks(self, y: int) -> list[tuple[str, Style]]:
-        """Line `y` of the map as half blocks: the upper half is one row of cells, the lower half the next one, or the
-        same where cells are zoomed."""
-        upper, lower = self._row(2 * y // self.fit.zoom_y), self._row((2 * y + 1) // self.fit.zoom_y)
-        at = self.fit.cell_of(self._cursor) if self.has_focus else None
-        drawn = []
-        for column in range(max(len(upper), len(lower))):
-            top = upper[column] if column < len(upper) else NOTHING
-            bottom = lower[column] if column < len(lower) else NOTHING
-            if at in (top, bottom):
-                glyph = "◆" if top == bottom else "▲" if at == top else "▼"
-                drawn.append((glyph * self.fit.zoom_x, _style("", "", False, True)))
-                continue
-            behind = colour_of(self._cells[bottom]) if bottom != NOTHING else ""
-            drawn.append(
-                ("▀" * self.fit.zoom_x, _style(colour_of(self._cells[top]), behind, self._dim, False))
-            )
-        return drawn
-
-    def _glyphs(self, y: int) -> list[tuple[str, Style]]:
-        """Line `y` of the map with one glyph for each cell."""
-        at = self.fit.cell_of(self._cursor) if self.has_focus else None
-        first_line = y % self.fit.zoom_y == 0
-        drawn = []
-        for cell in self._row(y // self.fit.zoom_y):
-            glyph, bright = self._glyph(cell)
-            colour = colour_of(self._cells[cell])
-            words = (glyph if first_line else " ").ljust(self.fit.zoom_x)
-            drawn.append((words, _style(colour, "", self._dim or not bright, cell == at)))
-        return drawn
-
-    def _glyph(self, cell: int) -> tuple[str, bool]:
-        """The glyph of a cell, and whether it is drawn bright. Marks of ownership never hide a cell that is unavailable or
-        unknown."""
-        rank = self._cells[cell]
-        if cell in self._spots:
-            fancy, plain = SPOTS[self._spots[cell]]
-            return fancy if self.unicode else plain, True
-        if self._marks.held is not None and class_of(rank) < UNAVAILABLE:
-            share = self._shares[cell] if cell < len(self._shares) else 0
-            return shade(share, len(self.fit.within(cell)), unicode=self.unicode), share > 0
-        return sign_of(rank), not self._marks
+    def _tile(self, cell: int) -> Tile:
+        tile = self._tiles[cell]
+        is_cursor = self.has_focus and cell == self.fit.cell_of(self._cursor)
+        # A spot has no colour, and keeps its sign under the cursor.
+        return Tile(" ", "", solid=True, label=">") if is_cursor and tile.colour else tile
 
     # --- keys and mouse
 
@@ -254,6 +208,6 @@ class MapView(Widget, can_focus=True):
 
     def on_click(self, event: events.Click) -> None:
         """Move the cursor to the clicked cell, if there is one."""
-        cell = self.fit.cell_at(event.x - self._axis, event.y * (2 if self.blocks else 1))
+        cell = self._cell_at(event.x - self._axis, event.y)
         if event.x >= self._axis and cell is not None:
             self.go(self.fit.within(cell).start, exact=False)

@@ -1,4 +1,4 @@
-"""Page 3: the map of all partitions by live replicas, what moves, which peer owns what, and where a key is stored."""
+"""Page 3: the map of all partitions: which peer owns what, what moves, what lacks copies, and where a key is stored."""
 
 from __future__ import annotations
 
@@ -11,40 +11,51 @@ from textual.binding import Binding, BindingType
 from textual.containers import Container
 from textual.widgets import Static
 
-from peer.status.placement.partitions import Ranking, agreed, counts_of
+from peer.status.placement.partitions import (
+    Ownership,
+    Ranking,
+    Standing,
+    agreed,
+    counts_of,
+    ranks_of,
+    standing_of,
+    with_pending,
+)
 from tui.clean import clean, clean_name
 from tui.model import Peer, age_words
 from tui.page import Page
 from tui.partitions.found import FOUND_COLUMNS, rows_of, spots_of, summary
+from tui.partitions.heatmap import CHUNK, KEY, SPOTS, Badge
 from tui.partitions.lookup import Lookup
 from tui.partitions.mapview import MapView, Marks
+from tui.partitions.owners import Moves, caption, moves_of, receiving, shares_legend, shown_owners, transfers
 from tui.partitions.ringwords import about, epoch_note, legend, progress
 from tui.state import State
 from tui.widgets.rows import Rows
 
-MEANING = """\
-Every partition of the ring in the order of hashes, by how many of its
-owners live and count as a copy; a cell is as bad as its worst partition.
-In a change of the ring: ~ moving is what some new owner has still to fetch,
-+ moved what waits for the end of the change; every copy is there.
-! unavailable: no majority of its owners lives    ? its owners are not known
-With a code a partition is also degraded if a holder of its fragments is
-missing, and unavailable if fewer than k of them live.
-Arrows move the cursor, comma and full stop by one partition."""
+MEANING = (
+    "A hash assigns each object and chunk to a partition, and each partition has a few owners. The map is the ring, cut"
+    " into rows. A peer that joins takes a few partitions from each of the others; the rest stays in place. Percentages"
+    " are shares of all copies. Moved partitions count as degraded until their new owner has caught up.\n\n"
+    "~ a new owner must fetch it     - a copy or fragment is missing\n"
+    "! too few of its peers are up   ? its owners are not known\n\n"
+    "A cell of several partitions has the health of the worst. Arrows move the cursor; comma and full stop move it by one"
+    " partition."
+)
 
 
 class Ring(Page):
-    """The map, with its legend above. The partition under the cursor is described below it, or beside it in a wide
-    terminal."""
+    """The map. Below it are the peers' shares, the partition under the cursor, and the result of a lookup."""
 
     TITLE: ClassVar[str] = "Ring"
     PROMPT: ClassVar[str] = "bucket/key, or a bucket alone"
     MEANING: ClassVar[str] = MEANING
     BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("o", "whose(1)", "select peer", key_display="o"),
+        Binding("slash", "app.filter", "find object", key_display="/"),
         Binding("n", "trouble", "next trouble"),
-        Binding("o", "whose(1)", "whose", key_display="o"),
         Binding("O", "whose(-1)", show=False),
-        Binding("d", "digits", "digits"),
+        Binding("d", "digits", "live copies"),
         Binding("m", "further", "more chunks"),
         Binding("escape", "forget", show=False),
     ]
@@ -57,15 +68,21 @@ class Ring(Page):
         self._seen: tuple[object, ...] = ()
         self._peers: dict[str, Peer] = {}
         self._whose: str | None = None
+        self._table: Ownership | None = None
+        self._moves: Moves = {}
+        self._owners: list[Badge | None] = []
+        self._transfers = ""
+        self._drawn_ranks = b""
         self._most_pending = 0
         self._epoch: object = None
 
     def compose(self) -> ComposeResult:
-        """Yield the legend, the progress bar, the map, the partition's description and the lookup's result."""
         yield Static(id="ring-legend")
         yield Static(id="ring-progress")
+        yield Static(id="ring-caption")
+        yield MapView(id="ring-map")
         with Container(id="ring-body"):
-            yield MapView(id="ring-map")
+            yield Static(id="ring-shares")
             with Container(id="ring-beside"):
                 yield Static(id="ring-about")
                 yield Static(id="ring-found")
@@ -83,30 +100,58 @@ class Ring(Page):
     def show(self, state: State) -> None:
         """Draw the state. Also repeats the lookup of a key when that is due."""
         self._lookup.refresh_if_old()
-        seen = (state.changed.get("ring"), state.changed.get("cluster"), state.stale)
+        seen = (state.changed.get("ring"), state.changed.get("cluster"), state.stale, self._whose)
         if seen != self._seen:
             self._seen = seen
             self._learn(state)
         self._draw(state)
 
     def _learn(self, state: State) -> None:
-        """Take the peers and the ranks from the state. Keep the epoch's peak of pending partitions, for the progress
-        bar."""
+        """Compute ranks and owners. Keep the epoch's peak of pending partitions, for the progress bar."""
         self._peers, self._ranking = {peer.id: peer for peer in state.peers}, state.ranking()
         epoch, pending = state.ring and state.ring["epoch"], len(self._ranking.pending)
         self._most_pending = max(self._most_pending, pending) if pending and epoch == self._epoch else pending
         self._epoch = epoch
+        if (table := self._ranking.table) is None:
+            return
+        if table is not self._table:
+            self._table, self._moves = table, moves_of(table)
+        if self._whose not in table.now.held:
+            self._whose = None
+        standing = standing_of(peer.node for peer in state.peers)
+        self._drawn_ranks = self._ranking.ranks
+        if receivers := receiving(self._moves, standing):
+            ranks = ranks_of(table, Standing(standing.voting, standing.whole | receivers))
+            self._drawn_ranks = with_pending(ranks, self._ranking.pending)
+        badges = {peer.id: (peer.label, peer.colour) for peer in state.peers}
+        shown = shown_owners(table, self._moves, self._ranking.pending, self._whose)
+        self._owners = [badges.get(member or "") for member in shown]
+        self._transfers = clean(transfers(table, self._moves, self._whose), unicode=self.unicode)
 
     # --- drawing
 
     def _draw(self, state: State) -> None:
         """Draw all parts of the page, with the ranks that `_learn` computed last."""
         view = self.query_one(MapView)
-        view.show(self._ranking.ranks, self._marks(), dim=state.stale)
+        view.show(self._ranking.ranks if view.digits else self._drawn_ranks, self._marks(), dim=state.stale)
         self._write("#ring-legend", self._legend(state, view))
         self._write("#ring-progress", self._progress(state))
         self._draw_about()
         self._draw_found(state)
+        if self._table is not None:
+            self._draw_owners(self._table, view)
+
+    def _draw_owners(self, table: Ownership, view: MapView) -> None:
+        words = "" if view.digits else caption(table, self._moves, self._whose)
+        if self._marks().spots:
+            key, chunk = (SPOTS[kind][not self.unicode] for kind in (KEY, CHUNK))
+            words = f"{key} the name hashes to this partition  {chunk} its chunks hash to these"
+        self._write("#ring-caption", Text(clean(words, unicode=self.unicode)))
+        shares = self.query_one("#ring-shares", Static)
+        peers, size = self._peers.values(), (shares.size.width, max(1, shares.size.height))
+        text = shares_legend(table, peers, self._whose, size, unicode=self.unicode)
+        if shares.content != text:
+            shares.update(text, layout=False)
 
     def _write(self, where: str, text: Text) -> None:
         """Show the text in the widget with the selector `where`, in as many rows as it needs; hide the widget if it is
@@ -117,24 +162,17 @@ class Ring(Page):
             widget.update(text)
 
     def _marks(self) -> Marks:
-        """What to mark on the map: the partitions of the selected peer, or else the looked-up key."""
-        if self._whose is not None and self._ranking.table is not None:
-            return Marks(held=self._ranking.table.now.held.get(self._whose, ()))
+        """A selected peer hides the spots of the looked-up key."""
         found = self._lookup.found
-        return Marks() if found is None else Marks(spots=spots_of(found))
+        return Marks(self._owners, {} if found is None or self._whose else spots_of(found))
 
     def _legend(self, state: State, view: MapView) -> Text:
-        """The number of partitions in each class, how many the selected peer owns, and a note if the ring's epoch is
+        """The number of partitions in each class, and a note if the ring's epoch is
         not the cluster's. Until the ring is known, only a sentence that says so."""
         if (table := self._ranking.table) is None or not self._ranking.ranks or state.cluster is None:
             return Text("the ring is not known yet")
         counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.told["partitions"])
-        text = legend(counts, fewer, blocks=view.blocks)
-        if self._whose is not None:
-            name = next((name for member, name in table.members if member == self._whose), "?")
-            held = len(table.now.held.get(self._whose, ()))
-            name = clean(name, unicode=self.unicode)
-            text.append(f"\n{name} owns {held:,} partitions: the darker, the more of a cell", style="bold")
+        text = legend(counts, fewer, digits=view.digits, catching_up=self._drawn_ranks != self._ranking.ranks)
         if note := epoch_note(table, state.cluster.epoch):
             text.append(f"\n{note}", style="yellow")
         return text
@@ -146,9 +184,12 @@ class Ring(Page):
         joint = table.before is not None or table.epoch["kind"] == "joint"
         if not joint and not self._ranking.pending:
             return Text()
-        total = max(len(table.changed), self._most_pending)
+        total = len(self._ranking.pending.union(self._moves))
+        if not self._moves or table.seats is not None:  # not all moves are known
+            total = max(total, self._most_pending)
         pending = len(self._ranking.pending) if "pending" in state.ring else None
-        return progress(total, pending, joint=joint, unicode=self.unicode)
+        text = progress(total, pending, joint=joint, unicode=self.unicode)
+        return text.append(f"\n{self._transfers}".rstrip())
 
     def _draw_about(self) -> None:
         """Describe the partition under the cursor."""
@@ -179,15 +220,17 @@ class Ring(Page):
                 text.append(f"asking where {asked} is ...")
         self._write("#ring-found", text)
         rows.display = found is not None
-        self.set_class(found is not None, "finding")
+        self.set_class(bool(self._lookup.asked), "finding")
         if found is not None:
             rows.show(rows_of(found, self._peers, unicode=self.unicode), dim=state.stale)
 
     # --- keys
 
     def on_map_view_moved(self) -> None:
-        """Update the description of what is under the map's cursor."""
+        """Update the description of what is under the map's cursor, and the shares: the size may have changed."""
         self._draw_about()
+        if self._table is not None:
+            self._draw_owners(self._table, self.query_one(MapView))
 
     def set_filter(self, words: str) -> None:
         """Keep the typed text; only `submit_filter` looks it up. An empty text ends the lookup and removes its result."""
@@ -226,7 +269,10 @@ class Ring(Page):
         mark none."""
         if self._ranking.table is None:
             return
-        order: list[str | None] = [None, *(member for member, _ in self._ranking.table.members)]
+        order: list[str | None] = [
+            None,
+            *(peer for peer in self._peers if peer in self._ranking.table.now.held),
+        ]
         at = order.index(self._whose) if self._whose in order else 0
         self._whose = order[(at + by) % len(order)]
         self.top.redraw_page()
@@ -238,8 +284,7 @@ class Ring(Page):
             self.top.say("every partition has all its live replicas")
 
     def action_digits(self) -> None:
-        """Switch the map between coloured blocks and the numbers of live replicas. It has no visible effect where
-        blocks are not possible (`MapView.blocks`)."""
+        """Switch the map between owners and the numbers of live replicas."""
         view = self.query_one(MapView)
         view.digits = not view.digits
         view.relay()
@@ -265,7 +310,7 @@ class Ring(Page):
         result of the lookup."""
         parts: Iterable[str] = (
             str(self.query_one(where, Static).content)
-            for where in ("#ring-legend", "#ring-progress", "#ring-about", "#ring-found")
+            for where in ("#ring-legend", "#ring-progress", "#ring-shares", "#ring-about", "#ring-found")
         )
         found = [self.query_one(Rows).plain()] if self._lookup.found is not None else []
         return "\n".join(part for part in (*parts, *found) if part)

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from rich.text import Text
 
+from peer.status.node_status import CATCHING_UP
 from peer.status.placement.partitions import (
     CLASSES,
     DEGRADED,
@@ -22,27 +23,32 @@ from peer.status.placement.partitions import (
 )
 from tui.clean import clean
 from tui.model import LOOKS, Peer, epoch_words, numbers_of
-from tui.partitions.heatmap import COLOURS, SIGNS, colour_of
+from tui.partitions.heatmap import COLOURS, MISSING, SIGNS, colour_of
+from tui.partitions.owners import badge
 
 BAR = 24
 SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 
-def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
-    """The map's legend: each class with its count, and its sign if it has one. With `blocks`, a block of the class's
-    colour replaces the sign. Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
+def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Text:
+    """The map's legend: each class with its count, and its sign if it has one. `digits`: the map shows
+    live replicas. `catching_up`: it draws degraded partitions as a move.
+
+    Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
     map shows as full although they are not."""
     text = Text()
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:
             continue
-        sign = "█" if blocks else SIGNS.get(number, "")
+        sign = MISSING if number == DEGRADED and not digits else SIGNS.get(number, "")
         text.append("  " if text else "")
         text.append(f"{sign} " if sign else "", style=COLOURS[number])
         text.append(f"{name} ")
         text.append(f"{counts[name]:,}", style=f"bold {COLOURS[number]}")
-    if not blocks:
+    if digits:
         text.append("  digits: live replicas", style="bright_black")
+    elif catching_up:
+        text.append("  new owners catch up", style="dim")
     if fewer:
         text.append(
             f"\n{fewer:,} fewer are full than the map shows; the peer that answers does not report which",
@@ -84,9 +90,10 @@ def about(
         text.append("; a new owner has still to fetch it", style="not bold")
     elif class_of(rank) == MOVED:
         text.append("; its new owners have it, the change goes on", style="not bold")
-    if partition in table.changed:
+    former = table.owners(partition, before=True)
+    if former and set(former) != set(table.owners(partition)):
         text.append("\nbefore ")
-        _append_owners(text, table.owners(partition, before=True), peers, unicode=unicode)
+        _append_owners(text, former, peers, unicode=unicode)
         text.append("\nnow    ")
     else:
         text.append("\nowners ")
@@ -136,9 +143,12 @@ def _append_owners(
     for member, name in owners:
         peer = peers.get(member)
         look = peer.look if peer is not None else LOOKS["unknown"]
+        if peer is not None:
+            text.append_text(badge(peer)[1:2] + " ")
         text.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)} ", style=look.colour)
         text.append(f"{look.word}", style="not bold")
-        if peer is not None and not peer.standing["down"] and not peer.node.get("whole", True):
+        lacks = peer is not None and not peer.standing["down"] and not peer.node.get("whole", True)
+        if lacks and look.word != CATCHING_UP:
             text.append(" but no full copy", style="yellow")
         text.append("  ")
     if not owners:

@@ -16,7 +16,7 @@ Keys = Mapping[str, str]
 
 FOOT = "A dash is a value that is not known now. Any key closes this."
 SCROLLS = frozenset({"up", "down", "pageup", "pagedown", "home", "end"})
-COLUMN = 32
+COLUMN = 36
 
 
 class HelpScreen(ModalScreen[None]):

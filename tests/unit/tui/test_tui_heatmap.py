@@ -38,10 +38,10 @@ from tui.partitions.heatmap import (
     fit,
     next_trouble,
     shade,
-    shares_of,
     spots_of,
     worst_in,
 )
+from tui.partitions.owners import moves_of
 from tui.partitions.ringwords import hash_range
 
 PLACES = st.integers(1, 260)
@@ -203,9 +203,8 @@ def test_the_legend_uses_the_counts_of_the_peer_if_they_are_worse_than_the_map()
 def test_cells_mark_the_share_of_a_peer_and_the_locations_of_a_key() -> None:
     """Goal: cells show a peer's share of partitions and the places of a key. No, some and all partitions look different."""
     fitted = Fit(16, 4, 4, 1)
-    assert shares_of([0, 1, 2, 3, 5, 99], fitted) == [4, 1, 0, 0]
     assert [shade(share, 4, unicode=True) for share in range(5)] == ["·", "░", "▒", "▓", "█"]
-    assert [shade(share, 1000, unicode=False) for share in (0, 1, 999, 1000)] == [".", "-", "+", "#"]
+    assert [shade(share, 1000, unicode=False) for share in (0, 1, 999, 1000)] == [".", ",", "%", "#"]
     assert spots_of({0: KEY, 1: CHUNK, 9: CHUNK, 99: KEY}, fitted) == {0: KEY, 2: CHUNK}
 
 
@@ -214,3 +213,15 @@ def test_hash_ranges_of_partitions_adjoin_and_end_at_the_highest_hash() -> None:
     assert hash_range(0, 12) == ("00000000", "000fffff")
     assert hash_range(1, 12) == ("00100000", "001fffff")
     assert hash_range(65_535, 16) == ("ffff0000", "ffffffff")
+
+
+@given(OWNERS, OWNERS, st.integers(0, 3), st.sampled_from(["before", "former"]))
+def test_the_moves_lead_from_the_old_owners_to_the_new_ones(
+    owners: list[Any], old: list[Any], width: int, field: str
+) -> None:
+    table = table_of(five(owners, **{field: [row[:width] for row in old]}))
+    for partition in range(8):
+        moves = moves_of(table).get(partition, ())
+        had, has = (ids(*(index + 1 for index in row)) for row in (old[partition][:width], owners[partition]))
+        assert {move.giver for move in moves} - {None} == had - has
+        assert {move.taker for move in moves} == has - had

@@ -241,7 +241,7 @@ def test_columns_fit_every_width_and_the_essential_ones_always_stay(width: int) 
 def test_an_80_column_table_shows_zone_use_share_age_incarnation_and_version() -> None:
     """Goal: at 80 columns the table shows zone, use, share, age, incarnation and version."""
     titles = {column.title for column, _ in fitting(PEER_COLUMNS, 78)}
-    assert {"#", "peer", "state", "zone", "used/free", "share", "heard", "inc", "version"} <= titles
+    assert {"#", "peer", "state", "zone", "used/free", "share", "last seen", "version"} <= titles
 
 
 def test_a_number_that_no_float_can_hold_is_unknown() -> None:
