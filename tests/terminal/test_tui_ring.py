@@ -310,6 +310,19 @@ def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str
     play(events(told, ring), story, size=ONE_TO_ONE)
 
 
+def test_a_move_does_not_hide_that_an_earlier_owner_lacks_copies() -> None:
+    old = wide_ring()["owners"]
+    ring = wide_ring(owners=[[4, *old[0][1:]], *old[1:]], former=old, pending=draining(range(1))["pending"])
+    told = nodes()
+    told["nodes"][4]["whole"] = False
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert "peer-1 gives 1 to peer-5" in await shown(app, pilot, "3")
+        assert "-" in drawn(app)
+
+    play(events(told, ring), story)
+
+
 def test_the_legend_of_48_peers_with_a_code_shows_the_dead_one_and_follows_the_selection() -> None:
     holders = [[(part + seat) % 48 for seat in range(6)] for part in range(480)]
 

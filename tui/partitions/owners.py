@@ -46,14 +46,17 @@ def moves_of(table: Ownership) -> Moves:
     return moves
 
 
-def receiving(moves: Moves, standing: Standing) -> frozenset[str]:
-    """The members that are catching up while they take copies, all from peers that are up.
+def receiving(table: Ownership, moves: Moves, standing: Standing) -> frozenset[str]:
+    """The new members that are catching up while they take copies, all from peers that lack none.
 
     Their partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.
+    A member that owned partitions before may lack copies of those, so it is never among them.
     """
+    old = table.before or table.former
     pairs = {move for row in moves.values() for move in row}
-    restoring = {taker for giver, taker in pairs if giver not in standing.voting}
-    return (standing.voting - standing.whole) & ({taker for _, taker in pairs} - restoring)
+    restoring = {taker for giver, taker in pairs if giver not in standing.whole}
+    new = {taker for _, taker in pairs if old and taker and not old.held.get(taker)}
+    return (standing.voting - standing.whole) & (new - restoring)
 
 
 def shown_owners(

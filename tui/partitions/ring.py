@@ -120,7 +120,7 @@ class Ring(Page):
             self._whose = None
         standing = standing_of(peer.node for peer in state.peers)
         self._drawn_ranks = self._ranking.ranks
-        if receivers := receiving(self._moves, standing):
+        if receivers := receiving(table, self._moves, standing):
             ranks = ranks_of(table, Standing(standing.voting, standing.whole | receivers))
             self._drawn_ranks = with_pending(ranks, self._ranking.pending)
         badges = {peer.id: (peer.label, peer.colour) for peer in state.peers}

@@ -22,17 +22,18 @@ export function movesOf(ring) {
   });
 }
 
-/** The nodes, with those counted as complete that take copies, all from peers that are up. Their partitions count as
- * degraded, but are drawn as a move: otherwise every join would look like a failure.
+/** The nodes, with new ones counted as complete if they take all copies from peers that lack none. Their partitions
+ * count as degraded, but are drawn as a move: otherwise every join would look like a failure.
  * @param {Told} ring @param {Move[][]} moves @param {Told[]} nodes */
 export function asReceived(ring, moves, nodes) {
-  const up = new Set(nodes.filter((node) => !isDown(node)).map((node) => node.id));
+  const whole = new Set(nodes.filter((node) => !isDown(node) && node.whole).map((node) => node.id));
+  const old = new Set((ring.before ?? ring.former)?.flat()); // these may lack copies that do not move
   const receives = new Map();
   for (const { giver, taker } of moves.flat()) {
     const id = ring.members[taker]?.id;
-    receives.set(id, (receives.get(id) ?? true) && up.has(ring.members[giver]?.id));
+    receives.set(id, (receives.get(id) ?? !old.has(taker)) && whole.has(ring.members[giver]?.id));
   }
-  return nodes.map((node) => (up.has(node.id) && receives.get(node.id) ? { ...node, whole: true } : node));
+  return nodes.map((node) => (!isDown(node) && receives.get(node.id) ? { ...node, whole: true } : node));
 }
 
 /** For each partition, the member in whose colour it is drawn.

@@ -22,7 +22,17 @@ Deno.test("a partition that moves shows its old owner until it is fetched, also 
 Deno.test("taking copies from a dead peer is not drawn as a mere move", () => {
   const ring = { members, owners, former: old };
   for (const state of ["alive", "dead"]) {
-    const nodes = members.map(({ id }) => ({ id, state: id === "b" ? state : "alive", whole: false }));
-    same(asReceived(ring, movesOf(ring), nodes).map((node) => node.whole), [false, false, state === "alive"]);
+    const nodes = members.map(({ id }) => ({ id, state: id === "b" ? state : "alive", whole: id !== "c" }));
+    same(asReceived(ring, movesOf(ring), nodes).map((node) => node.whole), [true, true, state === "alive"]);
   }
+});
+
+Deno.test("a move hides neither what the giver lacks, nor what the taker lacks of its earlier partitions", () => {
+  const drawn = (/** @type {number[][]} */ former, /** @type {string} */ lacking) => {
+    const ring = { members, owners, former };
+    const nodes = members.map(({ id }) => ({ id, state: "alive", whole: !lacking.includes(id) }));
+    return asReceived(ring, movesOf(ring), nodes).map((node) => node.whole);
+  };
+  same(drawn(old, "bc"), [true, false, false]);
+  same(drawn([[0, 2], [0, 1], [0, 1]], "c"), [true, true, false]);
 });
