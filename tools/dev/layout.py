@@ -143,6 +143,11 @@ class Layout:
         """The path of the file with the password of the operator that `atoll dev` has created."""
         return self.data / "admin.password"
 
+    @property
+    def first_run_file(self) -> Path:
+        """Exists until a new cluster has started once. Only until then does `atoll dev` create its operator."""
+        return self.data / "first-run"
+
     def credentials(self) -> tuple[str, str]:
         """Root access key and secret. Raises DevError if they do not exist yet, or cannot be read."""
         return root_credentials(self.credentials_file)

@@ -38,7 +38,7 @@ def root_keys(layout: Layout) -> Keys | None:
 
 
 def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
-    """Return the founder's additional environment variables. They name the operator to create if there is none.
+    """Return the founder's additional environment variables. Until the first complete start, they name the operator.
 
     For a new cluster they also set the root key, unless `keys` is None, and the operator's password is generated here
     and written to `layout.admin_file`.
@@ -47,7 +47,8 @@ def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
     if layout.places[0].initialised:
         # The first run may have been interrupted before it created the operator.
         kept = {"ATOLL_FIRST_USER": ADMIN, "ATOLL_FIRST_USER_PASSWORD_FILE": str(layout.admin_file)}
-        return kept if layout.admin_file.exists() else {}
+        return kept if layout.first_run_file.exists() and layout.admin_file.exists() else {}
+    layout.first_run_file.touch(0o600)
     password = secrets.token_urlsafe(9)
     handle = os.open(layout.admin_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with open(handle, "w") as file:

@@ -181,6 +181,7 @@ async def _started(cluster: DevCluster, keys: Keys | None, say: Callable[[str], 
             confirm()
             if new:
                 await cluster.formed(FORMED_S)
+            cluster.layout.first_run_file.unlink(missing_ok=True)
             yield
 
 

@@ -48,6 +48,7 @@ def test_a_new_cluster_is_healthy_when_shown_has_the_users_settings_and_prints_m
         with Client(layout.places[0].api_url, access_key=access, secret_key=secret) as client:
             assert client.cluster().verdict == "healthy"
         assert "(joint)" not in layout.places[0].log.read_text(), "no peer had to join"
+        assert not for_founder(None, layout), "a restart must not bring back a deleted operator"
         assert secret == given["ATOLL_ROOT_SECRET_KEY"] and secret not in log.read_text()
         assert "decides that itself: ATOLL_HOST\n" in log.read_text()
         wanted = {"user": "ann", "email": "ann@example.org", "password": "a long enough password"}
