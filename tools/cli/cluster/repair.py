@@ -6,7 +6,7 @@ import shlex
 import sys
 from collections.abc import Iterator
 from itertools import chain
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -15,13 +15,16 @@ from peer.base.words import listed, progress_text, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
-from tools.cli.cluster.text import coding, judged, redundancy
+from tools.cli.cluster.text import coding, redundancy
 from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.damaged import each_damaged
 from tools.clikit.exits import PARTLY
 from tools.clikit.output import Column, clean, emit, size_text, time_text, write
 from tools.clikit.session import connect, note
+
+if TYPE_CHECKING:
+    from peer.reports.records import Cluster
 
 
 def _state(row: dict[str, Any]) -> str:
@@ -71,7 +74,7 @@ def repair_status() -> int:
     """Show the workers of every peer that answers: queue, rate, progress, time left and last error."""
     with connect() as client:
         answer = client.workers()
-        cluster = judged(client.cluster().raw) if current().output == "table" else None
+        cluster = cast("Cluster", client.cluster().raw) if current().output == "table" else None
     if whole := cluster and f"{redundancy(cluster)} {coding(cluster)}".strip():
         write(clean(whole))
         write("")

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, cast
 from peer.base.words import counted, rate_text, seconds_text, share_text
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
-from peer.status.verdict import answers
 from tools.clikit.output import size_text, time_text
 
 if TYPE_CHECKING:
@@ -35,6 +34,8 @@ CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
 
 def judged(answer: Mapping[str, object]) -> Cluster:
     """The answer of GET /v1/cluster, with the judgements that an older peer has not made."""
+    from peer.status.verdict import answers  # slow to import, and `repair status` does not need it
+
     return answers.with_summary(cast("ClusterFacts", answer))
 
 
