@@ -75,7 +75,7 @@ class Server:
         from botocore.config import Config
         from botocore.session import Session
 
-        # Each setting is (key in the config file, variable, default, conversion).
+        # botocore documents this override, but not a setting's form: (config key, variable, default, conversion).
         settings = {name: (None, None, *setting[2:]) for name, setting in Session.SESSION_VARIABLES.items()}
         settings["config_file"] = settings["credentials_file"] = (None, None, os.devnull, None)
         return boto3.Session(botocore_session=Session(settings)).client(

@@ -32,7 +32,8 @@ from tools.clikit import exits
 from tools.clikit.config_file import option_keys
 
 RECORD = ROOT / "tests" / "data" / "released.json"
-MODULES = ("peer.client", "peer.errors")
+MODULES = ("peer.client", "peer.errors", "atoll.testing")
+OURS = ("peer", "atoll")
 METHODS = ("get", "put", "post", "delete", "head", "patch")
 PROTOCOLS = ("__enter__", "__aenter__", "__iter__", "__aiter__", "__len__", "__call__")
 WHOSE = {"peer", "name", "zone", "cluster", "version", "code"}
@@ -166,7 +167,7 @@ def _module(found: Surface, module: str) -> None:
         if (
             name[0] == "_"
             or inspect.ismodule(value)
-            or not str(getattr(value, "__module__", "")).startswith("peer")
+            or not str(getattr(value, "__module__", "")).startswith(OURS)
         ):
             continue
         full = f"{module}.{name}"
@@ -179,7 +180,7 @@ def _module(found: Surface, module: str) -> None:
 
 def _class(found: Surface, full: str, value: type) -> None:
     """Add a class with its bases, attributes and methods."""
-    ours = [base for base in value.__mro__ if base.__module__.startswith("peer")]
+    ours = [base for base in value.__mro__ if base.__module__.startswith(OURS)]
     found.has.update(f"python {full} is a {base.__name__}" for base in ours[1:])
     found.has.update(f"python {full}.{name}" for name in PROTOCOLS if hasattr(value, name))
     add_callable(found, full, value, bound=False)
