@@ -6,6 +6,8 @@ NEIGHBOUR-1  Such a folder stays importable: each package also searches the fold
              `sys.path`. Only `peer` searches itself first, because the client needs it. (`extend_path` raises
              FileNotFoundError if the current directory was deleted.)
 NEIGHBOUR-2  The command and its child processes never take a program's module for one of Atoll's.
+NEIGHBOUR-3  A program's own package `tools` wins even if it follows an installed Atoll in `sys.path`, as after
+             `pip install -e`. Atoll's modules stay importable below it.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -9,8 +11,10 @@ from pathlib import Path
 import pytest
 
 import atoll
+from atoll.__main__ import PACKAGES
 from peer import client
 from peer.client import AsyncClient, Client
+from tests import ROOT
 from tools.dev.layout import peer_environment
 
 SCRIPT = Path(sys.executable).with_name("atoll")
@@ -105,3 +109,23 @@ def test_a_local_folder_named_atoll_does_not_shadow_the_package(tmp_path: Path) 
         env=environment, cwd=tmp_path, capture_output=True, text=True, timeout=120,
     )  # fmt: skip
     assert ran.stdout == "Client\n", ran.stderr
+
+
+def test_an_editable_package_named_tools_wins_in_a_program_but_not_in_the_command(tmp_path: Path) -> None:
+    installed, own = tmp_path / "site-packages", tmp_path / "src" / "tools"
+    for name in PACKAGES:
+        shutil.copytree(ROOT / name, installed / name, copy_function=os.symlink)
+    (installed / "atoll" / "__main__.py").unlink()  # it resolves its own path
+    shutil.copy(ROOT / "atoll" / "__main__.py", installed / "atoll")
+    own.mkdir(parents=True)
+    (own / "__init__.py").write_text("from .cli import MINE; print('loaded')")
+    (own / "cli.py").write_text("MINE = 1")
+
+    def output(program: str, python_path: str = "") -> str:
+        program = f"import sys; sys.path[:0] = {[str(installed), str(own.parent)]}; {program}"
+        command = [sys.executable, "-B", "-c", program, "--version"]
+        return subprocess.check_output(command, env={"PYTHONPATH": python_path}, text=True, timeout=120)
+
+    assert output("from tools import MINE; import tools.clikit; print(MINE)") == "loaded\n1\n"
+    assert output("from atoll.__main__ import main; main()").startswith("atoll ")
+    assert output("from tools.cli import main; main()", str(installed)).startswith("atoll ")
