@@ -366,6 +366,8 @@ class Redundancy(TypedDict):
     """About how many objects do not; 0 if that is not known. After damage it counts chunks or rows."""
     moving: NotRequired[bool]
     """True if only their new owners lack them, and the former ones still have their copies."""
+    besides_moving: NotRequired[str]
+    """In place of `moving`, if running peers lack or may lack some copies for another reason: a clause that says so."""
     objects: Count
     """About how many there are; 0 until that is counted."""
     left_s: Amount | None

@@ -36,6 +36,8 @@ class CodingReport(TypedDict):
 class HealingReport(TypedDict, total=False):
     behind: bool
     """Whether the peer may lack writes that it missed."""
+    new: bool
+    """Whether it is `behind` only because it has just joined. Absent before 0.31."""
     recovering: bool
     """Whether it does not vote yet, after an operator's override."""
     merging: int

@@ -135,22 +135,34 @@ LINK_DOWN = _code("link_down", "Check cables, routes and firewalls between the m
 
 
 def link_down(
-    source: str, target: str, unreached: str, addresses: str, *, mutual: bool, with_steps: bool
+    source: str,
+    target: str,
+    unreached: str,
+    addresses: Sequence[str],
+    source_addresses: Sequence[str],
+    *,
+    with_steps: bool,
 ) -> Reason:
     """`source` and `target` name two machines or peers; they are equal if the cut is between peers of one machine.
-    `unreached` names the members that get no traffic."""
-    message = (
-        f"{source} and {target} cannot reach each other" if mutual else f"{source} cannot reach {unreached}"
-    )
-    ports = f"{addresses} must be open for TCP and UDP"
+    `unreached` names the members that get no traffic. There are `source_addresses` if the cut is mutual."""
+    message = f"{source} cannot reach {unreached}"
+    if source_addresses:
+        message = f"{source} and {target} cannot reach each other"
     if not with_steps:
+        ports = _must_be_open([*source_addresses, *addresses])
         return LINK_DOWN(
             message, remedy=f"Check cables, routes and firewalls between {source} and {target}: {ports}."
         )
-    steps = [step("connect", machine=target, purpose=ports)]
+    steps = [step("connect", machine=target, purpose=_must_be_open(addresses))]
     if source != target:
         steps.append(step("connect", machine=source, otherwise="that does not help"))
+    if source_addresses:
+        steps[-1]["purpose"] = _must_be_open(source_addresses)
     return LINK_DOWN(message, **advice(*steps))
+
+
+def _must_be_open(addresses: Sequence[str]) -> str:
+    return f"{names(sorted(addresses))} must be open for TCP and UDP"
 
 
 def link_narrow(first: str, second: str, *, with_steps: bool) -> Reason:
@@ -891,7 +903,8 @@ RING_CHANGING = _code("ring_changing")
 
 
 def ring_changing(partitions: int, queued: Sequence[str]) -> Reason:
-    message = f"the ring is being changed; new owners still fetch the metadata of {counted(partitions, 'partition replica')}"
+    replicas = counted(partitions, "partition replica")
+    message = f"the ring is being changed; new and remaining owners still compare the metadata of {replicas}"
     if queued:
         message += f"; {with_verb(queued, 'waits for its', 'wait for their')} turn to join"
     return RING_CHANGING(message)
@@ -907,7 +920,7 @@ CHUNKS_MOVING = _code("chunks_moving")
 
 def chunks_moving(replicas: int) -> Reason:
     return CHUNKS_MOVING(
-        f"new owners still have to fetch the chunks of {counted(replicas, 'partition replica')}"
+        f"new owners still have to fetch the chunks of about {counted(replicas, 'partition replica')}"
     )
 
 

@@ -176,7 +176,7 @@ class MemberStates:
         )
 
     @cached_property
-    def _with_missed_writes(self) -> frozenset[str]:
+    def with_missed_writes(self) -> frozenset[str]:
         """Members for which a living member keeps hints. A hint is a note that another member has missed a write."""
         return frozenset(target for m in self.living for target in self.healing(m.id).get("hints", {}))
 
@@ -187,7 +187,7 @@ class MemberStates:
             self.non_voting
             | self.behind
             | self.damaged
-            | self._with_missed_writes
+            | self.with_missed_writes
             | self.read_only
             | self.hanging
         )

@@ -110,6 +110,7 @@ class AntiEntropy(Worker):
         self._partitions_at_first = 0
         """How many partitions' chunks had to be fetched after the last change of the ring."""
         self._comparisons_at_first = 0
+        self._incoming: set[int] = set()  # those partitions; the ones that it keeps are only compared
         self._tasks: deque[_Task] = deque()
         self._doing: list[_Task] = []  # begun, and not confirmed yet
         self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
@@ -129,6 +130,8 @@ class AntiEntropy(Worker):
         self._countdown = Countdown()
         self._counted_in: Epoch | None = None
         self._was_behind = False
+        self.is_new = False
+        """Whether this peer is `behind` only because it has just joined, and has not been away since."""
         self.caught_up = 0
         """How many tasks it has finished after an absence or a change of the ring. Regular passes do not count."""
         self.detail = {"compared": 0, "differed": 0, "settled": 0, "passes": 0, "fetching": 0}
@@ -157,6 +160,7 @@ class AntiEntropy(Worker):
         self.env.call_later(self.env.until_tick_s(BEAT_S), self._beat)
         now, epoch = self.env.now(), self._epoch()
         if now - self._beat_s > BEAT_S + STOOD_STILL_S and epoch is not None:
+            self.is_new = False
             for member in epoch.members:
                 self.returned(member.id)
         self._beat_s = now
@@ -254,6 +258,7 @@ class AntiEntropy(Worker):
         """Set the countdown in a new epoch, or when this peer has fallen behind. It counts the first kind of task of
         which there are any; fragments before copies, as they have most of the bytes."""
         behind = self.behind
+        self.is_new = self._me in epoch.joining or (self.is_new and behind)
         if epoch is not self._counted_in or (behind and not self._was_behind):
             gained = [task for task in self._tasks if task.gained]
             missed = [task for task in self._tasks if behind and not task.former]
@@ -415,6 +420,7 @@ class AntiEntropy(Worker):
         self.try_again()  # calls fail while two peers are in different epochs
         still = {(t.member, p) for t in self._tasks if t.gained and t.dataset == CHUNKS for p in t.partitions}
         unfilled = {p for t in self._left() if t.gained and t.dataset == FRAGMENTS for p in t.partitions}
+        unfetched, about = self._incoming & self.pending, self._incoming_left()
         self._tasks.clear()
         members = {member.id for member in epoch.everybody}
         self._unsure = {member: since_s for member, since_s in self._unsure.items() if member in members}
@@ -437,9 +443,27 @@ class AntiEntropy(Worker):
         fragments = self._chunk_tasks(seated, _Task("", FRAGMENTS, [], now, gained=True))
         self._tasks.extend(_mixed(copies, fragments))
         self._tasks.extend(self._chunk_tasks(wanted, _Task("", CHUNKS, [], now, former=True)))
-        self._partitions_at_first = len({p for one in (gained, seated, wanted) for p in chain(*one.values())})
-        self._comparisons_at_first = self._comparisons_left()
+        self._count_incoming(epoch, before, unfetched, about)
         self.detail["fetching"] = self.fetching
+
+    def _count_incoming(self, epoch: Epoch, before: Epoch | None, unfetched: set[int], about: int) -> None:
+        """Start the estimate for the planned tasks. Earlier changes left `unfetched`, estimated at `about` partitions."""
+        new = planned = self.pending
+        if before is not None or epoch.previous is not None:  # else it has restarted, and any may be new
+            mine = (p for p in planned if self._me in epoch.table.owners(p))
+            new = {p for p in mine if self._me not in self._owners_before(epoch, before, p)}
+            new.update(self._gained_seats(epoch, before))
+        self._incoming = planned & (new | unfetched)
+        self._partitions_at_first = min(len(self._incoming), len(new) + about)
+        self._comparisons_at_first = self._incoming_comparisons()
+
+    def _incoming_comparisons(self) -> int:
+        moves = (task for task in self._left() if task.former or task.gained)
+        return sum(len(self._incoming.intersection(task.partitions)) for task in moves)
+
+    def _incoming_left(self) -> int:
+        left = self._incoming_comparisons()
+        return ceil(self._partitions_at_first * left / self._comparisons_at_first) if left else 0
 
     def _chunk_tasks(self, wanted: dict[str, list[int]], like: _Task) -> list[_Task]:
         """Tasks to fetch the chunks of these partitions (member -> partitions). They alternate between the members,
@@ -491,8 +515,7 @@ class AntiEntropy(Worker):
     def fetching(self) -> int:
         """An estimate of how many partitions' chunks this peer still has to fetch after a change of the ring. It is 0
         only when all comparisons for that change are done."""
-        left = self._comparisons_left()
-        about = ceil(self._partitions_at_first * left / self._comparisons_at_first) if left else 0
+        about = self._incoming_left() or min(1, self._comparisons_left())
         epoch = self._epoch()
         if about or epoch is None or epoch is self._seen:
             return about

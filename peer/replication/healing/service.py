@@ -236,7 +236,8 @@ class Healing:
         `boot` number, ask it for hints and compare with it first. Other news, such as a changed flag or epoch, says
         nothing about what the member holds."""
         if state != "alive":
-            self._reached.pop(member, None)
+            if self._reached.pop(member, None) is not None:
+                self.anti_entropy.is_new = False  # it may miss that member's writes
         elif self._reached.get(member) != boot:
             self._reached[member] = boot
             self.rate_limit.tell(member)
@@ -368,6 +369,8 @@ class Healing:
             report["spreading"] = True
         if self._is_relocating(has_work=bool(report["merging"] or report["fetching"])):
             report["relocating"] = True
+        if self.anti_entropy.is_new:
+            report["new"] = True
         if self._replica.throttle.bandwidth.is_slowing:
             report["throttled"] = True
         movers = {

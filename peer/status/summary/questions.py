@@ -125,6 +125,8 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         how_many = "all" if lacking >= total else f"about {lacking:,} of {total:,}"
         if redundancy.get("moving"):
             return "No", f"{how_many} files are being moved, and keep their old copies meanwhile", FINE
+        if gaps := redundancy.get("besides_moving"):
+            return "No", f"{how_many} files are being moved; {gaps}", FINE
         return "No", f"{how_many} files have {_copies_left(cluster)}", FINE
     return "No", "all files can be read", FINE
 

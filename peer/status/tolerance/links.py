@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable
 from statistics import mean
 from typing import Final
 
-from peer.base.words import names
 from peer.reports.records import Reason
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
@@ -35,21 +34,24 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
             first, second = sorted((target, source), key=lambda name: -narrow_counts[name])
             reasons.append(texts.link_narrow(first, second, with_steps=snapshot.by_machine))
             continue
-        unreached = {member for _, member in (*links, *reverse_links)}
-        members = (member for member in snapshot.epoch.members if member.id in unreached)
-        addresses = names(sorted(snapshot.addresses(member)["peer_address"] for member in members))
-        is_mutual = bool(reverse_links) and source != target
         reasons.append(
             texts.link_down(
                 source,
                 target,
-                snapshot.describe(unreached),
-                addresses,
-                mutual=is_mutual,
+                snapshot.describe({member for _, member in links}),
+                _receiving_addresses(snapshot, links),
+                _receiving_addresses(snapshot, reverse_links) if source != target else [],
                 with_steps=snapshot.by_machine,
             )
         )
     return reasons[:MAX_TOLD]
+
+
+def _receiving_addresses(snapshot: Snapshot, links: Iterable[Link]) -> list[str]:
+    ids = {member for _, member in links}
+    return [
+        snapshot.addresses(member)["peer_address"] for member in snapshot.epoch.everybody if member.id in ids
+    ]
 
 
 def doubted_link(snapshot: Snapshot) -> tuple[str, str] | None:

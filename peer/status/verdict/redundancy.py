@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
+from math import ceil
 from typing import Literal, NamedTuple
 
 from peer.base.pace import longest
@@ -91,20 +92,36 @@ class Redundancy:
             "left_s": None if left_s is None else round(left_s, 1),
             "message": message or f"Every object {complete}.",
         }
-        if lacking and self._is_only_moving():
-            answer["moving"] = True
+        if lacking and self._is_planned_move():
+            if gaps := self._gaps_besides_move():
+                answer["besides_moving"] = gaps
+            else:
+                answer["moving"] = True
         if message and self._limits:
             answer["bytes_per_s"] = max(self._limits.values())
         return answer
 
-    def _is_only_moving(self) -> bool:
-        """Whether data is being moved, and nothing suggests that a copy is missing."""
+    def _is_planned_move(self) -> bool:
+        """Whether data is being moved, and all members that had copies are in service."""
         movers, snapshot = self._movers(), self._snapshot
         if not movers or not all(self._healing[member].get("relocating") for member in movers):
             return False
         if self._too_few_peers() or self._sum("missing") or snapshot.hints_dropped:
             return False
-        return snapshot.lacking_copies.issubset(self._epoch.joining)  # these have no copies to lose
+        failed = snapshot.non_voting | snapshot.read_only | snapshot.hanging
+        return failed.issubset(self._epoch.joining)  # these have no copies to lose
+
+    def _gaps_besides_move(self) -> str:
+        """Say which members lack or may lack copies that no former owner keeps for them; "" if none does."""
+        snapshot = self._snapshot
+        members = snapshot.lacking_copies - self._epoch.joining
+        if incomplete := members & (snapshot.damaged | snapshot.with_missed_writes):
+            return f"some lack a copy on {names(self._names(incomplete) or ['a former member'])}"
+        if silent := members.intersection(snapshot.silent):
+            return f"some may lack a copy, as {self._with_verb(silent, 'does', 'do')} not answer"
+        if comparing := [member for member in members if not snapshot.healing(member).get("new")]:
+            return f"some may lack a copy, as {self._with_verb(comparing, 'is', 'are')} catching up"
+        return ""
 
     # --- reasons why copies are missing, the worst first
 
@@ -146,7 +163,8 @@ class Redundancy:
         merging, fetching = self._sum("merging"), self._sum("fetching")
         if not (merging or fetching or self._is_ring_changing):
             return None
-        lacking, left_s = self._objects_in(max(merging, fetching)), self._moving_s()
+        changing = ceil(merging / self._epoch.table.width)  # the owners that stay merge a partition, too
+        lacking, left_s = self._objects_in(max(changing, fetching)), self._moving_s()
         subject = f"{self._objects_text(lacking)} are still to be copied to their new owners"
         return Lack(f"{subject}{self._time_left_text(left_s, self._healing)}.", lacking, left_s)
 

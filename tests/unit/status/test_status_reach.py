@@ -115,6 +115,15 @@ def test_a_closed_port_is_named() -> None:
     assert "10.0.0.3:7402 must be open" in told["summary"]["advice"][0]
 
 
+def test_each_end_of_a_cut_link_is_told_its_own_ports() -> None:
+    world = Machines(1, 1, 1)
+    world.cuts = {("m1", "m3"), ("m3", "m1")}
+    assert world.told()["reasons"][0]["remedy"] == (
+        "Check the network cable, address and firewall of m3 (10.0.0.3:7402 must be open for TCP and UDP). If that does "
+        "not help, check the network cable, address and firewall of m1 (10.0.0.1:7402 must be open for TCP and UDP)."
+    )
+
+
 def test_the_ends_of_a_cut_link_and_a_stranded_machine_are_to_be_checked() -> None:
     reasons = cut({("m1", "m2"), ("m1", "m3")}).told()["reasons"]
     checked = [(one["code"], [step["machine"] for step in one["steps"]]) for one in reasons]

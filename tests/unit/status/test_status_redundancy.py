@@ -12,6 +12,7 @@ from peer.status.verdict.redundancy import Redundancy
 from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
 from tests.support.replication.world import member, ring_of
+from tests.support.status.machines import Machines
 
 THREE = ring_of(*(member(index) for index in range(1, 4)))
 FIVE = ring_of(*(member(index) for index in range(1, 6)))
@@ -241,3 +242,26 @@ def test_a_change_is_a_move_only_if_nothing_suggests_a_missing_copy() -> None:
     rebuilding_or_older = reports()
     rebuilding_or_older[member(2).id]["healing"]["fetching"] = 1
     assert "moving" not in judged(FIVE, rebuilding_or_older)
+
+
+def test_a_join_stays_a_move_while_peers_catch_up_and_other_gaps_are_named() -> None:
+    def because(behind: str = "", silent: str = "", dead: str = "", missed: str = "", **more: Any) -> str:
+        world = Machines(1, 1, 1, 1)
+        world.behind, world.silent, world.dead = {"m4-1", behind}, {silent}, set(dead.split())
+        world.healing["m4-1"] = {"fetching": 1 << 16, "relocating": True, "new": True} | more
+        hints = {world.member(missed).id: 1} if missed else {}
+        world.healing["m1-1"] = {"objects": 10, "counted": 1, "hints": hints}
+        return world.told()["summary"]["answers"][1]["because"]
+
+    moved = "all files are being moved"
+    assert because() == f"{moved}, and keep their old copies meanwhile"
+    assert because(behind="m2-1") == f"{moved}; some may lack a copy, as m2 is catching up"
+    assert because(new=False) == f"{moved}; some may lack a copy, as m4 is catching up"
+    assert because(silent="m2-1") == f"{moved}; some may lack a copy, as m2 does not answer"
+    assert because(missed="m4-1") == because(damaged=1) == f"{moved}; some lack a copy on m4"
+    assert "moved" not in because(dead="m2-1") + because(dead="m4-1") + because(relocating=False)
+
+
+def test_a_partition_that_three_owners_merge_counts_once() -> None:
+    joint = joint_of(FIVE, drained(FIVE, member(2).id))
+    assert judged(joint, infos(joint, merging=3 * 32))["lacking"] == 32 * 80
