@@ -36,7 +36,7 @@ import {
 import { layoutButton } from "./file-list/layout.js";
 import { openFolder } from "./listing/listing.js";
 import { entryOf, folderAround, folderOf } from "./listing/names.js";
-import { listPage } from "./file-list/page.js";
+import { detailsDialog, listPage } from "./file-list/page.js";
 import { isForeign, mayEdit, rootOf } from "./drives/received.js";
 import { learnUsage, usage, whyFull } from "./drives/usage.js";
 
@@ -171,9 +171,9 @@ const missing = ({ bucket, prefix, root, title, name }) =>
     h("button", { onclick: () => go(bucket, ...root.split("/")) }, `To ${title}`),
   );
 
-/** Facts about the folder, beside the list.
+/** Facts about the folder, beside the list or in a dialog.
  * @param {Reading} reading @param {Place} here @param {{value: boolean}} isMissing */
-function about(reading, { bucket, prefix, name }, isMissing) {
+function about(reading, { bucket, prefix, name }, isMissing, isShown = hasPanel) {
   const used = () => usage.value?.buckets.find((one) => one.name === bucket);
   /** Whether the list's own files are not all that the folder holds. Folders come first. */
   const hasMore = derived(() => reading.state.value.cut || reading.state.value.entries[0]?.folder);
@@ -200,7 +200,7 @@ function about(reading, { bucket, prefix, name }, isMissing) {
     h("h2", { class: "title" }, name),
     show(h("dl"), () => [
       fact("Here", inside),
-      hasMore.value && hasPanel() && fact("Size", folderTotal(bucket, prefix, reading)),
+      hasMore.value && isShown() && fact("Size", folderTotal(bucket, prefix, reading)),
       !isForeign(bucket) && fact("Drive", held),
     ]),
     show(
@@ -252,7 +252,9 @@ export function folderPage(bucket, prefix) {
   /** The details offer these, too, but narrow pages have none. @returns {Item[]} */
   const whole = () => {
     const acts = prefix ? actsOf(here, [folderOf(prefix, folderAround(prefix))], { open: () => {} }) : [];
-    return acts.filter((one) => one.icon === "download" || one.icon === "link");
+    const items = acts.filter((one) => one.icon === "download" || one.icon === "link");
+    const run = () => detailsDialog(() => about(reading, place, isMissing, () => true));
+    return hasPanel() ? items : [...items, { name: "Details", icon: "text", run }];
   };
   const all = async () => [
     ...more(),

@@ -3,7 +3,7 @@
 import { h, show } from "../../core/dom.js";
 import { count, counted, size } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
-import { effect, ended, signal, untracked } from "../../core/signal.js";
+import { derived, effect, ended, signal, untracked } from "../../core/signal.js";
 import { menu } from "../../ui/menu.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
@@ -38,8 +38,15 @@ export function panelButton() {
   return button;
 }
 
-/** This bar takes the place of the folder's path. @param {number} number @param {Act[]} acts @param {() => void} clear */
-export function chosenBar(number, acts, clear) {
+/** Says what has vanished from the selection; "" if nothing has. @param {import("./selection.js").Selection} selection */
+export function lostText({ lost }) {
+  if (!lost[0]) return "";
+  return `No longer here: ${lost[1] ? counted(lost.length, "item") : `“${lost[0].name}”`}`;
+}
+
+/** This bar takes the place of the folder's path.
+ * @param {number} number @param {string} lost @param {Act[]} acts @param {() => void} clear */
+export function chosenBar(number, lost, acts, clear) {
   const act = (/** @type {Act} */ one) =>
     h(
       "button",
@@ -56,9 +63,9 @@ export function chosenBar(number, acts, clear) {
     menu(/** @type {Element} */ (event.currentTarget), acts.filter((one) => !one.first));
   return [
     h("button", { class: "bare only-icon", "aria-label": "Clear the selection", onclick: clear }, icon("close")),
-    h("h1", { class: "many" }, `${count(number)} selected`),
+    h("h1", { class: "many" }, [number && `${count(number)} selected`, lost].filter(Boolean).join(". ")),
     ...acts.filter((one) => one.key !== "Enter").map(act),
-    h("button", { class: "bare only-icon narrow", "aria-label": "More", onclick: more }, icon("more")),
+    number > 0 && h("button", { class: "bare only-icon narrow", "aria-label": "More", onclick: more }, icon("more")),
   ];
 }
 
@@ -71,6 +78,7 @@ const alike = (a, b) => a.key === b?.key && a.etag === b.etag && a.modified === 
 export function chosenDetails(selection, one, none) {
   const seen = signal(/** @type {Entry[]} */ ([]));
   const section = h("section", { class: "details", "aria-label": "Details" });
+  const lost = derived(() => lostText(selection));
   let timer = 0;
   effect(() => {
     const all = hasPanel() ? selection.all : [];
@@ -85,6 +93,13 @@ export function chosenDetails(selection, one, none) {
   return show(section, () => {
     const all = seen.value;
     const [first, second] = all;
+    if (!first && lost.value) { // Share and Download must not come to mean the whole folder
+      return [
+        h("h2", { class: "title" }, lost.value),
+        h("p", { class: "soft" }, "What you selected was renamed, moved or deleted."),
+        h("div", { class: "acts" }, h("button", { onclick: () => selection.clear() }, "Clear the selection")),
+      ];
+    }
     if (!first) return untracked(none);
     if (!second) return untracked(() => one(first));
     const bytes = all.reduce((sum, each) => sum + each.size, 0);

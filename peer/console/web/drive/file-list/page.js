@@ -12,7 +12,7 @@ import { menu } from "../../ui/menu.js";
 import { say } from "../../ui/say.js";
 import { fail, toast } from "../../ui/toast.js";
 import { actsOf } from "./acts.js";
-import { chosenBar, chosenDetails, hasPanel, panelButton } from "./chosen.js";
+import { chosenBar, chosenDetails, hasPanel, lostText, panelButton } from "./chosen.js";
 import { heads, order } from "./columns.js";
 import { fileList } from "./files.js";
 import { details, place, share, tray, viewer } from "../later.js";
@@ -39,6 +39,12 @@ import { Selection } from "./selection.js";
  * @property {Child} [below] Follows the list: the button that floats on phones, or further hits.
  */
 
+/** Shows details where the page has no panel for them. @param {() => Child | Child[]} build */
+export function detailsDialog(build) {
+  const [content, end] = scope(() => h("div", { class: "details" }, ...[build()].flat()));
+  void dialog("Details", [content], () => true, { does: "Done", told: true }).then(end);
+}
+
 /** The actions for entries of a page, and the details of one entry.
  * @param {import("../move-copy-delete/organise.js").Here} here @param {Selection} selection @param {() => void} reveal Scrolls to the current entry. */
 function workOn(here, selection, reveal) {
@@ -59,10 +65,7 @@ function workOn(here, selection, reveal) {
       share: () => void share(here.bucket, one).catch(fail),
       more: () => acts([one]),
     });
-  const inform = (/** @type {Entry} */ one) => {
-    const [content, end] = scope(() => h("div", { class: "details" }, ...[about(one)].flat()));
-    void dialog("Details", [content], () => true, { does: "Done", told: true }).then(end);
-  };
+  const inform = (/** @type {Entry} */ one) => detailsDialog(() => about(one));
   const acts = (entries = selection.all) => actsOf(here, entries, { open, details: hasPanel() ? undefined : inform });
   const press = (/** @type {string} */ key) => {
     const act = acts().find((one) => one.key === key);
@@ -117,12 +120,15 @@ export function listPage(
   let wanted = from;
   let laid_out = false;
   let arriving = true;
+  let listed_at = 0;
   effect(() => {
-    const { entries, busy } = reading.state.value;
+    const { entries, busy, as_of } = reading.state.value;
     const found = wanted ? entries.findIndex((one) => one.key === wanted) : -1;
     untracked(() => {
       if (!laid_out) layOut(entries);
       laid_out = entries.length > 0;
+      if (as_of && as_of !== listed_at) selection.noteLost(entries); // the user's own changes precede their listing
+      listed_at = as_of;
       const follows = selection.fill(entries, arriving);
       arriving = busy;
       if (found >= 0) selection.go(found, { control: !hasPanel() }); // on narrow pages a selection would hide the path
@@ -143,14 +149,17 @@ export function listPage(
   effect(() => {
     if (many.value) say(`${counted(many.value, "item")} selected`);
   });
+  const lost = derived(() => lostText(selection));
+  effect(() => lost.value && say(lost.value));
+  const lost_in_bar = derived(() => (many.value || !hasPanel() ? lost.value : ""));
   const clear = () => {
     selection.clear();
     list.focus();
   };
   const toggle = panelButton();
   const top = () => {
-    const number = many.value;
-    return untracked(() => [...(number ? chosenBar(number, work.acts(), clear) : bar()), toggle]);
+    const [number, gone] = [many.value, lost_in_bar.value];
+    return untracked(() => [...(number || gone ? chosenBar(number, gone, work.acts(), clear) : bar()), toggle]);
   };
 
   const elements = [

@@ -16,6 +16,8 @@ export class Selection {
   current = signal("");
   /** Keys of the selected entries. */
   chosen = signal(/** @type {Set<string>} */ (new Set()));
+  /** Selected entries that others have removed. They count only as long as `chosen` is the same set. */
+  #lost = signal({ chosen: this.chosen.value, entries: /** @type {Entry[]} */ ([]) });
   #at = 0;
   #anchor = 0;
   #typed = "";
@@ -37,6 +39,20 @@ export class Selection {
   get all() {
     const { size } = this.chosen.value;
     return size ? this.entries.value.filter((one) => this.chosen.value.has(one.key)) : [];
+  }
+
+  /** The entries that have vanished from this selection. */
+  get lost() {
+    const { chosen, entries } = this.#lost.value;
+    return chosen === this.chosen.value ? entries : [];
+  }
+
+  /** Notes which selected entries a new listing lacks. Call it before `fill`. @param {Entry[]} listed */
+  noteLost(listed) {
+    const lost = new Map([...this.lost, ...this.all].map((entry) => [entry.key, entry]));
+    if (!lost.size) return;
+    for (const { key } of listed) lost.delete(key);
+    this.#lost.value = { chosen: this.chosen.value, entries: [...lost.values()] };
   }
 
   /** Takes over a new state of the list. Entries that still exist stay selected. `arriving`: it is still being read

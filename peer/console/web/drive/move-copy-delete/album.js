@@ -7,7 +7,7 @@ import { progress } from "../../ui/progress.js";
 import { commonFolder } from "../download/selected.js";
 import { changed } from "../listing/changes.js";
 import { checked, folderOf } from "../listing/names.js";
-import { carry, takenAs } from "./carry.js";
+import { copyAll, takenAs } from "./carry.js";
 import { beforeStoring } from "../sharing/following.js";
 import { targetOf } from "../sharing/reach.js";
 import { share } from "../sharing/share.js";
@@ -42,7 +42,7 @@ function album(bucket, entries, suggested) {
       const to = `${key.value}${clashes ? `${index + 1} ` : ""}${one.name}${one.folder ? "/" : ""}`;
       return { ...one, to, replace: true };
     });
-    await progress("Copying", (tell, ended) => carry(bucket, bucket, steps, "copy", tell, ended));
+    await progress("Copying", (tell, ended) => copyAll(bucket, bucket, steps, tell, ended));
     if (!input.isConnected) throw new Error("Cancelled.");
     return key.value;
   };

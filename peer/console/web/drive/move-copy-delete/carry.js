@@ -1,11 +1,12 @@
 /** Moves, copies, deletes and restores many objects. A folder stands for all objects in it, and each is handled by
  * itself. So an operation can stop half way; repeating it does the rest. */
 
+import { counted } from "../../core/format.js";
 import { random } from "../../core/random.js";
 import { ask, at, Problem, query, request } from "../../link/api.js";
 import { isOlder } from "../../link/older.js";
 import { sentence } from "../../link/words.js";
-import { everything } from "../listing/listing.js";
+import { everything, sharedFolders } from "../listing/listing.js";
 import { spellings } from "../../upload/names.js";
 import { folderAround } from "../listing/names.js";
 
@@ -41,6 +42,30 @@ export async function each(items, work) {
 async function listed(bucket, key) {
   const [first] = (await ask(at(bucket, "objects") + query({ prefix: key, limit: 1 }))).objects;
   return key.endsWith("/") || first?.key === key ? first : undefined;
+}
+
+/** Those of these files and folders that do not exist. One that the user may not list is taken to exist.
+ * @param {string} bucket @param {string[]} keys @param {AbortSignal} [ended] */
+export async function absent(bucket, keys, ended) {
+  const missing = new Set();
+  await each(keys.filter(Boolean), async (key) => { // "" is the drive
+    ended?.throwIfAborted();
+    const exists = await listed(bucket, key).catch((error) => error.status === 403 || Promise.reject(error));
+    if (!exists) missing.add(key);
+  });
+  return keys.filter((key) => missing.has(key));
+}
+
+/** The error for absent files and folders. @param {string} bucket @param {string[]} keys @param {string} [outcome] */
+export function vanished(bucket, [key = "", ...others], outcome = "") {
+  const name = `“${key.slice(folderAround(key).length).replace(/\/$/, "")}”`;
+  if (!others.length && key.endsWith("/") && sharedFolders.of(bucket).some((folder) => folder.startsWith(key))) {
+    return new Error(`The shared folder ${name} has no files. ${outcome}`);
+  }
+  const [what, it] = others.length
+    ? [`${name} and ${counted(others.length, "other item")} are`, "They"]
+    : [`${name} is`, "It"];
+  return new Error(`${what} no longer there. ${it} may have been renamed, moved or deleted. ${outcome}`);
 }
 
 /** The key of the file or folder that has this name, in any of its spellings; "" if the name is free.
@@ -88,12 +113,13 @@ export async function checkOriginals(bucket, to_bucket, steps, ended) {
 
 /** Moves or copies files and folders one object at a time. Throws if a name is taken and must not be replaced. Repeating
  * it after an error does the rest. Returns the objects that are still under their old name, because they were stored
- * meanwhile or after `until`; none that was stored after `until` is replaced either.
+ * meanwhile or after `until`; none that was stored after `until` is replaced either. `carried` counts those that
+ * this call has moved or copied.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {"move" | "copy"} way @param {Tell} tell @param {AbortSignal} ended */
 export async function carry(bucket, to_bucket, steps, way, tell, ended, until = Infinity) {
   const total = steps.some((one) => one.folder) ? 0 : steps.length;
   const stayed = { count: 0, first: "" };
-  let done = 0;
+  let [done, carried] = [0, 0];
   const newer = async (/** @type {string} */ where, /** @type {string} */ key, modified = "") =>
     until < Infinity && Date.parse(modified || (await listed(where, key))?.modified) > until;
   /** Whether the object has left. @param {Omit<Step, "folder"> & {modified?: string}} step */
@@ -103,11 +129,14 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
     const headers = /** @type {Record<string, string>} */ (replaces ? {} : { "if-none-match": "*" });
     const json = { key, to_bucket, to_key: to, rename: way === "move" || undefined };
     try {
-      return (await ask(at(bucket, way), { method: "POST", json, headers })).removed !== false;
+      const { removed } = await ask(at(bucket, way), { method: "POST", json, headers });
+      carried += 1;
+      return removed !== false;
     } catch (error) {
       if (error instanceof Problem && error.status === 412) throw new Error(`“${to}” exists already.`);
-      if (way === "move" && error instanceof Problem && error.code === "NoSuchKey") return true; // it has moved already
-      throw error;
+      if (!(error instanceof Problem && error.code === "NoSuchKey")) throw error;
+      if (way === "copy") throw vanished(bucket, [key], "Copying has stopped.");
+      return true; // an earlier try may have moved it
     }
   };
   await checkNames(bucket, steps, ended);
@@ -118,7 +147,25 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
       tell(done += 1, total);
     });
   }
-  return stayed;
+  return { ...stayed, carried };
+}
+
+/** An error that names the steps of which nothing is at the new name, if there are any. A move skips a missing source,
+ * so that it can be repeated; so its end alone does not prove that anything has arrived.
+ * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {number} carried How many objects have. */
+export async function shortfall(bucket, to_bucket, steps, carried) {
+  if (carried >= steps.length && (steps.length === 1 || !steps.some((step) => step.folder))) return null;
+  const missing = new Set(await absent(to_bucket, steps.map((step) => step.to)));
+  const keys = steps.filter((step) => missing.has(step.to)).map((step) => step.key);
+  return keys.length ? vanished(bucket, keys, keys.length < steps.length ? "The rest is done." : "") : null;
+}
+
+/** Copies files and folders. Throws if one of them has vanished.
+ * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {Tell} tell @param {AbortSignal} ended */
+export async function copyAll(bucket, to_bucket, steps, tell, ended) {
+  const { carried } = await carry(bucket, to_bucket, steps, "copy", tell, ended);
+  const error = await shortfall(bucket, to_bucket, steps, carried);
+  if (error) throw error;
 }
 
 /** Deletes objects, or versions of them, in one request. Returns what became of each. Throws the first error; others may

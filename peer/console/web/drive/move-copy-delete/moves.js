@@ -11,7 +11,7 @@ import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { fail, toast } from "../../ui/toast.js";
-import { carry, each, sources } from "./carry.js";
+import { carry, each, shortfall, sources } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { choose } from "./clash.js";
 import { dismiss, preview, start, succeeded, watch } from "./cluster-moves.js";
@@ -114,7 +114,14 @@ export async function run(move, title = `Moving ${move.what}`, earlier = undefin
   const job = await watch(started, title);
   refresh(move);
   if (job && !succeeded(job) && !document.querySelector("dialog[open]")) review(move, job).catch(fail);
-  return Boolean(job && succeeded(job));
+  return Boolean(job && succeeded(job) && await arrived(move, job.moved));
+}
+
+/** Whether each item of a finished move is at its new name; if not, tells the user. @param {Move} move @param {number} moved */
+export async function arrived({ bucket, to_bucket, steps }, moved) {
+  const error = await shortfall(bucket, to_bucket, steps, moved);
+  if (error) fail(error);
+  return !error;
 }
 
 /** Reads the lists and links of both places again. @param {Move} move */
@@ -146,6 +153,7 @@ async function attempt(id, move, title, until) {
       const told = (/** @type {number} */ now, /** @type {number} */ of) => tell(done = now, of);
       return follow(bucket, to_bucket, steps, () => carry(bucket, to_bucket, steps, "move", told, ended, until));
     }, "The move is stopped");
+    const complete = !stayed.count && await arrived(move, stayed.carried);
     forget(id);
     if (stayed.count) {
       const others = stayed.count > 1 ? ` and ${counted(stayed.count - 1, "other file")} were` : " was";
@@ -153,7 +161,7 @@ async function attempt(id, move, title, until) {
         new Error(`“${stayed.first}”${others} stored during or after the move, and can be found under the old name.`),
       );
     }
-    return !stayed.count;
+    return complete;
   } catch (error) {
     const why = isOlder(error)
       ? cannot("rename")

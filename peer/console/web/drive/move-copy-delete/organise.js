@@ -9,7 +9,7 @@ import { object, Problem, request } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { fail, toast } from "../../ui/toast.js";
-import { carry, checkOriginals, each, removeAll, removeMarkers, takenAs } from "./carry.js";
+import { absent, checkOriginals, copyAll, each, removeAll, removeMarkers, takenAs, vanished } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
@@ -119,6 +119,16 @@ const stepsOf = (pairs) =>
     replace,
   }));
 
+/** Throws if an entry has vanished: lists, dialogs and the clipboard can be out of date.
+ * @param {string} bucket @param {Entry[]} entries @param {string} outcome */
+async function checkPresent(bucket, entries, outcome) {
+  const keys = entries.map((entry) => entry.key);
+  const missing = await progress("Checking the files", (_, ended) => absent(bucket, keys, ended));
+  if (!missing.length) return;
+  changed(bucket, {});
+  throw vanished(bucket, missing, outcome);
+}
+
 /** Moves entries, unless one is locked or the user does not want the consequences.
  * @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs @param {string} done Said at the end. */
 async function move(bucket, to_bucket, pairs, done) {
@@ -126,6 +136,7 @@ async function move(bucket, to_bucket, pairs, done) {
   const there = { what: told(left), bucket, to_bucket, steps: stepsOf(pairs) };
   checkSettled(bucket, left);
   if (!(await confirmed(there))) return;
+  await checkPresent(bucket, left, "Nothing was changed.");
   /** @param {import("./moves.js").Move} one @param {Entry[]} gone @param {Entry[]} come @param {string} [title] */
   const go = (one, gone, come, title) => {
     const work = run(one, title);
@@ -249,16 +260,22 @@ export async function place(carried, to) {
   const [prefix = "", other] = new Set(entries.map((one) => folderAround(one.key)));
   const from = other === undefined ? { bucket, prefix } : undefined;
   if (!(await beforeStoring(to.bucket, made.map((one) => one.key), "copy", from))) return;
+  await checkPresent(bucket, steps.map((step) => step.from), "Nothing was copied.");
   const work = progress(
     `Copying ${named}`,
-    (tell, ended) => carry(bucket, to.bucket, stepsOf(steps), way, tell, ended),
+    (tell, ended) => copyAll(bucket, to.bucket, stepsOf(steps), tell, ended),
   );
   changed(to.bucket, { come: made }, work);
   await work;
   const undo = () => {
     const back = progress(`Undoing: ${named}`, async (tell, ended) => {
       await checkOriginals(bucket, to.bucket, stepsOf(steps), ended);
-      return await removeAll(to.bucket, made, tell, ended);
+      const missing = await absent(to.bucket, made.map((copy) => copy.key), ended);
+      const rest = made.filter((copy) => !missing.includes(copy.key));
+      await removeAll(to.bucket, rest, tell, ended);
+      if (missing.length) {
+        fail(vanished(to.bucket, missing, rest.length ? "The rest is undone." : "Nothing was undone."));
+      }
     });
     changed(to.bucket, { gone: made.map((one) => one.key) }, back);
     return back.catch(fail);
@@ -317,4 +334,5 @@ export async function restore(here, markers, entries = []) {
   changed(here.bucket, { come: entries }, work);
   await work;
   here.changed();
+  await checkPresent(here.bucket, entries, entries.length > 1 ? "Any others are restored." : "Nothing was restored.");
 }

@@ -12,7 +12,7 @@ import { fail, messages, tasks, toast } from "../../ui/toast.js";
 import { jobs, namesIn } from "../drives/moving.js";
 import { nameAt } from "../sharing/shared.js";
 import { followed, succeeded, watch } from "./cluster-moves.js";
-import { headline, refresh, review } from "./moves.js";
+import { arrived, headline, refresh, review } from "./moves.js";
 
 /** @typedef {import("../drives/moving.js").Job} Job */
 
@@ -46,7 +46,7 @@ async function adopt(job) {
   const move = moveOf(job);
   const ended = await watch(job, `Moving ${move.what}`);
   refresh(move);
-  if (ended && succeeded(ended)) toast(`${move.what} moved`);
+  if (ended && succeeded(ended) && await arrived(move, ended.moved)) toast(`${move.what} moved`);
 }
 
 /** Fetches the user's moves. If that fails, the known ones stay. */

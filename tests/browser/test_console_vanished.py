@@ -1,0 +1,148 @@
+"""Files and folders that somebody else removes while the user works on them."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Page, Route, expect
+
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import load_rest, page_of, until
+from tests.support.console.steps import Owner, choose
+
+pytestmark = pytest.mark.slow
+
+OBJECTS = "/v1/buckets/<drive>/objects"
+
+
+@pytest.fixture
+def page(cluster: ClusterWorld, browser: Browser) -> Iterator[Page]:
+    with page_of(browser, cluster.api_url()) as page:
+        yield page
+
+
+@pytest.fixture
+def ann(cluster: ClusterWorld, page: Page) -> Owner:
+    owner = Owner(cluster, page, f"gone-{secrets.token_hex(3)}")
+    owner.store("a.txt", "b.txt", "c.txt", "Trip/x.txt", "Work/y.txt")
+    page.reload()
+    until(page, "c.txt", "virtual-list")
+    load_rest(page)
+    return owner
+
+
+def delete(owner: Owner, key: str) -> None:
+    assert owner.call("DELETE", f"{OBJECTS}/{key}").status < 300
+
+
+def keys(owner: Owner) -> list[str]:
+    return [entry["key"] for entry in owner.call("GET", OBJECTS).json["objects"]]
+
+
+def begin_rename(page: Page, name: str) -> None:
+    choose(page, name)
+    page.keyboard.press("F2")
+    page.get_by_label("Name", exact=True).fill("new")
+
+
+def begin_copy(page: Page, name: str) -> None:
+    page.get_by_label(f"More for {name}").dispatch_event("click")
+    page.get_by_role("menuitem", name="Copy to…").click()
+
+
+def assert_reported(page: Page, name: str) -> None:
+    assert f"“{name}” is no longer there" in until(page, f"“{name}” is no", ".toasts")
+    assert not page.get_by_role("button", name="Undo").count()
+
+
+def test_a_rename_of_what_has_vanished_fails(page: Page, ann: Owner) -> None:
+    for name, key in (("a.txt", "a.txt"), ("Trip", "Trip/x.txt")):
+        begin_rename(page, name)
+        delete(ann, key)
+        page.keyboard.press("Enter")
+        assert_reported(page, name)
+
+    for name, key, path in (("b.txt", "b.txt", "**/move"), ("Work", "Work/y.txt", "**/v1/moves")):
+
+        def delete_at_the_last_moment(route: Route, _: object, key: str = key) -> None:
+            if route.request.method == "POST":
+                delete(ann, key)
+            route.continue_()
+
+        page.route(path, delete_at_the_last_moment)
+        begin_rename(page, name)
+        page.keyboard.press("Enter")
+        assert_reported(page, name)
+    assert keys(ann) == ["c.txt"]
+
+
+def test_a_copy_and_each_undo_name_what_has_vanished(page: Page, ann: Owner) -> None:
+    rows, undo = page.locator("virtual-list"), "Control+z"
+    begin_copy(page, "Trip")
+    delete(ann, "Trip/x.txt")
+    page.get_by_role("button", name="Copy", exact=True).click()
+    assert_reported(page, "Trip")
+    expect(rows.get_by_text("Trip")).to_have_count(0)
+
+    choose(page, "a.txt")
+    rows.get_by_text("b.txt").click(modifiers=["Control"])
+    rows.get_by_text("b.txt").drag_to(rows.get_by_text("Work"))
+    until(page, "2 items moved", ".toasts")
+    delete(ann, "Work/a.txt")
+    page.keyboard.press(undo)
+    assert_reported(page, "a.txt")
+    assert keys(ann) == ["Work/y.txt", "b.txt", "c.txt"]
+
+    begin_copy(page, "c.txt")
+    page.get_by_role("button", name="Copy", exact=True).click()
+    until(page, "copied", ".toasts")
+    delete(ann, "c%20(2).txt")
+    page.keyboard.press(undo)
+    assert_reported(page, "c (2).txt")
+
+    [stored] = ann.call("GET", "/v1/buckets/<drive>/versions?prefix=c.txt").json["versions"]
+    choose(page, "c.txt")
+    page.keyboard.press("Delete")
+    until(page, "“c.txt” deleted", ".toasts")
+    assert "No longer" not in page.inner_text("aside")
+    delete(ann, f"c.txt?version={stored['version']}")
+    page.keyboard.press(undo)
+    assert_reported(page, "c.txt")
+
+
+def test_an_empty_shared_folder_is_not_said_to_be_renamed(page: Page, ann: Owner) -> None:
+    terms = {"bucket": ann.drive, "prefix": "Empty/"}
+    ann.store("Empty/a.txt")
+    assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status < 300
+    delete(ann, "Empty/a.txt")
+    page.reload()
+    load_rest(page)
+    begin_rename(page, "Empty")
+    page.keyboard.press("Enter")
+    page.get_by_role("button", name="Continue").click()
+    until(page, "“Empty” has no files", ".toasts")
+    assert [share["prefix"] for share in ann.call("GET", "/v1/shares").json["shares"]] == ["Empty/"]
+
+
+def test_the_folder_does_not_take_the_place_of_a_vanished_selection(page: Page, ann: Owner) -> None:
+    ann.store("Trip/z.txt")
+    page.evaluate(f"location.hash = '#/{ann.drive}/Trip/'")
+    choose(page, "x.txt")
+    delete(ann, "Trip/x.txt")
+    panel = until(page, "No longer here: “x.txt”", "aside")
+    assert "Share" not in panel and "Download" not in panel
+    page.get_by_role("button", name="Clear the selection").click()
+    until(page, "Share", "aside")
+
+    choose(page, "z.txt")
+    page.set_viewport_size({"width": 390, "height": 844})
+    ann.store("Trip/Day/a.txt", "Trip/b.txt")
+    delete(ann, "Trip/z.txt")
+    until(page, "No longer here: “z.txt”", "header.bar")
+    page.get_by_role("button", name="Clear the selection").click()
+    page.get_by_label("More of this folder").click()
+    page.get_by_role("menuitem", name="Details").click()
+    until(page, "2 B in 2 files", "dialog")
