@@ -121,7 +121,7 @@ class TopApp(Top, TellsTroubles):
             yield self._made(1)
         yield Input(id="filter")
         yield Newest(id="newest")
-        yield Keys(show_command_palette=False)
+        yield Keys()
 
     def on_mount(self) -> None:
         """Choose the ASCII style unless `unicode`, hide the filter line, and start periodic redraws if `redraw_s` is

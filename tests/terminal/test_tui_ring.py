@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from base64 import b64encode
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -15,9 +17,11 @@ from rich.text import Text
 from textual.pilot import Pilot
 from textual.widgets import Static
 
+import tui
 from peer.client import Event
 from peer.errors import Invalid, NotFound, Unavailable
 from peer.status.placement.partitions import CLASSES
+from tests.support.status.busy_join import busy_join
 from tests.support.terminal.canned import (
     JSON,
     PEERS,
@@ -36,6 +40,7 @@ from tui.partitions.found import FOUND_COLUMNS, FoundRow, rows_of, summary
 from tui.partitions.mapview import MapView
 from tui.partitions.ringwords import _append_owners
 from tui.reading import lookup as found_of
+from tui.widgets.footer import Keys
 from tui.widgets.rows import Rows
 
 
@@ -179,7 +184,7 @@ def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once()
         part["nodes"][0]["whole"] = False
         await tell(app, pilot, Event("cluster", part))
         text = screen(app)
-        assert "2 of 3 replicas live: degraded" in text and "◒ peer-1 catching up" in text
+        assert "3 of 3 owners up, 1 unconfirmed: degraded" in text and "◒ peer-1 catching up" in text
         assert "degraded 2,458" in text and "full 1,638" in text
         await tell(app, pilot, Event("cluster", nodes(5)))
         assert "full 4,096" in screen(app)
@@ -207,7 +212,7 @@ def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends
         text = await shown(app, pilot, "3", "d")
         assert "+ moved 256  ~ moving 256" in text and "full 3,584" in text
         assert "256 of 512 partitions have moved" in text
-        assert "a new owner has still to fetch it" in text
+        assert "yet to move" in text
         assert "before 1 ● peer-1 alive  2 ● peer-2 alive  3 ● peer-3 alive" in text
         assert "now    2 ● peer-2 alive  3 ● peer-3 alive  4 ● peer-4 alive" in text
         await tell(app, pilot, Event("ring", draining(range(0))))
@@ -310,11 +315,12 @@ def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str
     play(events(told, ring), story, size=ONE_TO_ONE)
 
 
-def test_a_move_does_not_hide_that_an_earlier_owner_lacks_copies() -> None:
+@pytest.mark.parametrize(("code", "flags"), [("chunks_damaged", []), ("catching_up", ["read-only"])])
+def test_a_move_does_not_hide_that_an_earlier_owner_lacks_copies(code: str, flags: list[str]) -> None:
     old = wide_ring()["owners"]
     ring = wide_ring(owners=[[4, *old[0][1:]], *old[1:]], former=old, pending=draining(range(1))["pending"])
-    told = nodes()
-    told["nodes"][4]["whole"] = False
+    told = nodes(reasons=[{"code": code, "message": ""}])
+    told["nodes"][4] |= {"whole": False, "flags": flags}
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         assert "peer-1 gives 1 to peer-5" in await shown(app, pilot, "3")
@@ -407,10 +413,10 @@ def test_a_lookup_marks_the_owners_and_chunks_of_a_key_and_lists_their_holders(s
         )
         assert "photos/a/b.jpg: partition 1,234, 24 MiB" in " ".join(text.split())
         rows = app.query_one("#ring-rows", Rows)
-        assert "chunk 2\t1,000\t4.0 MiB\t● peer-3 has  ● peer-4 lacks  ● peer-5 ?" in rows.plain()
+        assert "chunk 3\t1,000\t4.0 MiB\t● peer-3 has  ● peer-4 lacks  ● peer-5 ?" in rows.plain()
         assert app.query_one(MapView).cursor == 1234
         await tell(app, pilot, Event("cluster", nodes(5, 3)))
-        assert "✗ peer-3 dead has" in rows.plain()
+        assert "✗ peer-3 has" in rows.plain() and "✗ peer-3 (dead) ?" in rows.plain()
         await pilot.press("c")
         assert "owner 2" in app.clipboard and "partition 1,234" in app.clipboard
         text = await shown(app, pilot, "escape")
@@ -442,14 +448,14 @@ def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup
         rows = lambda: app.query_one("#ring-rows", Rows).rows  # noqa: E731
         await pilot.press(*asks("photos/a/b.jpg"), "enter")
         await answered(app, pilot, lambda: bool(rows()))
-        assert "chunks 0 to 2, m shows further ones" in str(
+        assert "chunks 1 to 3, m shows further ones" in str(
             app.query_one("#ring-found", Static).content
         ) and "m more chunks" in screen(app)
         await pilot.press("m")
-        await answered(app, pilot, lambda: rows()[-1].what == "chunk 5")
-        assert "chunks 3 to 5" in screen(app)
+        await answered(app, pilot, lambda: rows()[-1].what == "chunk 6")
+        assert "chunks 4 to 6" in screen(app)
         await pilot.press("m")
-        await answered(app, pilot, lambda: rows()[-1].what == "chunk 2")
+        await answered(app, pilot, lambda: rows()[-1].what == "chunk 3")
         client.answers = [Unavailable("no peer can be reached now")]
         clock.now += 5
         await answered(app, pilot, lambda: len(client.calls) == 4)
@@ -601,5 +607,40 @@ def test_a_leaving_owner_is_shown_like_any_living_one(state: str) -> None:
         == "green"
     )
     text = Text()
-    _append_owners(text, [("1", "peer-1")], peers, unicode=True)
-    assert "but no full copy" in text.plain
+    _append_owners(text, [("1", "peer-1")], peers, 80, unicode=True)
+    assert f"{state}, unconfirmed" in text.plain
+
+
+@pytest.mark.parametrize("size", [(80, 24), (160, 48)])
+def test_a_join_of_two_disks_is_legible_while_all_peers_catch_up(size: tuple[int, int]) -> None:
+    told, ring = busy_join()
+    holders = [holder(n) | {"name": f"nas-1-disk{n}"} for n in (1, 2, 3)]
+    found = answer(owners=holders)
+    found["object"]["chunks"][0]["copies"] = holders
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = await shown(app, pilot, "3")
+        assert "3 of 3 owners up, 3 unconfirmed" in text and "degraded 4,096" in text
+        assert "nas-2-disk1, nas-2-disk2 take 1," in text and text.count("+2,048") == 2
+        assert "more: o" not in text and "~" in drawn(app) and "-" not in drawn(app)
+        assert any(line.partition("now    ")[2].count("nas-") == 3 for line in text.splitlines())
+        await pilot.press(*asks("a/b"), "enter")
+        await answered(app, pilot, lambda: "owner 1" in screen(app))
+        assert "nas-1-disk2 (hangs at times) has it" in screen(app)
+        assert "◒ nas-1-disk1 has  ◒ nas-1-disk2 has  ◒ nas-1-disk3 has" in screen(app)
+
+    play(events(told, ring), story, size=size, client=Asked(found))
+
+
+def test_a_click_in_the_footer_presses_the_key() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        footer = (await shown(app, pilot, "3")).splitlines()[-1]
+        await pilot.click(Keys, offset=(footer.index("select peer"), 0))
+        assert "peer-1 owns" in await shown(app, pilot)
+
+    play(events(), story)
+
+
+def test_top_imports_no_private_module_of_textual() -> None:
+    files = Path(tui.__file__).parent.rglob("*.py")
+    assert not [file for file in files if re.search(r"textual[\w.]*(\.| import )_", file.read_text())]

@@ -47,9 +47,8 @@ def summary(found: Lookup, *, unicode: bool) -> tuple[str, str]:
     size, chunks = size_words(stored.get("size")), stored["chunks"]
     if not chunks:
         return f"{where}, {size} beside its metadata, no chunks", ""
-    first, last = chunks[0].get("index"), chunks[-1].get("index")
     more = ", m shows further ones" if stored["next"] is not None else ""
-    return f"{where}, {size}, chunks {_number(first)} to {_number(last)}{more}", ""
+    return f"{where}, {size}, chunks {_ordinal(chunks[0])} to {_ordinal(chunks[-1])}{more}", ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +76,7 @@ def rows_of(found: Lookup, peers: Mapping[str, Peer], *, unicode: bool) -> list[
         for number, owner in enumerate(found["owners"], 1)
     ]
     for chunk in chunks_of(found):
-        what = f"chunk {_number(chunk.get('index'))}"
+        what = f"chunk {_ordinal(chunk)}"
         where, size = chunk.get("partition"), chunk.get("size")
         coded = chunk if "standing" in chunk and "fragments" in chunk else None
         rows.append(FoundRow(f"{what} {chunk['name']}", what, where, size, chunk["copies"], *rest, coded))
@@ -111,10 +110,12 @@ def _holder(one: Owner | ChunkCopy, row: FoundRow) -> str:
     peer = row.peers.get(one["id"])
     look = peer.look if peer is not None else LOOKS.get(one["state"], LOOKS["unknown"])
     words = [f"{look.sign(row.unicode)} {one['name'] or DASH}"]
-    if look.word != "alive":
-        words.append(look.word)
+    is_alone = len(row.holders) == 1  # a row of several has no room for more than the signs
+    if is_alone and look.word != "alive":
+        words.append(f"({look.word})")
     if row.exists:
-        words.append({True: "has", False: "lacks", None: "?"}[one.get("holds")])
+        it = " it" if is_alone else ""
+        words.append({True: f"has{it}", False: f"lacks{it}", None: "?"}[one.get("holds")])
     return " ".join(words)
 
 
@@ -135,6 +136,10 @@ def _plain(words: Callable[[FoundRow], str]) -> Callable[[FoundRow], Cell]:
     return lambda row: (words(row), "")
 
 
+def _ordinal(chunk: Chunk) -> str:
+    return _number(chunk["index"] + 1 if "index" in chunk else None)
+
+
 def _number(value: int | None) -> str:
     """The value with thousands separators; a dash for None."""
     return DASH if value is None else f"{value:,}"
@@ -144,5 +149,5 @@ FOUND_COLUMNS: Sequence[Column[FoundRow]] = (
     Column("what", 10, 0, _plain(lambda row: row.what)),
     Column("part", 6, 1, _plain(lambda row: _number(row.partition)), right=True),
     Column("size", 8, 2, _plain(lambda row: size_words(row.size)), right=True),
-    Column("who has it", 40, 0, _copies, grows=True),
+    Column("who has it", 58, 0, _copies, grows=True),
 )

@@ -19,7 +19,7 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from peer.status.placement.partitions import DEGRADED, class_of
+from peer.status.placement.partitions import DEGRADED, MOVING, class_of
 from tui.partitions.heatmap import (
     INK,
     SPOTS,
@@ -108,7 +108,8 @@ class MapView(Widget, can_focus=True):
         self.fit = fit(len(self._ranks), self._across, self.size.height)
         cells, marks = cells_of(self._ranks, self.fit), self._marks
         # The peers' colours recede if something else must stand out.
-        is_calm = class_of(max(cells, default=0)) < DEGRADED and not marks.spots and not self._dim
+        worst = class_of(max(cells, default=0))
+        is_calm = worst < DEGRADED and (worst == MOVING or not marks.spots) and not self._dim
         self._tiles = []
         for cell, rank in enumerate(cells):
             owners = marks.owners[cell * self.fit.per_cell : (cell + 1) * self.fit.per_cell]

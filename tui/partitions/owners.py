@@ -14,11 +14,13 @@ from rich.text import Text
 
 from peer.status.placement.partitions import UNAVAILABLE, Ownership, Standing
 from tui.clean import clean
-from tui.model import Peer, share_words
+from tui.model import Cluster, Peer, share_words
 from tui.partitions.heatmap import COLOURS, INK
 
 MAX_NAME = 20
 BAR = 20
+DAMAGE = ("chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering")
+UNWRITABLE = frozenset({"full", "read-only"})
 
 
 class Move(NamedTuple):
@@ -46,17 +48,21 @@ def moves_of(table: Ownership) -> Moves:
     return moves
 
 
-def receiving(table: Ownership, moves: Moves, standing: Standing) -> frozenset[str]:
-    """The new members that are catching up while they take copies, all from peers that lack none.
+def catching_up(moves: Moves, standing: Standing, cluster: Cluster) -> frozenset[str]:
+    """The members that merely catch up during a move. Nobody does while the cluster reports damage.
 
     Their partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.
-    A member that owned partitions before may lack copies of those, so it is never among them.
+    A member that replaces the copies of a failed one is never among them.
     """
-    old = table.before or table.former
-    pairs = {move for row in moves.values() for move in row}
-    restoring = {taker for giver, taker in pairs if giver not in standing.whole}
-    new = {taker for _, taker in pairs if old and taker and not old.held.get(taker)}
-    return (standing.voting - standing.whole) & (new - restoring)
+    if not moves or any(reason["code"] in DAMAGE for reason in cluster.told["reasons"]):
+        return frozenset()
+    behind = (standing.voting - standing.whole) & {
+        peer.id
+        for peer in cluster.peers
+        if peer.node["state"] == "alive" and UNWRITABLE.isdisjoint(peer.node["flags"])
+    }
+    intact = standing.whole | behind
+    return behind - {taker for row in moves.values() for giver, taker in row if giver not in intact}
 
 
 def shown_owners(
@@ -91,27 +97,29 @@ def caption(table: Ownership, moves: Moves, selected: str | None) -> str:
 
 
 def transfers(table: Ownership, moves: Moves, selected: str | None) -> str:
-    """What the selected member, or else the one that is affected most, takes from whom and gives to whom."""
-    counts = Counter(move for row in moves.values() for move in row)
-    affected = Counter(member for move in counts.elements() for member in move if member)
-    member = selected or max(affected, key=affected.__getitem__, default=None)
-    if member is None:
-        return ""
+    """What the selected member takes from whom and gives to whom. Without one, the same for all that gain copies, or
+    all that lose some, whichever are fewer."""
+    pairs = [move for row in moves.values() for move in row]
+    gives, takes = Counter(move.giver for move in pairs), Counter(move.taker for move in pairs)
+    sides = [set(filter(None, side)) for side in (gives - takes, takes - gives, takes)]
+    members = {selected} if selected else min(filter(None, sides), key=len, default=set[str]())
     names = dict(table.members)
-    taken = {move.giver: count for move, count in counts.most_common() if move.taker == member}
-    given = {move.taker: count for move, count in counts.most_common() if move.giver == member}
+    who = ", ".join(sorted(names[one] for one in members)) if len(members) <= 4 else f"{len(members)} peers"
+    taken = Counter(giver for giver, taker in pairs if taker in members)
+    given = Counter(taker for giver, taker in pairs if giver in members)
     sentences = []
     for verb, direction, others, unnamed in (
-        ("takes", "from", taken, "the other copies"),
-        ("gives", "to", given, "nobody"),
+        ("take", "from", taken, "the other copies"),
+        ("give", "to", given, "nobody"),
     ):
         parts = [
-            f"{count:,} {direction} {names.get(other or '', unnamed)}" for other, count in others.items()
+            f"{count:,} {direction} {names.get(other or '', unnamed)}"
+            for other, count in others.most_common()
         ]
         if len(parts) > 5:
             parts[3:] = [f"the rest {direction} {len(parts) - 3} more"]
         if parts:
-            sentences.append(f"{names[member]} {verb} {', '.join(parts)}")
+            sentences.append(f"{who} {verb}{'s' if len(members) == 1 else ''} {', '.join(parts)}")
     return "; ".join(sentences)
 
 
@@ -129,7 +137,11 @@ def shares_legend(
     name_width = min(MAX_NAME, max((len(peer.name) for peer in peers), default=0))
     most = max([1, *map(len, table.now.held.values())])
     entries, selected_at = [], 0
-    for index, peer in enumerate(sorted(peers, key=lambda peer: not peer.standing["down"])):
+    # Peers that join or leave come before those that stay.
+    staying = {one for one, held in table.now.held.items() if not old or (held and old.held.get(one))}
+    for index, peer in enumerate(
+        sorted(peers, key=lambda one: (not one.standing["down"], one.id in staying))
+    ):
         held = len(table.now.held.get(peer.id, ()))
         name = Text(clean(peer.name, unicode=unicode)[-name_width:].ljust(name_width))
         if peer.id == selected:

@@ -28,7 +28,15 @@ from tui.partitions.found import FOUND_COLUMNS, rows_of, spots_of, summary
 from tui.partitions.heatmap import CHUNK, KEY, SPOTS, Badge
 from tui.partitions.lookup import Lookup
 from tui.partitions.mapview import MapView, Marks
-from tui.partitions.owners import Moves, caption, moves_of, receiving, shares_legend, shown_owners, transfers
+from tui.partitions.owners import (
+    Moves,
+    caption,
+    catching_up,
+    moves_of,
+    shares_legend,
+    shown_owners,
+    transfers,
+)
 from tui.partitions.ringwords import about, epoch_note, legend, progress
 from tui.state import State
 from tui.widgets.rows import Rows
@@ -36,8 +44,8 @@ from tui.widgets.rows import Rows
 MEANING = (
     "A hash assigns each object and chunk to a partition, and each partition has a few owners. The map is the ring, cut"
     " into rows. A peer that joins takes a few partitions from each of the others; the rest stays in place. Percentages"
-    " are shares of all copies. Moved partitions count as degraded until their new owner has caught up.\n\n"
-    "~ a new owner must fetch it     - a copy or fragment is missing\n"
+    " are shares of all copies. Moved partitions count as degraded until their owners have caught up.\n\n"
+    "~ a new owner must fetch it     - a copy or fragment may be missing\n"
     "! too few of its peers are up   ? its owners are not known\n\n"
     "A cell of several partitions has the health of the worst. Arrows move the cursor; comma and full stop move it by one"
     " partition."
@@ -116,12 +124,13 @@ class Ring(Page):
             return
         if table is not self._table:
             self._table, self._moves = table, moves_of(table)
+            self.set_class(bool(self._moves), "moving")
         if self._whose not in table.now.held:
             self._whose = None
         standing = standing_of(peer.node for peer in state.peers)
         self._drawn_ranks = self._ranking.ranks
-        if receivers := receiving(table, self._moves, standing):
-            ranks = ranks_of(table, Standing(standing.voting, standing.whole | receivers))
+        if state.cluster and (behind := catching_up(self._moves, standing, state.cluster)):
+            ranks = ranks_of(table, Standing(standing.voting, standing.whole | behind))
             self._drawn_ranks = with_pending(ranks, self._ranking.pending)
         badges = {peer.id: (peer.label, peer.colour) for peer in state.peers}
         shown = shown_owners(table, self._moves, self._ranking.pending, self._whose)
@@ -145,7 +154,8 @@ class Ring(Page):
         words = "" if view.digits else caption(table, self._moves, self._whose)
         if self._marks().spots:
             key, chunk = (SPOTS[kind][not self.unicode] for kind in (KEY, CHUNK))
-            words = f"{key} the name hashes to this partition  {chunk} its chunks hash to these"
+            spots = f"{key} the name hashes to this partition  {chunk} its chunks hash to these"
+            words = f"{words}  {spots}" if len(words + spots) + 4 <= self.size.width else spots
         self._write("#ring-caption", Text(clean(words, unicode=self.unicode)))
         shares = self.query_one("#ring-shares", Static)
         peers, size = self._peers.values(), (shares.size.width, max(1, shares.size.height))
@@ -196,10 +206,16 @@ class Ring(Page):
         view = self.query_one(MapView)
         if (partition := view.cursor) is None or partition >= len(self._ranking.ranks):
             return
-        text = about(
-            self._ranking, partition, view.under, self._peers, worst=not view.exact, unicode=self.unicode
-        )
         lines = self.query_one("#ring-about", Static)
+        text = about(
+            self._ranking,
+            partition,
+            view.under,
+            self._peers,
+            lines.size.width,
+            worst=not view.exact,
+            unicode=self.unicode,
+        )
         if lines.content != text:
             lines.update(text, layout=False)
 

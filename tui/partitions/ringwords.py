@@ -46,9 +46,9 @@ def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Te
         text.append(f"{name} ")
         text.append(f"{counts[name]:,}", style=f"bold {COLOURS[number]}")
     if digits:
-        text.append("  digits: live replicas", style="bright_black")
+        text.append("  digits: confirmed copies", style="bright_black")
     elif catching_up:
-        text.append("  new owners catch up", style="dim")
+        text.append("  owners are catching up", style="dim")
     if fewer:
         text.append(
             f"\n{fewer:,} fewer are full than the map shows; the peer that answers does not report which",
@@ -77,7 +77,14 @@ def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> 
 
 
 def about(
-    ranking: Ranking, partition: int, cell: range, peers: Mapping[str, Peer], *, worst: bool, unicode: bool
+    ranking: Ranking,
+    partition: int,
+    cell: range,
+    peers: Mapping[str, Peer],
+    width: int,
+    *,
+    worst: bool,
+    unicode: bool,
 ) -> Text:
     """Describe the partition under the cursor: its number, state, owners and range of hashes. Each owner is shown with
     its state. While the owners change, the former ones are shown too. `worst`: it was chosen as the worst of its
@@ -85,19 +92,23 @@ def about(
     table, rank = ranking.table, ranking.ranks[partition]
     assert table is not None
     text = Text(f"partition {partition:,}  ", style="bold")
-    text.append(_state(rank, table), style=colour_of(rank))
+    former, owners = table.owners(partition, before=True), table.owners(partition)
+    up = {peer.id for peer in peers.values() if not peer.standing["down"]}
+    owners_up = min(
+        sum(member in up for member, _ in row) for row in (owners, former if table.before else owners)
+    )
+    text.append(_state(rank, table, owners_up), style=colour_of(rank))
     if partition in ranking.pending:
-        text.append("; a new owner has still to fetch it", style="not bold")
+        text.append("; yet to move", style="not bold")
     elif class_of(rank) == MOVED:
         text.append("; its new owners have it, the change goes on", style="not bold")
-    former = table.owners(partition, before=True)
-    if former and set(former) != set(table.owners(partition)):
+    if former and set(former) != set(owners):
         text.append("\nbefore ")
-        _append_owners(text, former, peers, unicode=unicode)
+        _append_owners(text, former, peers, width, unicode=unicode)
         text.append("\nnow    ")
     else:
         text.append("\nowners ")
-    _append_owners(text, table.owners(partition), peers, unicode=unicode)
+    _append_owners(text, owners, peers, width, unicode=unicode)
     if holders := table.holders(partition):
         text.append("\nseats  ")
         text.append_text(_seats(holders, table.k, peers, unicode=unicode))
@@ -114,11 +125,13 @@ def hash_range(partition: int, power: int) -> tuple[str, str]:
     return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"
 
 
-def _state(rank: int, table: Ownership) -> str:
+def _state(rank: int, table: Ownership, up: int) -> str:
     """How many replicas of the partition live, and its class; for UNKNOWN only that its owners are not known."""
     if class_of(rank) == UNKNOWN:
         return "its owners are not known"
     width = max(table.now.width, live_of(rank))
+    if up > live_of(rank):
+        return f"{up} of {width} owners up, {up - live_of(rank)} unconfirmed: {CLASSES[class_of(rank)]}"
     return f"{live_of(rank)} of {width} replicas live: {CLASSES[class_of(rank)]}"
 
 
@@ -137,20 +150,21 @@ def _seats(
 
 
 def _append_owners(
-    text: Text, owners: Collection[tuple[str, str]], peers: Mapping[str, Peer], *, unicode: bool
+    text: Text, owners: Collection[tuple[str, str]], peers: Mapping[str, Peer], width: int, *, unicode: bool
 ) -> None:
     """Append the owners (id, name) to `text`, each with its current state; "not known" if there are none."""
+    brief, full = [], []
     for member, name in owners:
         peer = peers.get(member)
         look = peer.look if peer is not None else LOOKS["unknown"]
-        if peer is not None:
-            text.append_text(badge(peer)[1:2] + " ")
-        text.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)} ", style=look.colour)
-        text.append(f"{look.word}", style="not bold")
+        who = badge(peer)[1:2] + " " if peer is not None else Text()
+        brief.append(who.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)}", style=look.colour))
         lacks = peer is not None and not peer.standing["down"] and not peer.node.get("whole", True)
-        if lacks and look.word != CATCHING_UP:
-            text.append(" but no full copy", style="yellow")
-        text.append("  ")
+        note = ", unconfirmed" if lacks and look.word != CATCHING_UP else ""
+        full.append(Text.assemble(who, (f" {look.word}", "not bold"), (note, "yellow")))
+    line = Text("  ").join(full)
+    # Without room for the words, the signs alone show the states.
+    text.append_text(line if len("owners ") + line.cell_len <= width else Text("  ").join(brief))
     if not owners:
         text.append("not known")
 

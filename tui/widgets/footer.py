@@ -2,35 +2,36 @@
 
 from __future__ import annotations
 
-from textual.app import ComposeResult
-from textual.widgets import Footer
-from textual.widgets._footer import FooterKey
+from textual.content import Content
+from textual.events import Click
+from textual.widget import Widget
 
 
-class Keys(Footer):
-    """Textual's footer makes all its widgets anew whenever the focus moves. This one does so only if the keys differ."""
+class Keys(Widget):
+    """Unlike Textual's footer, it keeps help and quit in view on a narrow screen."""
 
-    _shown: object = None
+    ALLOW_SELECT = False
 
-    def compose(self) -> ComposeResult:
-        self._shown = self._wanted()
-        keys = [key for key in super().compose() if isinstance(key, FooterKey)]
+    def on_mount(self) -> None:
+        self.screen.bindings_updated_signal.subscribe(self, lambda _: self.refresh())
+
+    def render(self) -> Content:
+        return Content().join(label for _, label in self._keys())
+
+    def on_click(self, event: Click) -> None:
+        columns = [key for key, label in self._keys() for _ in range(label.cell_length)]
+        if event.x < len(columns):
+            self.app.simulate_key(columns[event.x])
+
+    def _keys(self) -> list[tuple[str, Content]]:
+        keys: dict[str, tuple[str, Content]] = {}
+        for _, binding, enabled, _ in self.screen.active_bindings.values():
+            if binding.show:
+                key = f" {self.app.get_key_display(binding)} ", "bold $footer-key-foreground"
+                label = Content.assemble(key, f"{binding.description} ")
+                keys.setdefault(binding.action, (binding.key, label if enabled else label.stylize("dim")))
         # The help lists all keys, so others may be left out: the last ones first.
-        spare = [key for key in keys if key.action not in ("help", "quit")]
-        while (
-            spare and sum(len(f" {key.key_display} {key.description} ") for key in keys) > self.app.size.width
-        ):
-            keys.remove(spare.pop())
-        yield from keys
-
-    async def on_resize(self) -> None:
-        await self.recompose()
-
-    async def recompose(self) -> None:
-        if self.is_attached and not (self.children and self._shown == self._wanted()):
-            await super().recompose()
-
-    def _wanted(self) -> object:
-        return self.app.size.width, [
-            (one.binding, one.enabled) for one in self.screen.active_bindings.values() if one.binding.show
-        ]
+        spare = [action for action in keys if action not in ("help", "quit")]
+        while spare and sum(label.cell_length for _, label in keys.values()) > self.size.width:
+            del keys[spare.pop()]
+        return list(keys.values())

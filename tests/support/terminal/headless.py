@@ -13,7 +13,6 @@ from unittest.mock import patch
 from textual._compositor import Compositor
 from textual._wait import SLEEP_IDLE
 from textual.css.stylesheet import Stylesheet
-from textual.widgets._footer import FooterKey
 
 SKIPPED_S = 0.025
 """Textual waits 1/60 s for a frame, and 1/50 s to see whether it is idle. Longer waits take real time, so that the deadlines
@@ -67,8 +66,6 @@ def run_quickly(main: Coroutine[Any, Any, None]) -> None:
         patch("textual._wait.monotonic", loop.time),
         # A pilot's pause ends when the loop turns only for the pilot, however fast the processor is.
         patch("textual._wait.process_time", lambda: clock.turns * SLEEP_IDLE / 3.5),
-        # Saves styling each key twice more before it takes the footer's value.
-        patch.object(FooterKey.compact, "_default", False),
         patch.object(Compositor, "render_update", _only_screenshots),
         patch.object(Stylesheet, "_parse_rules", _parsed_once),
     ):

@@ -11,8 +11,9 @@ import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "../health/beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
+import { hasDamage } from "./owners.js";
 import { CLASSES, DEGRADED, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
-import { standingOf } from "../health/judged.js";
+import { isDown, standingOf } from "../health/judged.js";
 import { viewOf, wheel } from "./wheel.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -22,12 +23,15 @@ const REASONS_MOST = 4;
 const EPOCHS_MOST = 12;
 
 /** The state of a run of partitions, in words. @param {Run} run @param {Told} ring */
-function words({ kind, seats, live }, { replicas: copies, holders }) {
+function words({ kind, seats, live, up }, { replicas: copies, holders }) {
   if (kind === FULL) return holders ? "with all owners and holders" : "with all copies";
   if (kind === MOVED) return "moved, waiting for the change to end";
   if (kind === MOVING) return "moving to new owners";
   if (kind === UNKNOWN) return "with unknown owners";
-  const left = seats ? `${live} of ${holders[0].length} fragments` : `${live} of ${Math.max(copies, live)} copies`;
+  const of = `${up} of ${seats ? holders[0].length : Math.max(copies, up)}`;
+  const left = up > live
+    ? `${of} ${seats ? "holders" : "owners"} up, ${up - live} unconfirmed`
+    : `${of} ${seats ? "fragments" : "copies"}`;
   return kind === DEGRADED ? `with ${left}` : `${seats ? "unreadable" : "out of reach"}, with ${left}`;
 }
 
@@ -65,7 +69,8 @@ function locator(found, at) {
 /** @param {() => Told} ring @param {() => Told[]} nodes */
 function map(ring, nodes) {
   const [at, found] = [signal(0), signal(/** @type {Told | null} */ (null))];
-  const view = derived(() => viewOf(ring(), nodes()));
+  const damaged = derived(() => hasDamage(states.value.cluster?.reasons ?? []));
+  const view = derived(() => viewOf(ring(), nodes(), damaged.value));
   const pins = () =>
     (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []).map((part) => part.partition);
   const legend = () =>
@@ -90,12 +95,12 @@ function reasons(ring, nodes) {
         "li",
         {},
         h("a", { href: to("~control", "peers", peer.name) }, peer.name),
-        ` is ${standingOf(peer).word}: its ${ring.holders ? "copies and fragments" : "copies"} of ${
+        ` (${standingOf(peer).word}): its ${ring.holders ? "copies and fragments" : "copies"} of ${
           counted(many, "partition")
-        } do not count.`,
+        } ${isDown(peer) ? "do not count" : "are not confirmed yet"}.`,
       )
     ),
-    rest > 0 ? h("li", {}, `The same holds for ${counted(rest, "more peer")}.`) : "",
+    rest > 0 ? h("li", {}, `And ${counted(rest, "more peer")}.`) : "",
   ];
 }
 

@@ -9,6 +9,9 @@ import { pendingIn } from "./partitions.js";
 /** @typedef {{giver: number, taker: number}} Move */
 
 export const NOBODY = -1;
+const SLICES = 256;
+const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
+const UNWRITABLE = ["full", "read-only"];
 
 /** For each partition, the copies that change their owner. Empty without a change.
  * @param {Told} ring @returns {Move[][]} */
@@ -22,18 +25,29 @@ export function movesOf(ring) {
   });
 }
 
-/** The nodes, with new ones counted as complete if they take all copies from peers that lack none. Their partitions
- * count as degraded, but are drawn as a move: otherwise every join would look like a failure.
+/** @param {Told[]} reasons Those of the cluster's verdict. */
+export const hasDamage = (reasons) => reasons.some(({ code }) => DAMAGE.includes(code));
+
+/** The nodes, with those counted as complete that merely catch up during a move, and replace no failed peer. Their
+ * partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.
  * @param {Told} ring @param {Move[][]} moves @param {Told[]} nodes */
 export function asReceived(ring, moves, nodes) {
-  const whole = new Set(nodes.filter((node) => !isDown(node) && node.whole).map((node) => node.id));
-  const old = new Set((ring.before ?? ring.former)?.flat()); // these may lack copies that do not move
-  const receives = new Map();
-  for (const { giver, taker } of moves.flat()) {
-    const id = ring.members[taker]?.id;
-    receives.set(id, (receives.get(id) ?? !old.has(taker)) && whole.has(ring.members[giver]?.id));
-  }
-  return nodes.map((node) => (!isDown(node) && receives.get(node.id) ? { ...node, whole: true } : node));
+  const works = (/** @type {Told} */ { state, flags }) =>
+    state === "alive" && !UNWRITABLE.some((flag) => flags?.includes(flag));
+  const intact = new Set(nodes.filter((node) => !isDown(node) && (node.whole || works(node))).map((node) => node.id));
+  const [all, id] = [moves.flat(), (/** @type {number} */ member) => ring.members[member]?.id];
+  const restoring = new Set(all.filter(({ giver }) => !intact.has(id(giver))).map(({ taker }) => id(taker)));
+  return nodes.map((
+    one,
+  ) => (all.length && intact.has(one.id) && !restoring.has(one.id) ? { ...one, whole: true } : one));
+}
+
+/** Gives the coloured partitions of each slice the colour of the first, as stripes thinner than a pixel would blend.
+ * @param {number[]} shown */
+export function sliced(shown) {
+  const size = Math.ceil(shown.length / SLICES);
+  const firsts = /** @type {number[]} */ ([]);
+  return shown.map((member, at) => (member === NOBODY ? NOBODY : (firsts[Math.floor(at / size)] ??= member)));
 }
 
 /** For each partition, the member in whose colour it is drawn.

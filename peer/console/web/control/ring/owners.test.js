@@ -1,5 +1,5 @@
 import { same } from "../../core/same.test.js";
-import { asReceived, movesOf, NOBODY, runsOf, shownOwners } from "./owners.js";
+import { asReceived, movesOf, NOBODY, runsOf, shownOwners, sliced } from "./owners.js";
 
 const members = ["a", "b", "c"].map((id) => ({ id, name: id }));
 const owners = [[0, 2], [2, 1], [1, 0]];
@@ -27,12 +27,19 @@ Deno.test("taking copies from a dead peer is not drawn as a mere move", () => {
   }
 });
 
-Deno.test("a move hides neither what the giver lacks, nor what the taker lacks of its earlier partitions", () => {
-  const drawn = (/** @type {number[][]} */ former, /** @type {string} */ lacking) => {
+Deno.test("owners that catch up do not hide a move, but one that cannot write stands out", () => {
+  const drawn = (/** @type {number[][]} */ former, /** @type {string[]} */ flags) => {
     const ring = { members, owners, former };
-    const nodes = members.map(({ id }) => ({ id, state: "alive", whole: !lacking.includes(id) }));
+    const nodes = members.map(({ id }) => ({ id, state: "alive", whole: false, flags: id === "b" ? flags : [] }));
     return asReceived(ring, movesOf(ring), nodes).map((node) => node.whole);
   };
-  same(drawn(old, "bc"), [true, false, false]);
-  same(drawn([[0, 2], [0, 1], [0, 1]], "c"), [true, true, false]);
+  same(drawn(old, ["blocked"]), [true, true, true]);
+  same(drawn(old, ["read-only"]), [true, false, false]);
+  same(drawn(owners, []), [false, false, false]);
+});
+
+Deno.test("equal givers get equally many visible slices, and what stays gets no colour", () => {
+  const mixed = Array.from({ length: 4096 }, (_, at) => at % 3);
+  same([...runsOf(sliced(mixed)).values()].map((runs) => runs.length), [86, 85, 85]);
+  same(sliced(mixed.with(0, NOBODY).with(3, NOBODY)).slice(0, 5), [NOBODY, 1, 1, NOBODY, 1]);
 });

@@ -11,16 +11,17 @@ import { isDown } from "../health/judged.js";
 export const CLASSES = ["full", "moved", "moving", "degraded", "unavailable", "unknown"];
 export const [FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN] = /** @type {const} */ ([0, 1, 2, 3, 4, 5]);
 const LIVE_MOST = 31;
-const OF_SEATS = 32;
-const RANKS = 64 * CLASSES.length;
+const OF_SEATS = 1 << 10;
+const RANKS = CLASSES.length << 11;
 
 /** Partitions with the same state. `seats`: `live` counts fragments, not copies.
- * @typedef {{kind: number, seats: boolean, live: number, count: number}} Run */
+ * @typedef {{kind: number, seats: boolean, live: number, up: number, count: number}} Run */
 /** `kinds`: the class of each partition. `runs`: the worst first. @typedef {{kinds: Uint8Array, runs: Run[]}} Ranked */
 
 /** The rank of a partition; the greater, the worse. It consists of the class, and of how few copies live.
- * @param {number} kind @param {number} live */
-const rank = (kind, live) => (kind << 6) | (LIVE_MOST - Math.min(live, LIVE_MOST));
+ * @param {number} kind @param {number} live @param {number} up Also counts unconfirmed copies. */
+const rank = (kind, live, up = live) =>
+  (kind << 11) | ((LIVE_MOST - Math.min(up, LIVE_MOST)) << 5) | (LIVE_MOST - Math.min(live, LIVE_MOST));
 
 /** The rank of a partition by one set of owners. Without a majority of living owners it is UNAVAILABLE.
  * @param {number[]} owners @param {boolean[]} whole @param {boolean[]} votes */
@@ -31,16 +32,16 @@ function rankOf(owners, whole, votes) {
     if (votes[owner]) voting += 1;
   }
   if (!owners.length) return rank(UNKNOWN, 0);
-  if (2 * voting <= owners.length) return rank(UNAVAILABLE, live);
-  return rank(live === owners.length ? FULL : DEGRADED, live);
+  if (2 * voting <= owners.length) return rank(UNAVAILABLE, live, voting);
+  return rank(live === owners.length ? FULL : DEGRADED, live, voting);
 }
 
 /** The rank of a partition by its holders, of which `k` restore a chunk; 0 if all are whole.
  * @param {(number | null)[]} holders @param {number} k @param {boolean[]} whole @param {boolean[]} votes */
 function rankOfSeats(holders, k, whole, votes) {
   const among = (/** @type {boolean[]} */ marks) => holders.filter((one) => one !== null && marks[one]).length;
-  const live = among(whole);
-  return live === holders.length ? 0 : rank(among(votes) < k ? UNAVAILABLE : DEGRADED, live) | OF_SEATS;
+  const [live, up] = [among(whole), among(votes)];
+  return live === holders.length ? 0 : rank(up < k ? UNAVAILABLE : DEGRADED, live, up) | OF_SEATS;
 }
 
 /** Whether a change of the ring gives a partition other owners, or more.
@@ -78,14 +79,15 @@ export function ranked(ring, nodes) {
     }
     if (is_pending(at)) found = Math.max(found, rank(MOVING, owners.length));
     if (ring.holders) found = Math.max(found, rankOfSeats(ring.holders[at], k, whole, votes));
-    kinds[at] = found >> 6;
+    kinds[at] = found >> 11;
     counts[found] = (counts[found] ?? 0) + 1;
   }
   /** @type {Run[]} */
   const runs = [];
   for (let found = RANKS - 1; found >= 0; found -= 1) {
     const count = counts[found] ?? 0;
-    if (count) runs.push({ kind: found >> 6, seats: Boolean(found & OF_SEATS), live: LIVE_MOST - (found & 31), count });
+    const [live, up] = [LIVE_MOST - (found & 31), LIVE_MOST - ((found >> 5) & 31)];
+    if (count) runs.push({ kind: found >> 11, seats: Boolean(found & OF_SEATS), live, up, count });
   }
   return { kinds, runs };
 }
@@ -105,7 +107,7 @@ export function moved(ring) {
 }
 
 /** The members whose copies do not count, each with the number of partitions that it owns or has a seat in,
- * the highest first.
+ * those that are down first, then the highest.
  * @param {Told} ring @param {Told[]} nodes */
 export function missing(ring, nodes) {
   const known = new Map(nodes.map((node) => [node.id, node]));
@@ -122,5 +124,7 @@ export function missing(ring, nodes) {
     .filter((/** @type {{peer: Told, count: number}} */ one) =>
       one.count && (isDown(one.peer) || one.peer.whole === false)
     )
-    .sort((/** @type {Told} */ a, /** @type {Told} */ b) => b.count - a.count);
+    .sort((/** @type {Told} */ a, /** @type {Told} */ b) =>
+      Number(isDown(b.peer)) - Number(isDown(a.peer)) || b.count - a.count
+    );
 }

@@ -8,20 +8,22 @@ const nodes = (states = {}) =>
 const owners = [[0, 1, 2], [1, 2, 3], [2, 3, 0], [3, 0, 1]];
 
 Deno.test("the worst partitions come first, and no copy of a dead peer counts", () => {
-  same(ranked({ members, owners }, nodes()).runs, [{ kind: FULL, seats: false, live: 3, count: 4 }]);
+  same(ranked({ members, owners }, nodes()).runs, [{ kind: FULL, seats: false, live: 3, up: 3, count: 4 }]);
   const one = ranked({ members, owners }, nodes({ a: "dead" }));
-  same(one.runs, [{ kind: DEGRADED, seats: false, live: 2, count: 3 }, {
+  same(one.runs, [{ kind: DEGRADED, seats: false, live: 2, up: 2, count: 3 }, {
     kind: FULL,
     seats: false,
     live: 3,
+    up: 3,
     count: 1,
   }]);
   same([...one.kinds], [DEGRADED, FULL, DEGRADED, DEGRADED]);
   const two = ranked({ members, owners }, nodes({ a: "dead", b: "dead" }));
-  same(two.runs, [{ kind: UNAVAILABLE, seats: false, live: 1, count: 2 }, {
+  same(two.runs, [{ kind: UNAVAILABLE, seats: false, live: 1, up: 1, count: 2 }, {
     kind: DEGRADED,
     seats: false,
     live: 2,
+    up: 2,
     count: 2,
   }]);
   same(missing({ members, owners }, nodes({ b: "dead" })).map((/** @type {any} */ one) => [one.peer.id, one.count]), [[
@@ -42,18 +44,26 @@ Deno.test("during a ring change the worse of old and new owners counts, and move
 
 Deno.test("under a code a partition also needs its holders, and a vacant seat counts as a dead one", () => {
   const ring = { members, owners, code: "3+1", holders: owners.map((_, at) => [0, 1, 2, at ? 3 : null]) };
-  same(ranked(ring, nodes()).runs, [{ kind: DEGRADED, seats: true, live: 3, count: 1 }, {
+  same(ranked(ring, nodes()).runs, [{ kind: DEGRADED, seats: true, live: 3, up: 3, count: 1 }, {
     kind: FULL,
     seats: false,
     live: 3,
+    up: 3,
     count: 3,
   }]);
   const dead = nodes({ a: "dead" });
-  same(ranked(ring, dead).runs, [{ kind: UNAVAILABLE, seats: true, live: 2, count: 1 }, {
+  same(ranked(ring, dead).runs, [{ kind: UNAVAILABLE, seats: true, live: 2, up: 2, count: 1 }, {
     kind: DEGRADED,
     seats: true,
     live: 3,
+    up: 3,
     count: 3,
   }]);
   same(missing(ring, dead)[0].count, 4);
+});
+
+Deno.test("owners that catch up are counted as up, and listed after dead ones", () => {
+  const behind = nodes({ a: "alive", b: "alive", c: "alive", d: "dead" });
+  same(ranked({ members, owners }, behind).runs.map((run) => [run.live, run.up, run.count]), [[0, 2, 3], [0, 3, 1]]);
+  same(missing({ members, owners }, behind)[0].peer.id, "d");
 });

@@ -5,7 +5,7 @@ import { count, counted } from "../../core/format.js";
 import { derived, signal } from "../../core/signal.js";
 import { standingOf } from "../health/judged.js";
 import { labelsOf } from "./labels.js";
-import { asReceived, movesOf, NOBODY, runsOf, shownOwners, tally } from "./owners.js";
+import { asReceived, movesOf, NOBODY, runsOf, shownOwners, sliced, tally } from "./owners.js";
 import { CLASSES, DEGRADED, FULL, ranked } from "./partitions.js";
 import { point } from "./ring.js";
 
@@ -37,10 +37,10 @@ function membersOf(ring, nodes) {
   });
 }
 
-/** @param {Told} ring @param {Told[]} nodes */
-export function viewOf(ring, nodes) {
+/** @param {Told} ring @param {Told[]} nodes @param {boolean} damaged */
+export function viewOf(ring, nodes, damaged) {
   const moves = movesOf(ring);
-  const { kinds } = ranked(ring, asReceived(ring, moves, nodes));
+  const { kinds } = ranked(ring, damaged ? nodes : asReceived(ring, moves, nodes));
   return { ring, kinds, moves, members: membersOf(ring, nodes) };
 }
 
@@ -59,7 +59,7 @@ function arcs(runs, total, radius) {
  * @param {View} view @param {string} selected */
 function bands({ ring, kinds, members, moves }, selected) {
   const shown = shownOwners(ring, moves, members.findIndex(({ id }) => id === selected));
-  const owners = [...runsOf(shown)].filter(([member]) => member !== NOBODY).map(([member, runs]) =>
+  const owners = [...runsOf(sliced(shown))].filter(([member]) => member !== NOBODY).map(([member, runs]) =>
     s("path", { d: arcs(runs, kinds.length, BAND), class: "band", style: members[member]?.style ?? {} })
   );
   const health = [...runsOf(kinds)].filter(([kind]) => kind !== FULL).sort(([a], [b]) => a - b).map(([kind, runs]) =>
@@ -196,8 +196,8 @@ function caption({ ring, members, moves }, selected) {
   const name = members.find(({ id }) => id === selected)?.name;
   if (name) return `The ring shows every partition with a copy ${ring.holders ? "or a fragment " : ""}on ${name}.`;
   return moves.length
-    ? "Only coloured partitions move. Each has its old owner's colour, and a thin rim, until the new owner has it."
-    : "Each partition has the colour of its first owner. Select a peer to see all its copies.";
+    ? "Only coloured partitions move. Each slice has its old owner's colour, and a thin rim, until the new owner has it."
+    : "Each slice has the colour of its first partition's first owner. Select a peer to see all its copies.";
 }
 
 /** @param {() => View} view
