@@ -315,7 +315,9 @@ def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str
     play(events(told, ring), story, size=ONE_TO_ONE)
 
 
-@pytest.mark.parametrize(("code", "flags"), [("chunks_damaged", []), ("catching_up", ["read-only"])])
+@pytest.mark.parametrize(
+    ("code", "flags"), [("chunks_damaged", []), ("catching_up", ["read-only"]), ("disk_slow", ["slow"])]
+)
 def test_a_move_does_not_hide_that_an_earlier_owner_lacks_copies(code: str, flags: list[str]) -> None:
     old = wide_ring()["owners"]
     ring = wide_ring(owners=[[4, *old[0][1:]], *old[1:]], former=old, pending=draining(range(1))["pending"])

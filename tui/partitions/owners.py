@@ -20,7 +20,7 @@ from tui.partitions.heatmap import COLOURS, INK
 MAX_NAME = 20
 BAR = 20
 DAMAGE = ("chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering")
-UNWRITABLE = frozenset({"full", "read-only"})
+UNWRITABLE = frozenset({"full", "read-only", "slow"})  # a hanging disk has only the flag "slow"
 
 
 class Move(NamedTuple):

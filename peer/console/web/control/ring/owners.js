@@ -11,7 +11,7 @@ import { pendingIn } from "./partitions.js";
 export const NOBODY = -1;
 const SLICES = 256;
 const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
-const UNWRITABLE = ["full", "read-only"];
+const UNWRITABLE = ["full", "read-only", "slow"]; // a hanging disk has only the flag "slow"
 
 /** For each partition, the copies that change their owner. Empty without a change.
  * @param {Told} ring @returns {Move[][]} */

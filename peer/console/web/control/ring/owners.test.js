@@ -35,6 +35,7 @@ Deno.test("owners that catch up do not hide a move, but one that cannot write st
   };
   same(drawn(old, ["blocked"]), [true, true, true]);
   same(drawn(old, ["read-only"]), [true, false, false]);
+  same(drawn(old, ["slow"]), [true, false, false]);
   same(drawn(owners, []), [false, false, false]);
 });
 
