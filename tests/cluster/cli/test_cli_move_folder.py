@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from peer.client import Client, MovePreview
+from peer.client.methods.moves import MoveStep
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.held_moves import BATCH, held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld
@@ -38,6 +40,14 @@ def test_options_and_exit_codes(cluster: ClusterWorld, bucket: str, atoll: Atoll
         assert atoll(*MV, old, new).code == NOT_FOUND
         assert atoll(*MV, new, f"{new}/inner").code == USAGE
         assert sorted(atoll(*MV, "-o", "name", new, old).lines) == keys(client, bucket) == ["old/a", "old/b"]
+
+
+@pytest.mark.parametrize(("folder", "code"), [("old/", NOT_FOUND), ("", 0)])
+def test_a_move_of_nothing_fails_unless_it_is_of_an_empty_bucket(folder: str, code: int) -> None:
+    move = Mock(
+        steps=[MoveStep(folder, "new/", True)], moved=0, left=0, was_public=0, problems=[], reason=None
+    )
+    assert move_folder._report(move, []) == code
 
 
 @pytest.mark.parametrize("size", [1000, 5 << 30])

@@ -155,6 +155,9 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {number} carried How many objects have. */
 export async function shortfall(bucket, to_bucket, steps, carried) {
   if (carried >= steps.length && (steps.length === 1 || !steps.some((step) => step.folder))) return null;
+  if (!carried && steps.some((step) => step.replace)) { // what is at the new name may have been there before
+    return vanished(bucket, steps.map((step) => step.key), "Nothing was moved or copied by this try.");
+  }
   const missing = new Set(await absent(to_bucket, steps.map((step) => step.to)));
   const keys = steps.filter((step) => missing.has(step.to)).map((step) => step.key);
   return keys.length ? vanished(bucket, keys, keys.length < steps.length ? "The rest is done." : "") : null;

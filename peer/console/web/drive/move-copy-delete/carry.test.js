@@ -42,3 +42,16 @@ Deno.test("a move names the objects whose source has stayed", async () => {
     globalThis.fetch = real;
   }
 });
+
+Deno.test("a replacing move that has carried nothing is no success", async () => {
+  const { fetch: real } = globalThis;
+  Object.defineProperty(globalThis, "location", { value: new URL(PEER), configurable: true });
+  const { shortfall } = await import("./carry.js");
+  globalThis.fetch = () => Promise.resolve(Response.json({ objects: [{ key: "b" }] }));
+  try {
+    const error = await shortfall("box", "box", [{ key: "a", to: "b", folder: false, replace: true }], 0);
+    if (!error?.message.includes("Nothing was moved")) throw new Error(String(error));
+  } finally {
+    globalThis.fetch = real;
+  }
+});
