@@ -1,7 +1,7 @@
 """`python -m tools.dev.picture`: saves the picture of `atoll top` in the README, taken of a live cluster.
 
-Founds four peers in a temporary directory, stores objects, and lets a fifth peer join. When part of its partitions have
-moved, it saves the Ring page as an SVG. Nothing in the picture is drawn by hand.
+Founds four peers in a temporary directory, stores objects, looks one up, and lets a fifth peer join. When part of its
+partitions have moved, it saves the Ring page as an SVG. Nothing in the picture is drawn by hand.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from tui.partitions.owners import moves_of
 from tui.source import Live
 
 PEERS = 4
-SIZE = (136, 31)
-OBJECTS, OBJECT_BYTES = 24, 1 << 20
+SIZE = (136, 40)
+OBJECTS, OBJECT_BYTES = 4, 12 << 20
 PARTITION_POWER = 11
 """Each partition gets a cell of its own at this SIZE."""
 DEADLINE_S = 120.0
@@ -54,7 +54,7 @@ async def store(layout: Layout) -> None:
     ) as client:
         await client.create_bucket("photos")
         for number in range(OBJECTS):
-            await client.put("photos", f"{number:04}.jpg", os.urandom(OBJECT_BYTES))
+            await client.put("photos", f"{number}.mp4", os.urandom(OBJECT_BYTES))
 
 
 async def screenshot(layout: Layout, cluster: DevCluster) -> str:
@@ -63,7 +63,13 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
     app = TopApp(source)
     try:
         async with app.run_test(size=SIZE) as pilot:
+
+            async def has_ring() -> bool:
+                return app.state.ranking().table is not None
+
+            await until(has_ring, "the view did not show the ring")
             await pilot.press("3")
+            await pilot.press("slash", *"photos/1.mp4", "enter")
             new = await cluster.add()
 
             async def under_way() -> bool:
