@@ -160,6 +160,9 @@ export async function shortfall(bucket, to_bucket, steps, carried) {
   }
   const missing = new Set(await absent(to_bucket, steps.map((step) => step.to)));
   const keys = steps.filter((step) => missing.has(step.to)).map((step) => step.key);
+  if (carried + keys.length < steps.length && steps.some((step) => step.replace)) {
+    return new Error(`This try moved or copied only ${counted(carried, "file")}. The other items are no longer there.`);
+  }
   return keys.length ? vanished(bucket, keys, keys.length < steps.length ? "The rest is done." : "") : null;
 }
 

@@ -43,7 +43,7 @@ Deno.test("a move names the objects whose source has stayed", async () => {
   }
 });
 
-Deno.test("a replacing move that has carried nothing is no success", async () => {
+Deno.test("a replacing move that has carried too little is no success", async () => {
   const { fetch: real } = globalThis;
   Object.defineProperty(globalThis, "location", { value: new URL(PEER), configurable: true });
   const { shortfall } = await import("./carry.js");
@@ -51,6 +51,9 @@ Deno.test("a replacing move that has carried nothing is no success", async () =>
   try {
     const error = await shortfall("box", "box", [{ key: "a", to: "b", folder: false, replace: true }], 0);
     if (!error?.message.includes("Nothing was moved")) throw new Error(String(error));
+    const steps = ["a", "c"].map((key) => ({ key, to: "b", folder: false, replace: true }));
+    const partly = await shortfall("box", "box", steps, 1);
+    if (!partly?.message.includes("only 1 file")) throw new Error(String(partly));
   } finally {
     globalThis.fetch = real;
   }
