@@ -197,7 +197,8 @@ def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
         if not isinstance(count, int):
             found.append((f"{DASH} {key}", "bright_black"))
         elif count or key == "full":
-            found.append((f"{count:,} {key}", colour))
+            is_move = key == "degraded" and cluster.told["redundancy"].get("moving")
+            found.append((f"{count:,} {'moving' if is_move else key}", colour))
     return found
 
 

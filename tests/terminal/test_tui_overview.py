@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -23,7 +24,7 @@ from tui.dashboard.answers import answer_rows
 from tui.dashboard.circle import Arc, draw
 from tui.dashboard.facts import fact_lines
 from tui.dashboard.reasons import reason_lines
-from tui.model import cluster_of, refreshed
+from tui.model import cluster_of, partition_words, refreshed
 from tui.state import State
 from tui.widgets.spark import bar, sparkline
 
@@ -358,3 +359,9 @@ def test_connection_failures_replace_the_reasons_when_no_peer_answers() -> None:
         assert "connection refused" in text and "peer_down" not in text and "peer-2" in text
 
     play(busy_events(), story)
+
+
+@pytest.mark.parametrize(("redundancy", "word"), [({"moving": True}, "moving"), ({}, "degraded")])
+def test_partitions_of_a_planned_change_are_called_moving(redundancy: dict[str, bool], word: str) -> None:
+    told = {"partitions": {"full": 1, "degraded": 3, "unavailable": 0}, "redundancy": redundancy}
+    assert [words for words, _ in partition_words(Mock(told=told))] == ["1 full", f"3 {word}"]
