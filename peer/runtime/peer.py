@@ -286,7 +286,7 @@ class Peer:
         log.info("identity confirmed: start %d", self._replica.identity.boot)
         self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
         for listener in (*self._parts.changes.on_readiness, self.on_confirmed):
-            listener()
+            self._loop.call_soon(listener)  # an error here would repeat the confirmation
         return None
 
     async def _note_key(self) -> None:

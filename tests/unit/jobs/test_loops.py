@@ -71,7 +71,7 @@ def test_every_goes_on_after_any_error_and_counts_only_the_unexpected() -> None:
 
 def test_a_peer_starts_its_workers_once_although_its_confirmation_failed_at_first() -> None:
     async def scenario(env: LoopEnv) -> None:
-        peer = Mock(_parts=Mock(env=env))
+        peer = Mock(_parts=Mock(env=env, changes=Mock(on_readiness=[Mock(side_effect=KeyError)])))
         peer._replica.confirm = AsyncMock(side_effect=[KeyError("unforeseen"), None])
         peer._start_workers = AsyncMock()
         await env.spawn_loop(lambda: Peer._confirm(peer), "identity")
