@@ -22,8 +22,8 @@ from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import Invalid, invalid_argument
 from peer.objects import fields
 from peer.objects.fields import More
-from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Former, Head, Origin, place_in
-from peer.objects.multipart.parts import PARTS_MOST, Part
+from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, FormerName, Head, Origin, place_in
+from peer.objects.multipart.parts import MAX_PARTS, Part
 from peer.objects.versions.from_backup import Saved
 from peer.replication.ballot import counter_of
 
@@ -84,7 +84,7 @@ class VersionState(Struct, omit_defaults=True, forbid_unknown_fields=True):
     """The id of the user whose usage the bytes count towards."""
     sums: dict[Line, Line] | None = None
     """Checksums, by algorithm."""
-    parts: Annotated[list[SavedPart], Meta(max_length=PARTS_MOST)] | None = None
+    parts: Annotated[list[SavedPart], Meta(max_length=MAX_PARTS)] | None = None
     lock: SavedLock | None = None
     batch: str = ""
     """For a delete marker: the client's label for deletions that belong together."""
@@ -155,7 +155,7 @@ def _copy_optional_fields(head: Head, parts: list[Part], state: VersionState) ->
         state.other = msgpack.packb(dict(sorted(other.items())))
 
 
-def former_names_of(state: dict[str, Any]) -> list[Former]:
+def former_names_of(state: dict[str, Any]) -> list[FormerName]:
     """Return the names that a renamed version had, the latest first."""
     if "origin" not in state:
         return []
@@ -163,8 +163,8 @@ def former_names_of(state: dict[str, Any]) -> list[Former]:
     return _parse_former_names(names)
 
 
-def _parse_former_names(names: list[SavedFormerName]) -> list[Former]:
-    return [Former(bucket, key.encode(), version, has_older) for bucket, key, version, has_older in names]
+def _parse_former_names(names: list[SavedFormerName]) -> list[FormerName]:
+    return [FormerName(bucket, key.encode(), version, has_older) for bucket, key, version, has_older in names]
 
 
 def _without_defaults(state: dict[str, Any]) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from peer.objects import notifications, tags
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.names import MAX_KEY_BYTES
 
-Days = Annotated[int, about(minimum=1, maximum=lifecycle.DAYS_MOST)]
+Days = Annotated[int, about(minimum=1, maximum=lifecycle.MAX_DAYS)]
 OfKey = Annotated[str, about(maxLength=MAX_KEY_BYTES)]
 TagValue = Annotated[str, about(maxLength=tags.VALUE_CHARACTERS)]
 
@@ -24,7 +24,7 @@ class LifecycleFilter(Struct, omit_defaults=True):
     """What the rule is about; all conditions must hold."""
 
     prefix: OfKey | UnsetType = UNSET
-    tags: Annotated[dict[str, TagValue], about(maxProperties=lifecycle.TAGS_MOST)] | UnsetType = UNSET
+    tags: Annotated[dict[str, TagValue], about(maxProperties=lifecycle.MAX_TAGS)] | UnsetType = UNSET
     larger_than: Count | UnsetType = UNSET
     """Bytes."""
     smaller_than: Count | UnsetType = UNSET
@@ -43,7 +43,7 @@ class OldExpiry(Struct, omit_defaults=True):
     """Old versions: days after another one replaced them, except the newest ones to keep."""
 
     days: Days
-    keep: Annotated[int, about(minimum=0, maximum=lifecycle.KEEP_MOST)] = 0
+    keep: Annotated[int, about(minimum=0, maximum=lifecycle.MAX_KEEP)] = 0
 
 
 class UploadExpiry(Struct):
@@ -53,7 +53,7 @@ class UploadExpiry(Struct):
 
 
 class LifecycleRule(Struct, omit_defaults=True):
-    id: Annotated[str, about(minLength=1, maxLength=lifecycle.ID_MOST)] | UnsetType = UNSET
+    id: Annotated[str, about(minLength=1, maxLength=lifecycle.MAX_ID_LENGTH)] | UnsetType = UNSET
     """Unique; made from the rule's number if it is left out."""
     enabled: bool = True
     filter: LifecycleFilter | UnsetType = UNSET
@@ -71,7 +71,7 @@ class Lifecycle(Struct):
     keeps.
     """
 
-    rules: Annotated[list[LifecycleRule], about(minItems=1, maxItems=lifecycle.RULES_MOST)]
+    rules: Annotated[list[LifecycleRule], about(minItems=1, maxItems=lifecycle.MAX_RULES)]
 
 
 _EVENT = f"^s3:({'|'.join(family.removeprefix('s3:') for family in notifications.KINDS)}):"
@@ -101,4 +101,4 @@ class Notifications(Struct):
     At most one rule fits a change. An empty list removes all. Every change after the answer is sent by the new rules.
     """
 
-    rules: Annotated[list[NotificationRule], about(maxItems=notifications.MOST)]
+    rules: Annotated[list[NotificationRule], about(maxItems=notifications.MAX_RULES)]

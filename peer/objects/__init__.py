@@ -6,24 +6,24 @@
     compression  compresses and unpacks single chunks
     heads        the records of objects and buckets
     fields       the optional fields of a head: their types, and which writes carry them over
-    tags         how many tags an object may have, and how long they are
+    tags         validates tags
     classes      storage classes, which are labels
     metadata     headers and user entries that a head holds
     writes       what all writes share: the bucket, the commit of a head, references
-    commit       has a new head of a key accepted
-    events       the queue of events for targets
+    commit       commits a key's new head
+    events       the queue of bucket notifications
     conditions   If-Match and If-None-Match of a write
-    names        what buckets and keys may be called
+    names        validates bucket names and keys
     callers      on whose behalf a request is handled, and which buckets it may see
     buckets      creates, lists and deletes buckets
-    allowance    asks whether a write fits into the limits of its bucket, tenant and user
+    allowance    checks a write against quotas
     copies       copies and moves objects, as a rule without moving bytes
-    renames      gives a version another name, so that it counts once; any peer finishes that
+    renames      renames a version without leaving a copy in history
     damage       decides whether the bytes of a version are lost; the list of such versions
     damage_search   the worker that finds them, and reviews the list
     deletions    deletes many objects in one call
-    rights       what a bucket's tenant allows others to do there
-    notifications  the rules by which events of a bucket are sent to targets
+    rights       stores a bucket's policy and ACL
+    notifications  a bucket's notification rules
     settings     the registers that hold settings of buckets (`peer.bucketsettings`)
     weights      how many bytes and objects a row adds to the usage of its bucket and user
     keyrows      the one reader of a key's rows, for upkeep, garbage collection, audit and export
@@ -32,10 +32,18 @@
     pages        what all listings share: prefix, delimiter, positions
     levels       refuses what the ring's format level does not allow yet
     versions/    old versions, locks, earlier times
-    multipart/   uploads in parts
+    multipart/   multipart uploads
     encryption/  encryption at rest
     lifecycle/   lifecycle rules, and the worker that carries them out
 
-May import `peer.replication`, `peer.base.buffers`, `peer.errors`, `peer.base.etag`. The head of an object is a register.
-It is the commit point: all else that an object has (bytes, manifests, references) is durable before. Start at `store`.
+May import `peer.replication`, `peer.base.buffers`, `peer.errors`, `peer.base.etag`. The head of an object is a
+register. It is the commit point: all else that an object has (bytes, manifests, references) is durable before. Start at
+`store`.
+
+These names mean the same throughout:
+
+- `known` is the bucket's record as this peer has it. Owners raise GateRefused if it is outdated (`Writes.in_bucket`).
+- `side` is an object's inline bytes, `more` a record's optional fields, and `back` the back pointer of chunk references.
+- `operation` is an id that makes a change idempotent. `attempts` keeps a request's attempts open until it closes.
+- A `judge` gets a register's current value, and returns the new one, Keep, or an error.
 """

@@ -54,12 +54,12 @@ log = logging.getLogger(__name__)
 DEFAULT_SHARDS = 64
 MAX_SHARDS = 1024
 STALE_DELETING_US = 15_000_000
-CACHED = 10_000
+CACHE_SIZE = 10_000
 GATES_AT_ONCE = 16
-CHANGES_MOST = 8
-"""How many changes of a bucket's settings, one after the other, a request waits for."""
-LIST_MOST = 1000
-LOOK_ROWS = 100
+MAX_CHANGES = 8
+"""How many consecutive changes of a bucket's settings a request waits for."""
+MAX_LISTED = 1000
+SCAN_ROWS = 100
 READS_AT_ONCE = 16
 TENANTS_ID = (8).to_bytes(8, "big")
 TENANT_SHARDS = 64
@@ -72,7 +72,7 @@ class BucketChanged(Unavailable):
 
 
 class BucketClosed(Unavailable):
-    """BUCKET-6. Guests of links get it too, so it names no bucket."""
+    """The bucket is being restored (BUCKET-6). Guests of links see the message, so it omits the bucket's name."""
 
     code = "BucketRestoring"
 
@@ -84,8 +84,6 @@ class BucketClosed(Unavailable):
 
 
 class Buckets:
-    """Creates, finds, lists and deletes buckets; one for each peer."""
-
     def __init__(self, replica: Replica, keys: BucketKeys | None = None) -> None:
         """`keys`: None where no bucket is encrypted."""
         self._replica = replica
@@ -94,35 +92,31 @@ class Buckets:
         self._env = replica.env
         self._cache: OrderedDict[str, Bucket] = OrderedDict()
         self._changing: dict[str, asyncio.Task[Bucket | None]] = {}
-        """By bucket name: the changes of settings that this peer is completing."""
+        """The changes of settings that this peer is completing, by bucket name."""
 
     @property
     def _power(self) -> int:
-        """The ring has 2 ** `_power` partitions."""
         return self._replica.epoch.partition_power
 
     def known(self, name: str) -> Bucket | None:
-        """Return the bucket of this name, of any tenant, from this peer's cache, which may be outdated; None if it is
-        not there."""
+        """Return the cached record, which may be outdated. The tenant is not checked."""
         return self._cache.get(name)
 
     async def find(self, name: str, *, fresh: bool = False) -> Bucket:
-        """Return the active bucket of this name, if the caller may see it. It comes from this peer's cache, which may
-        be outdated. With `fresh`, or if it is not cached, it is read from its register. That read also finishes an
-        interrupted deletion or change of settings.
+        """Return the active bucket of this name, if the caller may see it. Without `fresh`, the record may be outdated.
 
-        Raises NotFound, and Invalid for a malformed name. Raises Unavailable while the deletion is being decided or the
-        settings keep changing. Raises BucketChanged if the request was allowed by rights that have changed
-        (RIGHTS-2)."""
-        opened, judged = JUDGED.get(), None
-        if opened is None:
+        An uncached read also finishes an interrupted deletion or change of settings. Raises BucketChanged if the rights
+        that allowed the request have changed (RIGHTS-2).
+        """
+        permits, judged = JUDGED.get(), None
+        if permits is None:
             tenant = _tenant()
         else:
-            judged = opened.get(name)
+            judged = permits.get(name)
             tenant = callers.NOBODY.tenant if judged is None else judged.tenant
         bucket = None if fresh else self._cache.get(name)
         if bucket is None or (tenant != bucket.tenant and tenant is not None):
-            bucket = await self._present(name, tenant)
+            bucket = await self._read_active(name, tenant)
         if judged is not None and bucket.more and bucket.is_closed and judged.rights_id is not None:
             raise BucketClosed  # the request was allowed in a former bucket of this name
         if (
@@ -137,19 +131,19 @@ class Buckets:
             judged.confirm(bucket)
         return bucket
 
-    async def _present(self, name: str, tenant: bytes | None) -> Bucket:
-        """Read an active bucket of this tenant, or with None of any, from its register."""
+    async def _read_active(self, name: str, tenant: bytes | None) -> Bucket:
+        """Read an active bucket from its register. A `tenant` of None matches any."""
         check_bucket_name(name)
-        for _ in range(CHANGES_MOST):
+        for _ in range(MAX_CHANGES):
             bucket = await self._read(name)
             if bucket is not None and tenant not in (None, bucket.tenant):
                 bucket = None
             if bucket is not None and bucket.state == DELETING:
-                bucket = await self._settle(bucket)
+                bucket = await self._resume_deletion(bucket)
             if bucket is None:
                 raise no_such_bucket(name)
             if not is_changing(bucket):
-                return self._keep(bucket)
+                return self._cache_record(bucket)
             if (changed := await self._finish_change(bucket)) is not None:
                 return changed
         raise Unavailable(f"the settings of bucket {name!r} keep changing; try again")
@@ -161,23 +155,18 @@ class Buckets:
         operation: bytes = b"",
         more: dict[str, Any] | None = None,
     ) -> tuple[Bucket, bool]:
-        """Create a bucket for the caller's tenant. Return it, and whether it was created. It gets an encryption key if
-        the cluster's policy says so. `more`: the optional fields of its record.
+        """Create a bucket for the caller's tenant, unless the tenant has it. Return it, and whether it was created.
 
-        A bucket that the tenant has already is returned as it is. It counts as created if this `operation` (the
-        request's id) created it before, through any peer. If the bucket that `operation` created was deleted since, a
-        record is returned as created, but none is stored.
-
-        Raises Invalid, Unavailable (also while a bucket of this name is being deleted), and Conflict
-        (BucketAlreadyExists) if another tenant has the name."""
+        A retry of `operation` also counts as created. If its bucket was deleted since, a record is returned but not stored.
+        """
         check_bucket_name(name)
         if not 1 <= shards <= MAX_SHARDS:
             raise invalid_argument(f"a bucket has 1 to {MAX_SHARDS} shards, not {shards}")
         existing = await self._read(name)
         if existing is not None and existing.state == DELETING:
-            existing = await self._settle(existing)
+            existing = await self._resume_deletion(existing)
         if existing is not None:
-            return self._own(existing), bool(operation) and await self._was_done(name, operation)
+            return self._cache_if_owned(existing), bool(operation) and await self._was_done(name, operation)
         tenant = CALLER.get().tenant
         bucket = Bucket(
             self._new_id(), name, self._env.wall_us(), shards, generation=1, tenant=tenant, more=more
@@ -187,8 +176,7 @@ class Buckets:
         return await self._add(bucket, operation)
 
     async def create_like(self, like: Bucket, *, encrypted: bool) -> Bucket:
-        """Create a bucket with the tenant, creation time and settings of `like`, under a new id. Return the bucket that
-        has the name then, which may be another one."""
+        """Create a bucket with a new id and the settings of `like`. If the name is taken, return the existing bucket."""
         bucket = replace(like, id=self._new_id(), generation=1, gates=1, key_number=0)
         if self._keys is not None and encrypted:
             await self._keys.make(KeyId(bucket.id, 1))
@@ -201,58 +189,52 @@ class Buckets:
         await self._set_gates(bucket, OPEN, bucket.generation)
 
         def judge(current: Current) -> Assign | type[Keep]:
-            """Store the new bucket's record, unless the name has one."""
             return Keep if current.payload is not None else Assign(bucket.encode())
 
-        stands = await self._registers.change(self._row(name), judge, operation=operation)
-        if stands.payload is None:  # the operation was done before, and the bucket was deleted afterwards
+        result = await self._registers.change(self._row(name), judge, operation=operation)
+        if result.payload is None:  # the operation was done before, and the bucket was deleted afterwards
             return bucket, True
-        winner = Bucket.decode(stands.payload)
+        winner = Bucket.decode(result.payload)
         if winner.state != ACTIVE:
             raise Unavailable(f"bucket {name!r} is being deleted; try again")
-        return self._own(winner), stands.done
+        return self._cache_if_owned(winner), result.done
 
-    def _own(self, bucket: Bucket) -> Bucket:
-        """Cache and return the bucket. Raises Conflict instead if the bucket is another tenant's."""
+    def _cache_if_owned(self, bucket: Bucket) -> Bucket:
         if _tenant() not in (None, bucket.tenant):
             raise Conflict(
                 f"the bucket name {bucket.name!r} is taken; names are shared by all tenants, choose another one",
                 code="BucketAlreadyExists",
                 status=409,
             )
-        return self._keep(bucket)
+        return self._cache_record(bucket)
 
     async def _was_done(self, name: str, operation: bytes) -> bool:
-        """Whether this operation is in the history of the name's register."""
-        stands = await self._registers.change(self._row(name), lambda _: Keep, operation=operation)
-        return stands.done
+        result = await self._registers.change(self._row(name), lambda _: Keep, operation=operation)
+        return result.done
 
     async def delete(self, name: str) -> None:
-        """Delete a bucket that has no versions, not even delete markers. Its encryption keys are removed, too.
-        Unfinished uploads do not prevent the deletion. Raises NotFound, Conflict (BucketNotEmpty), Unavailable. After
-        Unavailable the bucket may stay marked DELETING. Once the mark is STALE_DELETING_US old, a `find` or `create`
-        finishes the deletion (`_settle`)."""
+        """Delete a bucket that has no versions or delete markers. Unfinished uploads do not prevent that.
+
+        After Unavailable it may stay marked DELETING. `find` or `create` finishes the deletion after STALE_DELETING_US.
+        """
         bucket = await self.find(name, fresh=True)
-        if await self._surely_holds(bucket):
+        if await self._has_versions(bucket):
             raise _not_empty(name)
         marked = replace(bucket, state=DELETING, deleting_us=self._env.wall_us())
-        stands = await self._registers.change(
+        result = await self._registers.change(
             self._row(name), judges.replace(bucket.encode(), marked.encode())
         )
-        if stands.payload != marked.encode():
+        if result.payload != marked.encode():
             raise Unavailable(f"bucket {name!r} changed meanwhile; try again")
         self._cache.pop(name, None)
         if await self._decide(marked) is not None:
             raise _not_empty(name)
 
     async def set_versioning(self, name: str, versioning: int) -> Bucket:
-        """Make a bucket keep the versions that writes replace (ENABLED), or stop keeping them (SUSPENDED). When this
-        returns, no peer writes by the old setting. Raises NotFound, Unavailable, Conflict for SUSPENDED in a bucket
-        with object lock, and 501 below format level 2."""
+        """Enable or suspend versioning. When this returns, no peer writes with the old setting."""
         need(self._replica.epoch, VERSIONS_LEVEL)
 
         def changed(bucket: Bucket) -> Bucket:
-            """Return the record with the new versioning state."""
             return replace(bucket, versioning=versioning)
 
         bucket = await self.find(name, fresh=True)
@@ -263,9 +245,7 @@ class Buckets:
         return bucket if bucket.versioning == versioning else await self.reconfigure(bucket, changed)
 
     async def set_tenant(self, name: str, tenant: bytes) -> Bucket:
-        """Give a bucket to another tenant. The caller must be able to see the bucket. When
-        this returns, the former one cannot reach its objects, even through a peer that has the old record cached.
-        Raises NotFound, Unavailable, and 501 below format level 3."""
+        """Transfer a bucket. When this returns, the old tenant cannot reach its objects, even through a stale cache."""
         need(self._replica.epoch, ACCOUNTS_LEVEL)
         bucket = await self.find(name, fresh=True)
         if bucket.tenant == tenant:
@@ -277,10 +257,7 @@ class Buckets:
         return changed
 
     async def encrypt(self, name: str) -> Bucket:
-        """Encrypt what is written to a bucket from now on; `upkeep` encrypts what it holds already. When this returns,
-        no peer stores plain bytes as an object of the bucket. Does nothing if it is encrypted already, or if this
-        instance has no `keys`. Raises NotFound, MissingMaster (also if encryption is not set up), Unavailable, and 501
-        below format level 3."""
+        """Turn on encryption. When this returns, no peer adds plaintext objects; `upkeep` encrypts the existing ones."""
         need(self._replica.epoch, ENCRYPTION_LEVEL)
         bucket = await self.find(name, fresh=True)
         if bucket.key_number or self._keys is None:
@@ -289,9 +266,8 @@ class Buckets:
         return await self.reconfigure(bucket, lambda plain: replace(plain, key_number=1))
 
     async def set_more(self, bucket: Bucket, field: str, value: Any, *, obeyed: bool) -> Bucket:
-        """Set an optional field of a bucket's record, and return the new record; None removes the field. Unless it must be
-        `obeyed` (BUCKET-3), other peers may go on using the old record from their caches. Raises BucketChanged if the
-        stored record is no longer `bucket`."""
+        """Set an optional field of the record; None removes it. Raises BucketChanged if `bucket` is outdated. Without
+        `obeyed` (BUCKET-3), other peers may keep using their cached records."""
         more = {**(bucket.more or {}), field: value}
         if value is None:
             del more[field]
@@ -301,31 +277,26 @@ class Buckets:
         if obeyed:
             return await self.reconfigure(bucket, lambda _: wanted)
         await self._replace(bucket, wanted)
-        return self._keep(wanted)
+        return self._cache_record(wanted)
 
     async def reconfigure(self, bucket: Bucket, changed: Callable[[Bucket], Bucket]) -> Bucket:
-        """Change a setting that every request must obey, and return the new record. `changed` returns `bucket` with the
-        new setting. First the record changes, then all gates open at its new generation, so that owners refuse requests
-        that act by the old setting (BUCKET-3). Raises BucketChanged if the stored record is no longer `bucket`,
-        Unavailable, NotFound. After Unavailable the record may have changed; `find` then opens the gates when it reads
-        it."""
+        """Change a setting that every request must obey (BUCKET-3). Raises BucketChanged if `bucket` is outdated. After
+        Unavailable the record may have changed; the next `find` that reads it opens the gates."""
         before = bucket.gates or bucket.generation  # so that an interrupted change shows (`is_changing`)
         wanted = replace(changed(bucket), generation=bucket.generation + 1, gates=before)
         await self._replace(bucket, wanted)
         return await self._open(wanted) or await self.find(bucket.name, fresh=True)
 
     async def _replace(self, bucket: Bucket, wanted: Bucket) -> None:
-        stands = await self._registers.change(
+        result = await self._registers.change(
             self._row(bucket.name), judges.replace(bucket.encode(), wanted.encode())
         )
-        if stands.payload != wanted.encode():
+        if result.payload != wanted.encode():
             self.forget(bucket.name)
             raise BucketChanged(f"the settings of bucket {bucket.name!r} changed meanwhile; try again")
 
     async def _finish_change(self, bucket: Bucket) -> Bucket | None:
-        """Complete a bucket's change of settings by opening its gates (`_open`, BUCKET-3). Return the bucket; None if
-        its record has changed again. Concurrent requests share one task, so that task must never call this method: it
-        would wait for itself."""
+        """Run `_open` in a task that concurrent requests share. That task would deadlock if it called this method."""
         changing = self._changing.get(bucket.name)
         if changing is None:
             changing = self._changing[bucket.name] = self._env.spawn(self._open(bucket), "bucket settings")
@@ -333,77 +304,72 @@ class Buckets:
         return await asyncio.shield(changing)
 
     async def _open(self, bucket: Bucket) -> Bucket | None:
-        """Open all gates at the generation of the bucket's record, then note in the record that this is done. Cache and
-        return the bucket; drop it from the cache and return None if its record has changed again meanwhile."""
         await self._set_gates(bucket, OPEN, bucket.generation)
         done = replace(bucket, gates=bucket.generation)
-        stands = await self._registers.change(
+        result = await self._registers.change(
             self._row(bucket.name), judges.replace(bucket.encode(), done.encode())
         )
-        if stands.payload == done.encode():
-            return self._keep(done)
+        if result.payload == done.encode():
+            return self._cache_record(done)
         self.forget(bucket.name)
         return None
 
     async def list(
-        self, after: str = "", limit: int = LIST_MOST, knows: Callable[[str], bool] = lambda name: True
+        self, after: str = "", limit: int = MAX_LISTED, knows: Callable[[str], bool] = lambda name: True
     ) -> tuple[list[Bucket], str | None]:
-        """Return the first `limit` active buckets after the name `after` that the caller may see and whose names
-        `knows` accepts; and the `after` of the next page, None at the end. That is the name of the last bucket
-        returned, so it reveals no hidden one. Raises Unavailable."""
+        """Return a page of the caller's active buckets whose names `knows` accepts, and the next `after` or None. That
+        cursor is the last name returned, so it reveals no hidden bucket."""
         tenant = _tenant()
-        found: list[Bucket] = []
-        rest: str | None = after[:64]  # no name is as long, and a scan refuses a long start
+        buckets: list[Bucket] = []
+        cursor: str | None = after[:64]  # no name is as long, and a scan refuses a long start
         rows = limit + 1
-        while rest is not None and len(found) <= limit:
+        while cursor is not None and len(buckets) <= limit:
             if tenant is None or tenant == OPERATORS:
-                page, rest = await self.page(rest, rows)
+                page, cursor = await self.page(cursor, rows)
             else:
-                page, rest = await self.page_of(tenant, rest, rows, knows)
-            seen = [bucket for bucket in page if tenant in (None, bucket.tenant)]
-            found += [bucket for bucket in seen if bucket.state == ACTIVE and knows(bucket.name)]
-            rows = min(4 * rows, LIST_MOST)  # so that few reads pass many hidden buckets
-        return found[:limit], found[limit - 1].name if len(found) > limit else None
+                page, cursor = await self.page_of(tenant, cursor, rows, knows)
+            visible = [bucket for bucket in page if tenant in (None, bucket.tenant)]
+            buckets += [bucket for bucket in visible if bucket.state == ACTIVE and knows(bucket.name)]
+            rows = min(4 * rows, MAX_LISTED)  # skips many hidden buckets in few reads
+        return buckets[:limit], buckets[limit - 1].name if len(buckets) > limit else None
 
     async def ids_of(self, tenant: bytes, exact: bool) -> Sequence[bytes]:
-        """Return the ids of a tenant's buckets, including those that are being deleted. Unless `exact`, they come from
-        its index alone, and may include buckets that are gone or now belong to another tenant. The operators' tenant
-        has no index, so its ids are always exact."""
-        found: list[bytes] = []
+        """Return the ids of a tenant's buckets, including those being deleted. Unless `exact`, only the index is read,
+        which may still list deleted or transferred buckets."""
+        ids: list[bytes] = []
         after: str | None = ""
         while after is not None:
             if tenant == OPERATORS:
-                buckets, after = await self.page(after, LIST_MOST)
-                found += [bucket.id for bucket in buckets if bucket.tenant == OPERATORS]
+                buckets, after = await self.page(after, MAX_LISTED)
+                ids += [bucket.id for bucket in buckets if bucket.tenant == OPERATORS]
             elif exact:
-                buckets, after = await self.page_of(tenant, after, LIST_MOST)
-                found += [bucket.id for bucket in buckets]
+                buckets, after = await self.page_of(tenant, after, MAX_LISTED)
+                ids += [bucket.id for bucket in buckets]
             else:
-                entries, after = await self._listed(tenant, after, LIST_MOST)
-                found += [id for _, id in entries]
-        return found
+                entries, after = await self._index_page(tenant, after, MAX_LISTED)
+                ids += [id for _, id in entries]
+        return ids
 
     async def page_of(
         self, tenant: bytes, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True
     ) -> tuple[Sequence[Bucket], str | None]:
-        """Return up to `limit` buckets of a tenant that follow the name `after`, including those that are being
-        deleted; and the `after` of the next page, None at the end. A page may be empty although more follow. Not for
-        the operators' tenant, which has no index. Buckets whose names `knows` refuses are left out, but the `after` of
-        the next page may name one."""
-        entries, rest = await self._listed(tenant, after, limit)
+        """Like `page`, for one tenant other than the operators'. The cursor may name a bucket that `knows` rejects."""
+        entries, cursor = await self._index_page(tenant, after, limit)
         names = [name for name, _ in entries if knows(name)]
-        found: list[Bucket] = []
+        buckets: list[Bucket] = []
         for at in range(0, len(names), READS_AT_ONCE):
             reads = [self._env.spawn(self._read(name), "bucket") for name in names[at : at + READS_AT_ONCE]]
-            found += [one for one in await asyncio.gather(*reads) if one is not None and one.tenant == tenant]
-        return found, rest
+            buckets += [
+                bucket
+                for bucket in await asyncio.gather(*reads)
+                if bucket is not None and bucket.tenant == tenant
+            ]
+        return buckets, cursor
 
-    async def _listed(
+    async def _index_page(
         self, tenant: bytes, after: str, limit: int
     ) -> tuple[Sequence[tuple[str, bytes]], str | None]:
-        """Return up to `limit` pairs (name, id) that follow the name `after` in the index of a tenant; and the `after`
-        of the next page, None at the end."""
-        space = self._tenants
+        space = self._index_space
         start = tenant + after.encode() + (b"\0" if after else b"")
         page = await self._replica.scans.page(
             space, start, prefix_end(tenant), limit, NO_GATE, shard=space.shard_of(tenant)
@@ -412,42 +378,36 @@ class Buckets:
         return entries, None if page.bound is None else page.bound[len(tenant) :].decode()
 
     async def page(self, after: str, limit: int) -> tuple[Sequence[Bucket], str | None]:
-        """Return up to `limit` buckets of all tenants that follow the name `after`, including those that are being
-        deleted; and the `after` of the next page, None at the end. A page may be empty although more follow."""
+        """Return a page of all tenants' buckets, including those being deleted, and the next `after` or None. A page
+        may be empty although more follow."""
         start = after.encode() + b"\0" if after else b""
         page = await self._replica.scans.page(bucket_names(self._power), start, b"", limit, -1)
-        found = [Bucket.decode(payload) for _, payload in page.entries]
-        return found, None if page.bound is None else page.bound.decode()
+        buckets = [Bucket.decode(payload) for _, payload in page.entries]
+        return buckets, None if page.bound is None else page.bound.decode()
 
     async def heal_gates(self, bucket: Bucket) -> None:
-        """Open the gates that are behind the generation of the bucket's record, at that generation (BUCKET-1), in case
-        a peer died while it set them."""
+        """Open the gates that lag behind the record because a peer died while setting them (BUCKET-1)."""
         await self._set_gates(bucket, OPEN, bucket.generation)
 
     def forget(self, name: str) -> None:
-        """Remove a bucket from this peer's cache."""
         self._cache.pop(name, None)
 
-    # --- inside
+    # --- internals
 
     @property
-    def _tenants(self) -> Space:
-        """The key space of the index of buckets by tenant."""
+    def _index_space(self) -> Space:
         return Space(SYSTEM, TENANTS_ID, TENANT_SHARDS, self._power)
 
     def _index_row(self, bucket: Bucket) -> bytes:
-        """The bucket's row key in the index of buckets by tenant."""
-        space = self._tenants
+        space = self._index_space
         return space.prefix(space.shard_of(bucket.tenant)) + bucket.tenant + bucket.name.encode()
 
     async def _index(self, bucket: Bucket) -> None:
-        """Add a bucket to the index of its tenant. The operators' tenant has none."""
         if bucket.tenant != OPERATORS:
             await self._registers.change(self._index_row(bucket), lambda _: Assign(bucket.id))
 
     async def _unindex(self, bucket: Bucket) -> None:
-        """Remove a bucket from the index, unless the tenant has created another one of this name since. Unavailable is
-        logged, not raised."""
+        """Remove a bucket from the index, unless the tenant has reused the name since."""
         if bucket.tenant == OPERATORS:
             return
 
@@ -457,7 +417,6 @@ class Buckets:
             log.info("the index still names bucket %r, which does no harm: %s", bucket.name, error)
 
     async def _remove_keys(self, bucket: Bucket) -> None:
-        """Remove the keys of a deleted bucket. If that fails, upkeep does it."""
         if self._keys is None:
             return
         try:
@@ -466,37 +425,31 @@ class Buckets:
             log.info("upkeep removes the key of the deleted bucket %r: %s", bucket.name, error)
 
     def _row(self, name: str) -> bytes:
-        """The row key of the bucket's record."""
         return bucket_names(self._power).row_key(name.encode())
 
     async def _read(self, name: str) -> Bucket | None:
-        """Read the bucket's record from its owners, whatever its state; None if there is none."""
         current = await self._registers.read(self._row(name))
         return None if current.payload is None else Bucket.decode(current.payload)
 
-    async def _settle(self, bucket: Bucket) -> Bucket | None:
-        """Finish the deletion of a bucket that is marked DELETING. Return the bucket if it stays because it is not
-        empty, None if it is deleted. Raises Unavailable if the mark is younger than STALE_DELETING_US, as its
-        coordinator may still be at work."""
+    async def _resume_deletion(self, bucket: Bucket) -> Bucket | None:
+        """Take over a deletion (`_decide`), unless it is so recent that its coordinator may still be working on it."""
         if self._env.wall_us() - bucket.deleting_us < STALE_DELETING_US:
             raise Unavailable(f"bucket {bucket.name!r} is being deleted; try again in a moment")
         return await self._decide(bucket)
 
     async def _decide(self, marked: Bucket) -> Bucket | None:
-        """Finish the deletion of a bucket that is marked DELETING: close its gates, and look for versions. If it is
-        empty, delete its record, index row and encryption keys, and return None. Otherwise reopen the gates and return
-        the bucket, active again. If another peer has decided first, its decision holds. Raises Unavailable if another
-        request has marked it again."""
+        """Close the gates of a bucket that is marked DELETING. If it is empty, delete it and return None; otherwise
+        reopen and return it. If another peer has decided first, its decision holds."""
         await self._set_gates(marked, CLOSED, marked.generation + 1)
         empty = await self._is_empty(marked, BEHIND - (marked.generation + 1))
-        stays = replace(marked, state=ACTIVE, deleting_us=0, generation=marked.generation + 2)
-        wanted = None if empty else stays.encode()
-        stands = await self._registers.change(self._row(marked.name), judges.replace(marked.encode(), wanted))
-        if stands.payload is None:
+        reopened = replace(marked, state=ACTIVE, deleting_us=0, generation=marked.generation + 2)
+        wanted = None if empty else reopened.encode()
+        result = await self._registers.change(self._row(marked.name), judges.replace(marked.encode(), wanted))
+        if result.payload is None:
             await self._unindex(marked)
             await self._remove_keys(marked)
             return None
-        decided = Bucket.decode(stands.payload)
+        decided = Bucket.decode(result.payload)
         if decided.id != marked.id:
             return None
         if decided.state == DELETING:
@@ -504,23 +457,20 @@ class Buckets:
         await self._set_gates(decided, OPEN, decided.generation)
         return decided
 
-    async def _surely_holds(self, bucket: Bucket) -> bool:
-        """Whether the bucket has a version of any object, checked with open gates. False is not final: clients can
-        write meanwhile, and a gate that refuses the scan also gives False."""
+    async def _has_versions(self, bucket: Bucket) -> bool:
+        """Check for versions while the gates are open. False is not final, because clients can still write."""
         try:
             return not await self._is_empty(bucket, bucket.generation)
         except GateRefused:
             return False  # a peer died while it set the gates; the search with closed gates decides
 
     async def _is_empty(self, bucket: Bucket, gate: int) -> bool:
-        """Whether a bucket has no version of any object. Delete markers count as versions. Interrupted removals that
-        the scan meets are finished. `gate`: the bucket's generation if its gates are open, or BEHIND minus the
-        generation at which they were closed. Raises GateRefused if a gate does not match it."""
+        """`gate`: the bucket's generation if its gates are open, else BEHIND minus the generation that closed them."""
         known = replace(bucket, generation=gate)
         for space in (bucket.objects(self._power), bucket.history(self._power)):
             start: bytes | None = b""
             while start is not None:
-                page = await self._replica.scans.page(space, start, b"", LOOK_ROWS, gate)
+                page = await self._replica.scans.page(space, start, b"", SCAN_ROWS, gate)
                 for key, payload in page.entries:
                     # An interrupted removal is finished first, as nothing may be left of the key afterwards.
                     unsettled = payload.startswith(REMOVING)
@@ -530,11 +480,9 @@ class Buckets:
         return True
 
     async def _set_gates(self, bucket: Bucket, state: int, generation: int) -> None:
-        """Bring all gates of a bucket to this state and generation, except those with this generation or a newer one."""
         payload = gate_payload(state, generation)
 
         def judge(current: Current) -> Assign | type[Keep]:
-            """Store the gate's new value, unless the gate has this generation or a newer one."""
             if current.payload is not None and msgpack.unpackb(current.payload)[1] >= generation:
                 return Keep
             return Assign(payload)
@@ -546,16 +494,13 @@ class Buckets:
             await asyncio.gather(*tasks)
 
     def _new_id(self) -> bytes:
-        """A random bucket id: 8 bytes with the top bit set."""
         return (self._env.rng.getrandbits(63) | 1 << 63).to_bytes(8, "big")
 
-    def _keep(self, bucket: Bucket) -> Bucket:
-        """Put a bucket into this peer's cache, and return it."""
-        return remember(self._cache, bucket.name, bucket, CACHED)
+    def _cache_record(self, bucket: Bucket) -> Bucket:
+        return remember(self._cache, bucket.name, bucket, CACHE_SIZE)
 
 
 def rights_id(bucket: Bucket) -> str:
-    """Return the id of the bucket's rights; "" if none are set."""
     return "" if bucket.more is None else bucket.more.get(RIGHTS, "")
 
 
@@ -564,7 +509,7 @@ def no_such_bucket(name: str) -> NotFound:
 
 
 def _tenant() -> bytes | None:
-    """The tenant whose buckets the caller finds; None for all."""
+    """Return the tenant whose buckets the caller sees; None for all."""
     caller = CALLER.get()
     return None if caller is callers.SYSTEM else caller.tenant
 
@@ -576,7 +521,6 @@ def is_changing(bucket: Bucket) -> bool:
 
 
 def _not_empty(name: str) -> Conflict:
-    """Return the error (BucketNotEmpty) for the deletion of a bucket that still has versions."""
     return Conflict(
         f"bucket {name!r} is not empty; delete its objects first", code="BucketNotEmpty", status=409
     )

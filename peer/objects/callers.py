@@ -1,7 +1,7 @@
-"""On whose behalf work is done, and which buckets it finds.
+"""The identity of the current caller, and the buckets that it can see.
 
-By default it finds none. The gate (`peer.access.gate`) sets `CALLER` and `JUDGED` for a request, and the tasks that the
-request starts inherit them. Workers say that they act `as_system`.
+By default it sees none. `peer.access.gate` sets `CALLER` and `JUDGED` for a request, and the request's tasks inherit
+them. Background workers use `as_system`.
 """
 
 from __future__ import annotations
@@ -28,48 +28,48 @@ class Caller:
     tenant: bytes = OPERATORS
     user: bytes = b""
     has_record: bool = True
-    """False for a web identity: `user` is its id, but names no record."""
+    """False for a web identity, which has a user id but no user record."""
 
 
 ROOT: Final = Caller()
 NOBODY: Final = Caller(b"nobody")
-"""A caller that finds no bucket."""
+"""A caller that sees no bucket."""
 SYSTEM: Final = Caller()
-"""This peer itself, which finds all buckets and has no quotas. It equals ROOT, so compare with `is`."""
+"""This peer itself, which sees all buckets and has no quotas. It equals ROOT, so compare with `is`."""
 CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=NOBODY)
 PAYER: Final[ContextVar[bytes | None]] = ContextVar("payer", default=None)
-"""The maker of the share that has allowed the request's last write; None if no share has."""
+"""The user who created the share that authorized the request's last write; None if no share was involved."""
 ADDRESS: Final[ContextVar[str]] = ContextVar("address", default="")
 """The IP address of the client whose request is handled; "" for this peer itself."""
 
 
 @dataclass(slots=True, eq=False)
 class Judged:
-    """What a bucket's record must say for a request to find it: the `tenant`, and the id of the rights that allowed the
-    request (RIGHTS-2). None stands for any."""
+    """The conditions under which a request was authorized in a bucket. `Buckets.find` checks the record's tenant and
+    rights id against them (RIGHTS-2). None matches any value."""
 
     tenant: bytes | None
     rights_id: str | None
     confirm: Callable[[Bucket], None] | None = None
-    """Raises if the request depends on anything else that a record no longer says."""
+    """A further check of the bucket's record, which raises to refuse the request."""
     lone_keys: tuple[bytes, ...] = ()
-    """A listing with one of these as its prefix shows no longer key. One of their folder shows only them."""
+    """Individually shared files. Listing with one as the prefix returns only that key; listing their folder, only these."""
 
     @property
     def lists_below(self) -> bool:
-        """Whether the right to list a folder surely includes the folders in it."""
+        """Whether permission to list a folder is certain to cover its subfolders."""
         return True
 
     async def judge_again(self) -> None:
-        """Called when the bucket has other rights. The request goes on if this takes over their id."""
+        """Authorize the request again after the bucket's rights changed. It continues only if this updates `rights_id`."""
 
 
 JUDGED: Final[ContextVar[dict[str, Judged] | None]] = ContextVar("judged", default=None)
-"""By name, the only buckets that this request finds. None: those of the caller's tenant."""
+"""The only buckets that this request can see, by name. None means all buckets of the caller's tenant."""
 
 
 def depend_on(name: str, check: Callable[[Bucket], None]) -> None:
-    """Have `check` see each record of this bucket that the request finds under its latest permit. It raises to refuse."""
+    """Run `check` whenever the request looks up this bucket under its latest permit. `check` raises to refuse."""
     judged = (JUDGED.get() or {})[name]
     earlier = judged.confirm
 
@@ -87,7 +87,7 @@ def user() -> bytes:
 
 
 def payer() -> bytes:
-    """Return the user for whom this request stores data: its sender, or the maker of a share (PEOPLE-6)."""
+    """Return the user whose quota is charged: the sender, or the creator of the share that it uses (PEOPLE-6)."""
     maker = PAYER.get()
     return user() if maker is None or CALLER.get() is SYSTEM else maker
 
@@ -97,7 +97,7 @@ def author() -> bytes:
     return b"" if payer() == user() else user()
 
 
-class _Acting:
+class _CallerScope:
     """Sets another caller within a `with` block. It is a class because a generator takes three times as long."""
 
     __slots__ = ("_caller", "_tokens")
@@ -114,10 +114,10 @@ class _Acting:
 
 
 def as_system() -> AbstractContextManager[None]:
-    """The permit of the system: within a `with` block, act as SYSTEM. A test of layers lists who may."""
-    return _Acting(SYSTEM)
+    """Act as SYSTEM within a `with` block. tests/repo/test_layers.py lists the modules that may call this."""
+    return _CallerScope(SYSTEM)
 
 
 def acting_for(tenant: bytes) -> AbstractContextManager[None]:
-    """Within a `with` block, find the buckets of this tenant. The user stays the same. No rights are checked here."""
-    return _Acting(Caller(tenant, user(), CALLER.get().has_record))
+    """Within a `with` block, see the buckets of this tenant. The user stays the same. No rights are checked here."""
+    return _CallerScope(Caller(tenant, user(), CALLER.get().has_record))

@@ -13,12 +13,11 @@ STANDARD: Final = "STANDARD"
 
 
 def class_of(more: More | None) -> str:
-    """The class in the optional fields of a head or upload. It needs no escapes: an unknown one, which a restored
-    backup may have brought, counts as STANDARD."""
+    """An unknown class, as from a restored backup, counts as STANDARD. So the result never needs escaping."""
     label = fields.CLASS.of(more)
     return label if label and label in LABELS else STANDARD
 
 
 def labelled(storage_class: str) -> More:
-    """The optional fields that hold a class; none for STANDARD."""
+    """Return the optional fields that store this class."""
     return {} if storage_class == STANDARD else {fields.CLASS.name: storage_class}

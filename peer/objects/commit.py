@@ -1,8 +1,7 @@
 """The commit of a head: the only way in which a key gets a new current version.
 
-A put, a finished upload, a copy and a deletion prepare their head in different ways. Then `Commit.run` has it accepted. Its
-judge, the function that decides about a change of a register, looks at the head's present value. It says what must
-happen first:
+A put, a finished upload, a copy and a deletion prepare their head in different ways. `Commit.run` then proposes it.
+Depending on the register's current value, something else may have to happen first:
 
     an unsettled head                        the removal is finished (VERSION-5)
     a condition that does not hold           the refusal is raised
@@ -43,21 +42,20 @@ from peer.objects.heads import (
 )
 from peer.objects.layout import named_in
 from peer.objects.notifications import COMPLETE, PUT
-from peer.objects.versions.history import GarbageCan, History, contended, decoded, tell_replaced
-from peer.objects.versions.locks import locked_as_due
+from peer.objects.versions.history import GarbageSink, History, contended, decoded, report_replaced
+from peer.objects.versions.locks import with_default_retention
 from peer.replication.ballot import NONE
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 
 MAX_SEARCHED = 32
-"""Rows of history; more than the operations that a register remembers."""
-RENEWALS_MOST = 3
+"""How many history rows are searched for an earlier try's version; more than the operations that a register remembers."""
+MAX_RENEWALS = 3
 """How often the chunks of one object get new references because other requests change the key meanwhile."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
 
-Gains = Literal["all", "bucket", "none", "rewind"]
-"""Whose usage a new version adds to: that of bucket, tenant and user; only the bucket's; or nobody's. "rewind" is "all",
-up to twice the quotas."""
+QuotaScope = Literal["all", "bucket", "none", "rewind"]
+"""The quotas that a new version is charged to. "all" is bucket, tenant and user; "rewind" allows twice those quotas."""
 Refer = Callable[[Head, bytes, bytes], Awaitable[None]]
 """refer(head, attempt, back pointer) adds references to all chunks of a head."""
 
@@ -66,9 +64,8 @@ Refer = Callable[[Head, bytes, bytes], Awaitable[None]]
 class HeadChange:
     """The new value of a key. Without `head` the key is deleted.
 
-    `operation`: the id of the change. It is not done again, through any peer, while it is among the key's last 16
-    changes. `follows`: see `Registers.change`. `unless`: the id of another operation; if that is among them, Cancelled
-    is raised. `how`: how the object is created, in the words of S3's events.
+    `operation`: the change is skipped if this id is among the key's last 16 changes. `unless`: Cancelled is raised if
+    this id is. `follows`: see `Registers.change`. `how`: the S3 event type, such as "Put" or "Copy".
     """
 
     head: Head | None
@@ -88,16 +85,14 @@ class HeadChange:
     """For the delete marker of a rewind."""
     with_id: bool = False
     """Whether the new version or marker gets a version id also while versioning is suspended."""
-    gains: Gains = "all"
+    gains: QuotaScope = "all"
     restores: bool = False
     """Whether it brings back a version from a backup, which makes no event and gets no default retention."""
     same_bytes: Callable[[Head], bool] | None = None
-    """Whether a head that an earlier try may have stored has the bytes of `head`; by default its ETag tells."""
+    """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
 
 
 class Cancelled(Conflict):
-    """Another request has cancelled this one. Nothing changed."""
-
     code = "OperationAborted"
     status = 409
 
@@ -106,28 +101,22 @@ class Cancelled(Conflict):
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
-    """The result of a commit."""
-
+class CommitResult:
     head: Head | None
-    """The accepted head, which may be a delete marker; None for a deletion that leaves none. If `accepted` is False,
-    the version that an earlier request has made, if history has it, or else the head that this one had prepared."""
+    """The accepted head or delete marker; None for a deletion without marker. If `accepted` is False, this is the
+    version that an earlier try created if history has it, and otherwise the proposed head."""
     found: Head | None
-    """The object that was current before, if any. None also if the operation was done before, or if it is not certain
-    what it replaced."""
+    """The replaced object. None if there was none, if it is unknown, or if an earlier try did the operation."""
     accepted: bool = True
     """False if the operation was done, but its result is not current any more."""
 
 
 class Commit:
-    """Has one head accepted."""
-
     def __init__(
-        self, replica: Replica, refer: Refer, garbage: GarbageCan | None, events: Events, key: bytes, change: HeadChange,
+        self, replica: Replica, refer: Refer, garbage: GarbageSink | None, events: Events, key: bytes, change: HeadChange,
         referred: Bucket | None = None,
     ) -> None:  # fmt: skip
-        """`refer` adds references to a head's chunks if the head needs a new attempt. `referred`: the bucket for which
-        these chunks have references already; ignored for a head without chunks."""
+        """`referred`: the bucket for which the head's chunks already have references."""
         self._replica = replica
         self._events = events
         self._refer = refer
@@ -138,19 +127,14 @@ class Commit:
         self._referred = None if change.head is None or change.head.kind == INLINE else referred
         self._renewed: list[tuple[bytes, bytes]] = []
         """The attempts for which this commit has added references to the chunks, each with its back pointer."""
-        self._first: tuple[str, Current]
-        """What must happen before the head can be accepted, and the value by which the judge decided that."""
-        self._sent = False
+        self._next_step: tuple[str, Current]
+        """The step that must precede the next proposal, and the register's value that requires it."""
+        self._proposed = False
         """Whether the last change proposed the head. If not, and the operation is done, an earlier request did it."""
         self._announcement: Announcement | None = None
 
-    async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> Done:
-        """Have the head accepted in this bucket, and queue its event if a notification rule matches. A repeated
-        operation is not done again (`HeadChange`). The attempts that this issues stay open until `attempts` closes.
-
-        If an owner's gate refuses (GateRefused), call it again with a newer record of the bucket. Raises Conflict or
-        NotFound if a condition does not hold, Cancelled, Invalid for a lock in a bucket without locks, and as
-        `Registers.change`."""
+    async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> CommitResult:
+        """Commit the head, and queue its event. After GateRefused, call this again with a fresh bucket record."""
         how = COMPLETE if self._head is not None and self._head.upload else self._head_change.how
         if not self._head_change.restores:
             self._announcement = self._events.of(known, self._key, self._head_change.operation, how)
@@ -158,11 +142,9 @@ class Commit:
             return await self._run(known, attempts)
         return await self._announcement.around(partial(self._run, known, attempts))
 
-    async def _run(self, known: Bucket, attempts: contextlib.ExitStack) -> Done:
-        """Propose the head until it is accepted, or the operation turns out to be done already. Between two proposals,
-        do what the judge says must happen first."""
+    async def _run(self, known: Bucket, attempts: contextlib.ExitStack) -> CommitResult:
         versions = History(self._replica, known, self._key, self._garbage)
-        head = await self._with_flags(known, attempts)
+        head = await self._prepare_head(known, attempts)
         if head is not None and self._referred is not None and self._referred.id != known.id:
             head = await self._renew(head, known, NONE, attempts)  # the bucket was deleted and created again
         kept: bytes | None = None
@@ -172,15 +154,15 @@ class Commit:
                 above = max(above, head.place)
             if self._announcement is not None:
                 above = max(above, await self._announcement.announce(head))
-            stands = await self._change(versions, known, head, kept, above)
-            if stands.done:
-                return await self._done(versions, stands, head, kept)
-            first, read = self._first
-            if first == ANNOUNCE:
+            result = await self._change(versions, known, head, kept, above)
+            if result.done:
+                return await self._finish(versions, result, head, kept)
+            step, read = self._next_step
+            if step == ANNOUNCE:
                 continue
-            if first == SETTLE:
+            if step == SETTLE:
                 await versions.settle()
-            elif first == RENEW:
+            elif step == RENEW:
                 assert head is not None
                 head = await self._renew(head, known, max(read.ballot, read.floor), attempts)
             else:
@@ -188,8 +170,7 @@ class Commit:
                 kept = None if above else read.payload
 
     def abandon(self, accepted: Head | None) -> None:
-        """Report the references that this commit has added as possible garbage, except those of the accepted head. Call
-        it when the commit has ended."""
+        """After the commit, report the references that it added as possible garbage, except the accepted head's."""
         if self._garbage is None or self._head is None:
             return
         for attempt, back in self._renewed:
@@ -200,20 +181,20 @@ class Commit:
     async def _change(
         self, versions: History, known: Bucket, head: Head | None, kept: bytes | None, above: bytes
     ) -> Current:
-        """Propose the head once, under a ballot above `above`, and return the register's value afterwards. Unless the
-        result says `done`, `_first` names what must happen before the next proposal. `kept`: the payload that this
-        commit has copied into history, None if none. Raises the error that `_judge` returns, Conflict if the condition
-        could not be decided, and the errors of `Registers.change`."""
+        """Propose the head once. Unless the result is `done`, `_next_step` says what to do before the next proposal."""
         change, announcement = self._head_change, self._announcement
-        self._sent = False
+        self._proposed = False
 
         def judge(current: Current) -> Any:
-            """Decide as `_judge`, but keep the value if the event is late (EVENT-2). Update `_first` and `_sent`."""
-            said = self._judge(known, head, kept, current)
-            if announcement is not None and isinstance(said, Assign) and announcement.is_late(current, said):
-                self._first, said = (ANNOUNCE, current), Keep
-            self._sent = self._sent or isinstance(said, Assign)
-            return said
+            verdict = self._judge(known, head, kept, current)
+            if (
+                announcement is not None
+                and isinstance(verdict, Assign)
+                and announcement.is_late(current, verdict)
+            ):
+                self._next_step, verdict = (ANNOUNCE, current), Keep
+            self._proposed = self._proposed or isinstance(verdict, Assign)
+            return verdict
 
         attempt = b"" if head is None or self._referred is None else head.attempt
         try:
@@ -228,41 +209,36 @@ class Commit:
             raise undecided() from error
 
     def _judge(self, known: Bucket, head: Head | None, kept: bytes | None, current: Current) -> Any:
-        """Judge the value in the head's register for a proposal of `head`. Return the Assign of `head`, or an error to
-        raise (Cancelled, Corrupt, the refusal of a condition). Or return Keep, and note in `_first` what must happen
-        first: finishing a removal, getting a newer attempt, or copying the present version into history. `kept`: the
-        payload that this commit has copied into history, None if none."""
+        """`kept`: the payload that this commit has already copied into history."""
         wanted = Assign(None if head is None else head.encode(), self._head_change.inline)
-        conditions, keeps = self._head_change.conditions, known.versioning != NEVER
+        conditions, versioned = self._head_change.conditions, known.versioning != NEVER
         if self._head_change.unless and current.names(self._head_change.unless):
             return Cancelled()
-        if not keeps and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
+        if not versioned and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
             return wanted  # a head of format 1 is a null version, so it need not be decoded
         try:
             old = decoded(current)
         except Corrupt as error:
             return error
         if isinstance(old, Unsettled):
-            self._first = SETTLE, current
+            self._next_step = SETTLE, current
             return Keep
-        found = None if old is None or old.is_marker else old
-        if conditions is not None and (refusal := conditions.refusal(found)):
+        existing = None if old is None or old.is_marker else old
+        if conditions is not None and (refusal := conditions.refusal(existing)):
             return refusal
-        if not keeps:
+        if not versioned:
             return wanted
         assert head is not None
         if not _is_newer(head, current):
-            self._first = RENEW, current
+            self._next_step = RENEW, current
             return Keep
         if old is not None and current.payload != kept and _needs_keeping(old, head):
-            self._first = KEEP, current
+            self._next_step = KEEP, current
             return Keep
         return wanted
 
-    async def _with_flags(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
-        """Return the head with the flags and the lock that it gets in this bucket. For a deletion return a delete
-        marker, or None in a bucket that never kept versions. A marker gets a new attempt in `attempts`. Raises Invalid
-        for a lock in a bucket without locks."""
+    async def _prepare_head(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
+        """Return the head with this bucket's flags and default retention; for a deletion, a delete marker or None."""
         change = self._head_change
         null = (
             0
@@ -270,7 +246,7 @@ class Commit:
             else NULL_VERSION
         )
         if self._head is not None:
-            head = self._head if change.restores else locked_as_due(known, self._head)
+            head = self._head if change.restores else with_default_retention(known, self._head)
             return head if head.flags == null else head._replace(flags=null)
         if known.versioning == NEVER:
             return None
@@ -284,13 +260,11 @@ class Commit:
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:
-        """Return the head with a new attempt above the ballot `above`, after adding references to its chunks for it
-        (VERSION-1). A head with chunks is renewed RENEWALS_MOST times at most. After that this raises Conflict if the
-        change has conditions, otherwise Unavailable. Also raises as `Attempts.need_open`."""
+        """Give the head a new attempt above the ballot `above`, with its own references to the chunks (VERSION-1)."""
         attempt = attempts.enter_context(self._replica.attempts.one(above))
         if self._referred is not None and self._head is not None:
             self._replica.attempts.need_open(head.attempt)
-            if len(self._renewed) >= RENEWALS_MOST:
+            if len(self._renewed) >= MAX_RENEWALS:
                 raise undecided() if self._head_change.conditions else contended()
             back = known.objects(self._replica.epoch.partition_power).row_key(self._key)
             self._renewed.append((attempt, back))
@@ -299,29 +273,29 @@ class Commit:
             self._head = self._head._replace(attempt=attempt)
         return head._replace(attempt=attempt)
 
-    async def _done(self, versions: History, stands: Current, head: Head | None, kept: bytes | None) -> Done:
-        """Return the result of an operation that is done. `stands`: the register's value afterwards. The replaced
-        version, if it is known, is reported as garbage, unless history keeps it or the new head has its chunks. If an
-        earlier request did the operation, the event of this one is dropped."""
-        if self._announcement is not None and not self._sent:
+    async def _finish(
+        self, versions: History, result: Current, head: Head | None, kept: bytes | None
+    ) -> CommitResult:
+        """Build the result. The replaced version becomes garbage, unless history or the new head still needs its chunks."""
+        if self._announcement is not None and not self._proposed:
             self._announcement.done_before()
-        if stands.payload != (None if head is None else head.encode()):
+        if result.payload != (None if head is None else head.encode()):
             # done by an earlier request, or replaced while this request did not know the outcome
-            now = None if self._sent else decoded(stands)
-            if isinstance(now, Head) and head is not None and self._has_same_bytes(now, head):
-                return Done(now, None)
-            if head is not None and not (self._sent or head.is_null or head.upload):
-                # The id of the prepared head is that of no version.
+            stored = None if self._proposed else decoded(result)
+            if isinstance(stored, Head) and head is not None and self._has_same_bytes(stored, head):
+                return CommitResult(stored, None)
+            if head is not None and not (self._proposed or head.is_null or head.upload):
+                # The proposed head was never stored, so look for the version that the earlier try created.
                 recent = [old for old in await versions.recent(MAX_SEARCHED) if not old.is_null]
                 head = next((old for old in recent if self._has_same_bytes(old, head)), head)
-            return Done(head, None, accepted=False)
-        old = None if stands.replaced is None else decode_head(stands.replaced)
+            return CommitResult(head, None, accepted=False)
+        old = None if result.replaced is None else decode_head(result.replaced)
         if not isinstance(old, Head):
-            return Done(head, None)
+            return CommitResult(head, None)
         same_chunks = head is not None and head.holder == old.holder
-        if not old.flags & KEPT and stands.replaced != kept and not same_chunks:
-            tell_replaced(self._garbage, old)
-        return Done(head, None if old.is_marker else old)
+        if not old.flags & KEPT and result.replaced != kept and not same_chunks:
+            report_replaced(self._garbage, old)
+        return CommitResult(head, None if old.is_marker else old)
 
     def _has_same_bytes(self, stored: Head, head: Head) -> bool:
         same_bytes = self._head_change.same_bytes
@@ -331,10 +305,9 @@ class Commit:
 
 
 def _is_newer(head: Head, current: Current) -> bool:
-    """Whether a version's place is above all that the head has held, whatever the clocks say."""
+    """Whether a version's place is above every earlier value of the register, regardless of clocks."""
     return head.place > max(current.ballot, current.floor)
 
 
 def _needs_keeping(old: Head, new: Head) -> bool:
-    """Whether `old` must be copied into history before `new` replaces it."""
     return not old.flags & KEPT and not (new.is_null and old.is_null)

@@ -33,13 +33,13 @@ _contexts = _Contexts()
 
 
 def looks_compressible(chunk: memoryview) -> bool:
-    """Whether a sample from all over the chunk gains an eighth. Fast enough for the event loop."""
+    """Whether samples from across the chunk shrink by an eighth. This is fast enough for the event loop."""
     step = max(SAMPLE_BYTES, -(-len(chunk) // SAMPLES))
     return pack(b"".join(chunk[at : at + SAMPLE_BYTES] for at in range(0, len(chunk), step))) is not None
 
 
 def pack(plain: bytes | memoryview) -> bytes | None:
-    """Return the frame; None unless it gains an eighth (PACK-1)."""
+    """Compress to a frame. Return None if that saves less than an eighth (PACK-1)."""
     frame = _contexts.compressor.compress(plain)
     return frame if 8 * len(frame) <= 7 * len(plain) else None
 

@@ -11,11 +11,10 @@ from peer.objects.heads import KEPT, Head
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """If-Match and If-None-Match of a write: ETags without quotes, or "*".
+    """Preconditions of a write. `if_match` and `if_none_match` hold ETags without quotes, or "*".
 
-    `judged`: the version as it was read earlier; the write is refused if it was replaced or changed since, tags included.
-    None accepts any. `old`: the write is refused while the version is the current one of its key. `user`: the write is
-    refused if there is an object that this user has not stored; b"" has stored none, and None accepts any.
+    `judged`: the version must still equal this head, tags included. `old`: the version must not be the current one.
+    `user`: an existing object must have been stored by this user; b"" matches no object.
     """
 
     if_match: frozenset[str] = frozenset()
@@ -26,13 +25,11 @@ class Conditions:
     spare: bool = False
     """Like `old`, but a delete marker may be the current version."""
     attempt: bytes = b""
-    """Like `judged`, for the version with this attempt, whose properties may have changed."""
+    """The version must have this attempt. Unlike `judged`, this tolerates changed properties."""
     size: int | None = None
-    """The write is refused if there is an object of another size."""
 
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
-        """Return the error to raise instead of writing; None if the conditions hold. `current` is None if there is no
-        object. `old` is not checked here: `History.remove` does that."""
+        """Return the error to raise, or None if the conditions hold. `History.remove` checks `old` and `spare`."""
         if self.user is not None and current is not None and fields.USER.of(current.more) != self.user:
             return Denied(
                 "the object exists, and the bucket's ACL lets you replace or delete only what you have stored"
@@ -69,15 +66,13 @@ def _kept(head: Head) -> Head:
 
 
 def try_again(message: str) -> Conflict:
-    """Return the error for a request that another one got in the way of. Nothing changed, and a retry may help."""
+    """Return a retryable error for a request that lost a race and changed nothing."""
     conflict = Conflict(message, code="OperationAborted", status=409)
     conflict.retry = True
     return conflict
 
 
 def undecided() -> Conflict:
-    """Return the error for a condition that could not be decided as other requests kept changing the key. Nothing
-    changed."""
     conflict = Conflict(
         "other requests keep changing this object, so the condition could not be decided; try again",
         code="ConditionalRequestConflict",

@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 from peer.errors import AtollError, Conflict, Lost, NotFound, invalid_argument
 from peer.objects import callers, fields
 from peer.objects.classes import class_of, labelled
-from peer.objects.commit import Done, Gains, HeadChange
+from peer.objects.commit import CommitResult, HeadChange, QuotaScope
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.customer import CustomerKey
@@ -42,17 +42,14 @@ class Changes(NamedTuple):
     acl: str = ""
     lock: Lock = UNLOCKED
     sums: dict[str, str] | None = None
-    """The checksums of the source's bytes, by algorithm."""
     storage_class: str | None = None
     envelope: bytes = b""
-    """In place of `sums`, if the source is encrypted with a key of the client."""
+    """Replaces `sums` if the source uses SSE-C."""
     more: More | None = None
     """Optional fields that the copy gets, whatever its source has."""
     by: By = By.COPY
-    """Decides which of the source's optional fields are carried over."""
 
     def applied_to(self, source: Head) -> Attributes:
-        """The attributes of the copy."""
         carried = fields.carried(source.more, self.by)
         more = fields.merged(
             fields.without(carried, fields.CLASS),
@@ -72,39 +69,34 @@ UNCHANGED = Changes()
 
 
 class Moved(NamedTuple):
-    """The result of a move. `removed`: whether the source was deleted. It stays if it was replaced or changed
-    meanwhile, if a retry finds the target changed, or if other requests keep changing its key."""
+    """The result of a move. The source is not `removed` if it changed meanwhile, if a retry finds the target changed,
+    or if its key is contended."""
 
     head: Head
     removed: bool
 
 
 class Copies:
-    """Copies and moves objects; one for each peer."""
-
     def __init__(
-        self, writes: Writes, admitted: Callable[[Found, Lost], Awaitable[AtollError]] | None = None
+        self, writes: Writes, report_loss: Callable[[Found, Lost], Awaitable[AtollError]] | None = None
     ) -> None:
-        """`admitted` returns the error for a source that has lost a chunk."""
+        """`report_loss` records that a source has lost a chunk, and returns the error to raise."""
         self._writes = writes
-        self._admitted = admitted
+        self._report_loss = report_loss
 
-    async def _reading(self, source: Found, work: Awaitable[T]) -> T:
+    async def _reporting_loss(self, source: Found, work: Awaitable[T]) -> T:
         try:
             return await work
         except Lost as error:
-            if self._admitted is None:
+            if self._report_loss is None:
                 raise
-            raise await self._admitted(source, error) from error
+            raise await self._report_loss(source, error) from error
 
     async def copy(
         self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
         conditions: Conditions | None = None, operation: bytes = b"",
     ) -> Head:  # fmt: skip
-        """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
-        have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy, so that it is not
-        done twice (`HeadChange`). In a bucket that never kept versions, a copy onto itself needs no quota. Raises as
-        `Objects.write`, and Unavailable or Corrupt if the source's bytes are gone."""
+        """Copy `source`, possibly onto itself. It must include its inline bytes. `conditions` apply to the target."""
         done = await self.commit(
             source, bucket, key, changes, conditions, operation, replaces=key == source.key
         )
@@ -113,12 +105,11 @@ class Copies:
 
     async def commit(
         self, source: Found, bucket: str, key: bytes, changes: Changes, conditions: Conditions | None,
-        operation: bytes = b"", *, replaces: bool = False, gains: Gains = "all",
+        operation: bytes = b"", *, replaces: bool = False, gains: QuotaScope = "all",
         last: Callable[[HeadChange], Awaitable[HeadChange]] | None = None,
-    ) -> Done:  # fmt: skip
-        """Do the work of `copy`, and return the result of the commit, which tells whether its head is current.
-        `replaces`: the source is overwritten or deleted, so no quota is needed within a bucket that never kept versions.
-        `last` may alter the change when the bytes are ready."""
+    ) -> CommitResult:  # fmt: skip
+        """Like `copy`. `last` may amend the change once the bytes are stored. `replaces`: the source will be
+        overwritten or deleted, so no quota is needed within an unversioned bucket."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
@@ -129,23 +120,23 @@ class Copies:
                 await allowance.need(source.head.size, 1)
             attempt = attempts.enter_context(writes.replica.attempts.one())
             now_us = await writes.replica.env.clocks.stamp_us()
-            head = writes.allowed(self._changed(source.head, changes, attempt)._replace(modified_us=now_us))
+            head = writes.allowed(self._new_head(source.head, changes, attempt)._replace(modified_us=now_us))
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
             if head.kind == INLINE:
                 if isinstance(source.customer, CustomerKey):  # the copy keeps that key
                     side = source.customer.stream(head.envelope).update(side or b"")
                 side, salt = await writes.rekeying.inline(side or b"", new)
                 head = writes.allowed(head._replace(key_number=new.number, salt=salt))
-            elif not old.is_as(new):
+            elif not old.matches(new):
                 compress = writes.rekeying.compresses(known, needs_key=head.needs_key)
-                head, side = await self._reading(
+                head, side = await self._reporting_loss(
                     source, writes.rekeying.head(head, None, old, new, attempt, back, compress=compress)
                 )
                 writes.allowed(head)
             accepted: Head | None = None
             try:
-                if head.kind != INLINE and old.is_as(new):
-                    await self._reading(source, writes.refer(head, attempt, back))
+                if head.kind != INLINE and old.matches(new):
+                    await self._reporting_loss(source, writes.refer(head, attempt, back))
                 change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains)
                 if last is not None:
                     change = await last(change)
@@ -160,46 +151,41 @@ class Copies:
         self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
         conditions: Conditions | None = None, operation: bytes = b"", deletes: bool = False,
     ) -> Moved:  # fmt: skip
-        """Copy `source`, a current version, then delete it unless it has changed or other requests keep changing its
-        key. In a bucket with versions, a delete marker only hides it. The copy gets neither its ACL nor its lock.
-        `conditions` apply to the target. Raises Invalid if source and target are the same, and as `copy`; the source is
-        untouched then. The copy stays even if the deletion raises. If `operation` has made the copy before, the source
-        is deleted only if the target still equals it. `deletes`: the marker does not say that the object has moved."""
+        """Copy a current version without its ACL and lock, then delete it. The copy stays even if the deletion raises.
+        With `deletes`, the delete marker does not record that the object has moved."""
         check_move(source, bucket, key)
         done = await self.commit(source, bucket, key, changes, conditions, operation, replaces=True)
         head = done.head
         assert head is not None
-        if not (done.accepted and head.described == self._changed(source.head, changes, b"").described):
+        if not (done.accepted and head.described == self._new_head(source.head, changes, b"").described):
             # An earlier request with this operation id may have copied a source that was replaced since.
             return Moved(await self.made_by(bucket, key, operation) or head, False)
-        same = Conditions(judged=source.head)
+        unchanged = Conditions(judged=source.head)
         with contextlib.ExitStack() as attempts:
             try:
-                deletion = HeadChange(None, None, same, operation, moves=not deletes)
+                deletion = HeadChange(None, None, unchanged, operation, moves=not deletes)
                 await self._writes.commit(source.bucket, source.key, deletion, attempts)
             except (Conflict, NotFound):
                 return Moved(head, False)
         return Moved(head, True)
 
     async def made_by(self, bucket: str, key: bytes, operation: bytes) -> Head | None:
-        """Return the object of this name if `operation` is among the last 16 that changed the key, else None. The
-        object may stem from a later operation. This recognizes a move that a client repeats because the answer was
-        lost: its source is already gone."""
+        """Return the current object if `operation` is among the key's last 16 changes, even if it is not the latest.
+        This detects the retry of a move, whose source is already gone."""
         if not operation:
             return None
 
-        async def look(known: Bucket) -> Head | None:
-            """Return the key's current object if its register remembers `operation`, else None."""
+        async def read(known: Bucket) -> Head | None:
             row = known.objects(self._writes.power).row_key(key)
             registers = self._writes.replica.registers
-            stands = await registers.change(row, lambda _: Keep, gate=known.generation, operation=operation)
-            head = decoded(stands) if stands.done else None
+            result = await registers.change(row, lambda _: Keep, gate=known.generation, operation=operation)
+            head = decoded(result) if result.done else None
             return head if isinstance(head, Head) and not head.is_marker else None
 
-        return await self._writes.in_bucket(bucket, look)
+        return await self._writes.in_bucket(bucket, read)
 
-    def _changed(self, head: Head, changes: Changes, attempt: bytes) -> Head:
-        """Return the head of the copy: the source's `head` with `changes`, as a new version, not yet dated."""
+    def _new_head(self, head: Head, changes: Changes, attempt: bytes) -> Head:
+        """Return the head of the copy. The caller sets its modification time."""
         attributes = changes.applied_to(head)
         user = fields.USER.of(head.more) if changes.by in fields.USER.carried else callers.payer()
         more = attributes.more
@@ -213,6 +199,5 @@ class Copies:
 
 
 def check_move(source: Found, bucket: str, key: bytes) -> None:
-    """Raise Invalid if source and target are the same."""
     if (source.bucket, source.key) == (bucket, key):
         raise invalid_argument("source and target of a move are the same object")

@@ -45,16 +45,16 @@ log = logging.getLogger(__name__)
 
 DAMAGED_ID: Final = (25).to_bytes(8, "big")
 AT_ONCE: Final = 8
-SURE_S: Final = 0.25
+REACHABLE_CACHE_S: Final = 0.25
 BUCKETS_A_PAGE, BUCKETS_CACHED = 1000, 10_000
 
 
 class Unsure(Unavailable):
-    """Bytes are on no peer that answers, but some peer does not answer."""
+    """No reachable peer has the bytes, but an unreachable one might."""
 
 
 class Entry(NamedTuple):
-    """A version whose bytes are lost. `chunk`: one that is lost; b"" for inline bytes."""
+    """A damaged version. `chunk` names one of its lost chunks, or is b"" if its inline bytes are lost."""
 
     bucket: str
     key: bytes
@@ -78,7 +78,7 @@ def damaged_space(partition_power: int) -> Space:
 
 
 class Damage:
-    """One for each peer. Its methods raise Unsure, and Unavailable if they cannot decide now for another reason."""
+    """Its methods raise Unsure, or another Unavailable, if they cannot decide yet."""
 
     def __init__(self, writes: Writes) -> None:
         self._writes = writes
@@ -88,16 +88,16 @@ class Damage:
         self._buckets = OrderedDict[bytes, str]()  # by id; "" for one that is deleted
         self.all_answer: Callable[[], Awaitable[bool]] = self._all_live
         """Whether every member answers, and knows what its disk holds (DAMAGE-2)."""
-        self._sure_until: tuple[int, float] = -1, 0.0
+        self._reachable_until: tuple[int, float] = -1, 0.0
         self.on_listed: Callable[[Entry], None] = lambda entry: None
 
-    async def _is_sure(self) -> bool:
-        """`all_answer`, whose yes is kept for a moment: a whole disk may be lost, and each get asks everybody anyway."""
+    async def _all_reachable(self) -> bool:
+        """Cache a positive `all_answer` briefly: a lost disk causes many calls, and each get asks all peers anyway."""
         tag, now_s = self._replica.tag, self._replica.env.now()
-        if self._sure_until <= (tag, now_s):
+        if self._reachable_until <= (tag, now_s):
             if not await self.all_answer():
                 return False
-            self._sure_until = tag, now_s + SURE_S
+            self._reachable_until = tag, now_s + REACHABLE_CACHE_S
         return True
 
     async def _all_live(self) -> bool:
@@ -106,11 +106,10 @@ class Damage:
     # --- finding a loss
 
     async def examine(self, known: Bucket, key: bytes, head: Head, chunk: bytes = b"") -> bool:
-        """List a version, which was just read, if its bytes are lost. Return whether it is listed. With `chunk`, look
-        only for that one."""
+        """Add a freshly read version to the list if its bytes (or just `chunk`) are lost. Return whether it is listed."""
         if await self.is_listed(known, key, head):
             return True
-        lost = await self._lost_in(known, key, head, chunk)
+        lost = await self._find_lost(known, key, head, chunk)
         if lost is None or not await self._version(known, key, head.version, head.holder):  # DAMAGE-1
             return False
         now_us = self._replica.env.wall_us()
@@ -122,11 +121,10 @@ class Damage:
         return True
 
     async def examine_row(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
-        """As `examine`, for the version that a reference's back pointer and attempt stand for, if there is one. Without
-        `holder`, for the version in the row `back`. For a part, DAMAGE-4."""
+        """Examine the version or part (DAMAGE-4) behind a reference; without `holder`, the version in the row `back`."""
 
         async def examine(known: Bucket) -> None:
-            if known.id != back[3:11]:  # another bucket has got the name
+            if known.id != back[3:11]:  # the name now belongs to another bucket
                 return
             if back[0] == PART:
                 await self._examine_part(known, back, holder, chunk)
@@ -138,7 +136,7 @@ class Damage:
                     await self.examine(known, key_in(back), head, chunk)
                     return
 
-        if back[0] in (OBJECT, HISTORY, PART) and (bucket := await self._bucket_named_by(back[3:11])):
+        if back[0] in (OBJECT, HISTORY, PART) and (bucket := await self._bucket_name(back[3:11])):
             with suppress(NotFound):
                 await self._writes.in_bucket(bucket, examine)
 
@@ -151,28 +149,27 @@ class Damage:
             if self._writes.garbage is not None:
                 self._writes.garbage.replaced(attempt, *names_in_head(PartRecord.decode(payload)))
 
-    async def _bucket_named_by(self, id: bytes) -> str:
+    async def _bucket_name(self, id: bytes) -> str:
         name, after = self._buckets.get(id), ""
         while name is None:
             page, rest = await self._writes.buckets.page(after, BUCKETS_A_PAGE)
             for bucket in page:
                 remember(self._buckets, bucket.id, bucket.name, BUCKETS_CACHED)
-            name = next((one.name for one in page if one.id == id), "" if rest is None else None)
+            name = next((each.name for each in page if each.id == id), "" if rest is None else None)
             after = rest or ""
         return remember(self._buckets, id, name, BUCKETS_CACHED)
 
     async def _version(self, known: Bucket, key: bytes, version: str, holder: bytes) -> Head | None:
-        found = await self._writes.history(known, key).find(version)
-        return found.head if found is not None and found.head.holder == holder else None
+        stored = await self._writes.history(known, key).find(version)
+        return stored.head if stored is not None and stored.head.holder == holder else None
 
-    async def _lost_in(self, known: Bucket, key: bytes, head: Head, chunk: bytes = b"") -> bytes | None:
-        """A chunk of the version that is lost, b"" if its inline bytes are, else None. With `chunk`, only that one and
-        the manifests count."""
+    async def _find_lost(self, known: Bucket, key: bytes, head: Head, chunk: bytes = b"") -> bytes | None:
+        """Return a lost chunk's name, b"" for lost inline bytes, or None. With `chunk`, check only it and manifests."""
         try:
             async with aclosing(self._names(known, head)) as names:
                 async for name in names:
-                    doubted = name == chunk if chunk else not await self._chunks.fragments.is_held(name)
-                    if doubted and await self.is_lost(name):
+                    suspect = name == chunk if chunk else not await self._chunks.fragments.is_held(name)
+                    if suspect and await self.is_lost(name):
                         return name
         except Lost as error:  # a manifest
             if await self.is_lost(error.chunk):
@@ -183,7 +180,7 @@ class Damage:
         return None
 
     async def _names(self, known: Bucket, head: Head) -> AsyncGenerator[bytes, None]:
-        """All chunks that a reader of the version needs."""
+        """Yield the names of all chunks that are needed to read the version."""
         if head.key_number and head.size:
             yield await self._writes.rekeying.keys.chunk_of(KeyId(known.id, head.key_number))
         for name in split_names(fields.PART_LISTS.of(head.more) or b""):
@@ -195,34 +192,34 @@ class Damage:
                 yield piece.name
 
     async def is_lost(self, name: bytes) -> bool:
-        """DAMAGE-2 for a chunk. It is read if it is there."""
-        tag, sure = self._replica.tag, await self._is_sure()
-        if not sure and not await self._chunks.fragments.is_held(name):
+        """Whether a chunk is lost (DAMAGE-2). This reads the chunk if it exists."""
+        tag, reachable = self._replica.tag, await self._all_reachable()
+        if not reachable and not await self._chunks.fragments.is_held(name):
             raise Unsure("some data is on no peer that answers")
         for _ in range(2):
             with suppress(Lost), await self._chunks.get(name):
                 return False
-        if not sure or tag != self._replica.tag:
+        if not reachable or tag != self._replica.tag:
             raise Unavailable("the ring or its members changed while a chunk was looked for")
         return True
 
     async def _lacks_inline(self, known: Bucket, key: bytes, head: Head) -> bool:
-        """DAMAGE-2 for inline bytes. The head counts if it holds the version, else its row of history."""
+        """Whether a version's inline bytes are lost (DAMAGE-2)."""
         replica, history = self._replica, self._writes.history(known, key)
         current = await history.current()
         is_current = current is not None and current.head.place == head.place
         row = history.row if is_current else history.row_of(Row.of(head))
-        owners, sure = replica.owners_of_row(row).everyone, await self._is_sure()
+        owners, reachable = replica.owners_of_row(row).everyone, await self._all_reachable()
         message = messages.Read(replica.tag, row, known.generation, True)
         poll = Poll(replica.env, replica.send, message, owners, ROUND_S)
         await poll.run()
         payloads = (payload_of(reply.value) for _, reply in poll.oks)
         heads = (decode_head(payload) for payload in payloads if payload is not None)
         if not poll.refused(Abstain) or any(
-            isinstance(one, Head) and one.holder == head.holder for one in heads
+            isinstance(stored, Head) and stored.holder == head.holder for stored in heads
         ):
             return False
-        if not sure or len(poll.oks) + len(poll.refused(Abstain)) < len(owners):
+        if not reachable or len(poll.oks) + len(poll.refused(Abstain)) < len(owners):
             raise Unsure("some data is on no peer that answers")
         return True
 
@@ -244,7 +241,7 @@ class Damage:
         return False
 
     async def chunks_of(self, entry: Entry) -> AsyncGenerator[bytes, None]:
-        """The chunks of a listed version, as far as they can be named."""
+        """Yield the chunk names of a listed version, up to the first error."""
         with suppress(AtollError):
             known = await self._writes.buckets.find(entry.bucket)
             if head := await self._version(known, entry.key, entry.version, entry.holder):
@@ -262,42 +259,40 @@ class Damage:
         return payload is not None and Entry.decode(payload).holder == head.holder
 
     async def forget(self, bucket: str, key: bytes, place: bytes, holder: bytes) -> None:
-        """Remove the entry of a version, if it is about the bytes of `holder`."""
-
         def judge(current: Current) -> Assign | type[Keep]:
-            is_it = current.payload is not None and Entry.decode(current.payload).holder == holder
-            return Assign(None) if is_it else Keep
+            matches = current.payload is not None and Entry.decode(current.payload).holder == holder
+            return Assign(None) if matches else Keep
 
         await self._registers.change(self._row(bucket, key, place), judge)
 
     async def page(
         self, start: bytes, limit: int, *, bytes_too: bool = False
     ) -> tuple[list[Entry], bytes | None]:
-        """Entries by bucket, key and age, and the `start` of the next page. Those of versions that are gone are removed
-        on the way, and with `bytes_too` those whose bytes are back (DAMAGE-3)."""
+        """Return entries by bucket, key and age, and the next `start`. This also removes the entries of deleted
+        versions and, with `bytes_too`, of recovered ones (DAMAGE-3)."""
         space = damaged_space(self._replica.epoch.partition_power)
         page = await self._replica.scans.page(space, start, b"", limit, NO_GATE)
         entries = dict.fromkeys(Entry.decode(payload) for _, payload in page.entries)
 
         async def check(entry: Entry) -> None:
             with suppress(AtollError):
-                if not await self._stands(entry, bytes_too):
+                if not await self._is_still_damaged(entry, bytes_too):
                     del entries[entry]
                     await self.forget(entry.bucket, entry.key, entry.place, entry.holder)
 
         await self._replica.throttle.each(list(entries), check, AT_ONCE, rests=bytes_too)
         return list(entries), None if page.bound is None else page.bound + b"\0"
 
-    async def _stands(self, entry: Entry, bytes_too: bool) -> bool:
-        async def stands(known: Bucket) -> bool:
+    async def _is_still_damaged(self, entry: Entry, bytes_too: bool) -> bool:
+        async def check(known: Bucket) -> bool:
             head = await self._version(known, entry.key, entry.version, entry.holder)
             if head is None or not bytes_too:
                 return head is not None
             if entry.chunk and await self.is_lost(entry.chunk):
                 return True
-            return await self._lost_in(known, entry.key, head) is not None
+            return await self._find_lost(known, entry.key, head) is not None
 
         try:
-            return await self._writes.in_bucket(entry.bucket, stands)
+            return await self._writes.in_bucket(entry.bucket, check)
         except NotFound:
             return False

@@ -1,16 +1,16 @@
-"""The worker `damage`: finds the versions whose bytes are lost, and keeps the list of `damage` up to date.
+"""The `damage` worker finds versions whose bytes are lost, and keeps their list up to date.
 
-It has four passes. Each runs only when what it depends on has changed, so an undamaged peer reads nothing (WORK-5).
+It has four passes. Each runs only when its inputs have changed, so an undamaged peer reads nothing (WORK-5).
 
-search   While this peer has damaged chunks or fragments: whether the others have them, and if not, which versions need them.
-         Scrub and gets only quarantine. The last peer to do so sees that nothing is left, at the latest when its scrub ends.
-walk     After `atoll recover epoch`, and on request: whether the chunks of every head are somewhere. Only this finds a chunk
-         that was lost together with all its references.
-reading  Of all chunks of a version that this peer has listed. A put takes an equal chunk for good until a read has shown
-         otherwise, so the same file, put again, could be damaged from the start.
-review   While the list has entries, on its owners: whether they still hold.
+- Search checks whether other peers have the chunks and fragments that are damaged here, and if not, which versions need
+  them. Scrub and gets only quarantine. The last peer to do so detects the loss, at the latest when its scrub ends.
+- Walk checks that the chunks of every head exist. It runs after `atoll recover epoch` and on request. Only this pass
+  finds a chunk that was lost together with all its references.
+- Reading reads all chunks of each version that this peer has listed. A put trusts an existing equal chunk until a read
+  finds it damaged, so otherwise a new upload of the same file could be damaged from the start.
+- Review runs on the owners of the list, and checks whether its entries still apply.
 
-Besides, repair reports what it cannot get (`DamageSearch.suspect`), and does so again at each of its attempts.
+Repair also reports what it cannot fetch, on every try (`DamageSearch.suspect`).
 """
 
 from __future__ import annotations
@@ -49,18 +49,18 @@ from peer.replication.replica import Replica
 from peer.reports.report import LossReport
 
 JOBS_A_STEP: Final = 64
-SUSPECTS_MOST: Final = 10_000
-AGAIN_S: Final = 2.0
+MAX_SUSPECTS: Final = 10_000
+RETRY_S: Final = 2.0
 TRIES: Final = 3
-REST_FACTOR, REST_MOST_S = 5, 600.0
-"""After a pass the worker leaves it alone for so many times as long as it took."""
+PAUSE_FACTOR, MAX_PAUSE_S = 5, 600.0
+"""After a run, a pass pauses for PAUSE_FACTOR times its duration."""
 START_S: Final = 5.0
 _WALKED = b"damage/walked"
 
 
 class _Pass:
-    """Runs jobs whenever `mark()` is not None and has changed, and again if one of them failed. A change of
-    `urgent()` since the last pass began ends the rest after it."""
+    """Runs jobs whenever `mark()` changes to a value other than None, and again after a failure. A change of `urgent()`
+    cuts the pause between runs short."""
 
     def __init__(
         self, env: Env, mark: Callable[[], object], jobs: Callable[[], AsyncIterator[Iterable[Job]]],
@@ -68,7 +68,7 @@ class _Pass:
         urgent: Callable[[], object] = lambda: None,
     ) -> None:  # fmt: skip
         self._env, self._mark, self._jobs, self._each = env, mark, jobs, each
-        self._urgent, self._urged_by = urgent, urgent()
+        self._urgent, self._last_urgent = urgent, urgent()
         self._running: AsyncIterator[Iterable[Job]] | None = None
         self._began_with: object = None
         self._began_s = self._not_before_s = 0.0
@@ -77,19 +77,18 @@ class _Pass:
         """The mark with which the last pass began, if it decided everything."""
         self.error = ""
         self.unsure = 0
-        """How many jobs of the last pass ended with Unsure."""
-        self.part: float | None = None
-        """How much of the running pass is done, if its jobs tell."""
+        self.fraction: float | None = None
+        """The completed fraction of the running pass, if known."""
 
     async def step(self) -> bool:
         if self._running is None:
             mark = self._mark()
             if mark is None:
                 self.done_with, self.error, self.unsure = None, "", 0
-            rests = self._env.now() < self._not_before_s and self._urgent() == self._urged_by
-            if mark in (None, self.done_with) or rests:
+            paused = self._env.now() < self._not_before_s and self._urgent() == self._last_urgent
+            if mark in (None, self.done_with) or paused:
                 return False
-            self._urged_by = self._urgent()
+            self._last_urgent = self._urgent()
             self._running, self._began_with, self._began_s = self._jobs(), mark, self._env.now()
             self._error, self._unsure = "", 0
         try:
@@ -99,21 +98,20 @@ class _Pass:
         except AtollError as error:
             self._error = str(error)
         except Exception:
-            self._running = self.part = None
+            self._running = self.fraction = None
             raise
-        self._running = self.part = None
+        self._running = self.fraction = None
         self.error, self.unsure = self._error, self._unsure
         self.done_with = None if self.error else self._began_with
-        rest_s = min(REST_MOST_S, REST_FACTOR * (self._env.now() - self._began_s))
-        self._not_before_s = self._env.now() + max(rest_s, AGAIN_S if self.error else 0.0)
+        pause_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (self._env.now() - self._began_s))
+        self._not_before_s = self._env.now() + max(pause_s, RETRY_S if self.error else 0.0)
         return False
 
-    def hurry(self) -> None:
-        """End the rest after a pass."""
+    def end_pause(self) -> None:
         self._not_before_s = 0.0
 
     async def _do(self, job: Job) -> None:
-        """A long pass would never end if each passing error made it begin again."""
+        """Run a job with retries. A long pass would never finish if each transient error restarted it."""
         for tries_left in reversed(range(1 if self._error else TRIES)):
             try:
                 return await job()
@@ -122,12 +120,12 @@ class _Pass:
                     self._error = str(error)
                     self._unsure += isinstance(error, Unsure)
                     break
-            await self._env.sleep(AGAIN_S)
+            await self._env.sleep(RETRY_S)
         return None
 
 
-class _Count:
-    """Counts this peer's copy of the list, a page at a time, and anew after any commit."""
+class _EntryCounter:
+    """Counts the entries in this peer's copy of the list, a page at a time. It counts again after any commit."""
 
     def __init__(self, replica: Replica, rows: RowStore) -> None:
         self._replica, self._rows = replica, rows
@@ -137,7 +135,7 @@ class _Count:
         self._fetching = False
 
     def advance(self) -> None:
-        """Count the next page; if the rows are cold, once a thread has fetched it."""
+        """Count the next page. If the rows are not cached, a thread fetches them first."""
         replica = self._replica
         prefix = damaged_space(replica.epoch.partition_power).prefix(0)
         if not self._rows.cache.cold or replica.me not in replica.owners_of_row(prefix).everyone:
@@ -174,7 +172,7 @@ class _Count:
 
 
 class DamageSearch(Worker):
-    """One peer's part. It must run as the system."""
+    """This worker must run as the system caller."""
 
     name = "damage"
     every_s = 1.0
@@ -186,10 +184,10 @@ class DamageSearch(Worker):
         self._replica, self._rows, self._chunks, self._damage = replica, rows, chunks, damage
         self._scrub, self._workers = healing.scrub, healing.workers
         self._own = OwnRows(replica, rows)
-        self._count = _Count(replica, rows)
+        self._count = _EntryCounter(replica, rows)
         self._suspects: dict[tuple[bytes, bytes, bytes], None] = {}
-        self._unread: set[bytes] = set()
-        """Damaged heads that the other owners cannot supply either. Without them no version can be named."""
+        self._unreadable: set[bytes] = set()
+        """Damaged heads that the other owners cannot supply either. Their versions cannot be identified."""
         self._notes = meta.Notes(self.env, rows)
         self._walked: int = self._notes.load(_WALKED, 0)
         """The generation of the ring in which the last complete walk began."""
@@ -198,7 +196,7 @@ class DamageSearch(Worker):
         make = partial(_Pass, self.env, each=replica.throttle.each)
         self._search = make(self._search_mark, self._search_jobs, urgent=lambda: self._scrub.detail["passes"])
         self._walk = make(self._walk_mark, self._walk_jobs)
-        self._to_read: deque[Entry] = deque(maxlen=SUSPECTS_MOST)  # scrub reads the others
+        self._to_read: deque[Entry] = deque(maxlen=MAX_SUSPECTS)  # scrub reads the others
         reading = make(lambda: self._to_read[0] if self._to_read else None, self._reading_jobs)
         self._passes = (self._search, self._walk, reading, make(self._review_mark, self._review_jobs))
         damage.on_listed = self._to_read.append
@@ -207,8 +205,8 @@ class DamageSearch(Worker):
         healing.fragment_dataset.on_missed = self.suspect
 
     def suspect(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
-        """Have `Damage.examine_row` called soon. If too many wait, the walk finds them."""
-        if len(self._suspects) < SUSPECTS_MOST:
+        """Queue a call of `Damage.examine_row`. If the queue is full, start a walk instead."""
+        if len(self._suspects) < MAX_SUSPECTS:
             self._suspects[back, holder, chunk] = None
         else:
             self.start()
@@ -218,37 +216,37 @@ class DamageSearch(Worker):
         return len(self._suspects) + len(self._to_read)
 
     def report(self) -> LossReport:
-        """It counts, so that status is right while the worker is paused."""
+        """This also advances the count, so that status stays correct while the worker is paused."""
         self._count.advance()
-        self._unread.intersection_update(self._replica.acceptor.bad)
-        told: LossReport = {
-            "unsure": self._search.unsure + self._walk.unsure + len(self._unread),
+        self._unreadable.intersection_update(self._replica.acceptor.bad)
+        report: LossReport = {
+            "unsure": self._search.unsure + self._walk.unsure + len(self._unreadable),
             "checking": self._walked < self._replica.epoch.generation,
         }
         if self._count.is_owner:
-            told["objects"] = self._count.total
+            report["objects"] = self._count.total
         if self._count.total and (first := self._count.first):
-            told["first"] = {
+            report["first"] = {
                 "bucket": first.bucket, "key": first.key.decode(errors="replace"), "version": first.version,
             }  # fmt: skip
-        return told
+        return report
 
     async def step(self) -> bool:
         if self._scrub.name not in self._workers.names:  # this peer still adopts its chunks
             return False
-        for one in self._passes:
-            if one.unsure and await self._damage.all_answer():
-                one.hurry()
+        for pass_ in self._passes:
+            if pass_.unsure and await self._damage.all_answer():
+                pass_.end_pause()
         self._count.advance()
         if self._count.total < self._listed:  # peers count a chunk as missing until their next comparison
             self._start_everywhere(AntiEntropy.name)
         self._listed = self._count.total
         await self._replica.throttle.each(list(islice(self._suspects, JOBS_A_STEP)), self._examine, AT_ONCE)
-        more = [await one.step() for one in self._passes]
-        self.set_progress(self._search.part if self._walk.part is None else self._walk.part)
+        more = [await pass_.step() for pass_ in self._passes]
+        self.set_progress(self._search.fraction if self._walk.fraction is None else self._walk.fraction)
         if self._walk.done_with == self._replica.tag:
             await self._end_walk()
-        self.last_error = next((one.error for one in self._passes if one.error), "")
+        self.last_error = next((pass_.error for pass_ in self._passes if pass_.error), "")
         return any(more) or bool(self._suspects)
 
     async def _examine(self, suspect: tuple[bytes, bytes, bytes]) -> None:
@@ -257,7 +255,7 @@ class DamageSearch(Worker):
             try:
                 await self._job(*suspect)
             except Abstained:
-                self._unread.add(suspect[0])
+                self._unreadable.add(suspect[0])
 
     async def _job(self, back: bytes, holder: bytes, chunk: bytes = b"") -> None:
         if back[0] == SYSTEM and chunk and await self._damage.is_lost(chunk):  # the key of a bucket
@@ -281,15 +279,15 @@ class DamageSearch(Worker):
         if not self._scrub.knows_damage and not any(store.damaged for store in self._stores):
             return None
         living = [self._replica.may_be_alive(member.id) for member in self._replica.epoch.everybody]
-        found = [(store.damaged, store.counts["quarantined"]) for store in self._stores]
-        return self._replica.tag, living, found, self._scrub.knows_damage, self._scrub.detail["passes"]
+        counts = [(store.damaged, store.counts["quarantined"]) for store in self._stores]
+        return self._replica.tag, living, counts, self._scrub.knows_damage, self._scrub.detail["passes"]
 
     async def _search_jobs(self) -> AsyncIterator[Iterable[Job]]:
         for store in self._stores:
             async for page in self._pages(store.tables.chunks, b"", KEYS_END, ROWS_A_PAGE):
                 reached = RowKey(store is not self._chunks.store, page[0][0])
-                held = (one.held_bytes for one in self._stores)
-                self._search.part = reached.part_before(self._replica.epoch.partition_power, *held)
+                held = (each.held_bytes for each in self._stores)
+                self._search.fraction = reached.part_before(self._replica.epoch.partition_power, *held)
                 bad = [key for key, row in page if not _is_live(store, key, row)]
                 for at in range(0, len(bad) or 1, JOBS_A_STEP):
                     yield [partial(self._look_for, store, key) for key in bad[at : at + JOBS_A_STEP]]
@@ -316,7 +314,7 @@ class DamageSearch(Worker):
     # --- walk
 
     def _walk_mark(self) -> object:
-        """None also while this peer may lack heads."""
+        """Return None if no walk is due, or while this peer may be missing heads."""
         replica = self._replica
         due = self._requested or self._walk_wanted or self._walked < replica.epoch.generation
         return replica.tag if due and not replica.recovering and replica.epoch.previous is None else None
@@ -324,17 +322,18 @@ class DamageSearch(Worker):
     async def _walk_jobs(self) -> AsyncIterator[Iterable[Job]]:
         self._walk_wanted |= self._take_request()  # until a walk has decided everything
         async for page in self._pages("rows", bytes((OBJECT,)), bytes((HISTORY + 1,)), JOBS_A_STEP):
-            self._walk.part = self._part_before(page[0][0])
+            self._walk.fraction = self._progress_at(page[0][0])
             mine = ((row, intact_payload(row, stored)) for row, stored in page if self._own.is_mine(row))
-            found = (read_row(row, payload) for row, payload in mine if payload is not None)
+            rows = (read_row(row, payload) for row, payload in mine if payload is not None)
             yield [
-                partial(self._job, one.row, one.head.holder)
-                for one in found
-                if isinstance(one, HeadRow | HistoryRow) and (one.head.kind != INLINE or one.head.key_number)
+                partial(self._job, item.row, item.head.holder)
+                for item in rows
+                if isinstance(item, HeadRow | HistoryRow)
+                and (item.head.kind != INLINE or item.head.key_number)
             ]
 
-    def _part_before(self, row: bytes) -> float:
-        """All heads come first, then all of history, each by partition."""
+    def _progress_at(self, row: bytes) -> float:
+        """Estimate the walk's progress at `row`. It visits all heads and then all history, each in partition order."""
         count = partial(objects_here, self._replica.acceptor.sums)
         heads, history = 1 + count(ALL_HEADS) + count(ALL_KEPT), count(ALL_HISTORY)
         part = partition_in(row) / (1 << self._replica.epoch.partition_power)
@@ -366,7 +365,7 @@ class DamageSearch(Worker):
     # --- review
 
     def _review_mark(self) -> object:
-        return self.env.now() // AGAIN_S if self._count.total else None
+        return self.env.now() // RETRY_S if self._count.total else None
 
     async def _review_jobs(self) -> AsyncIterator[Iterable[Job]]:
         start: bytes | None = b""

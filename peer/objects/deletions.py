@@ -17,17 +17,15 @@ from peer.objects.conditions import Conditions
 from peer.objects.store import Deleted, Objects
 
 CALL_AT_ONCE, ALL_AT_ONCE = 32, 128
-"""How many deletions run at the same time, however slow they are: of one call, and of all calls."""
-EXTRA_MOST = 768
+"""The concurrency that is always allowed, however slow the owners are: for one call, and for all calls together."""
+MAX_EXTRA = 768
 """How many more may run, of all calls together, while the owners keep up."""
-LATENCY_S, LATENCY_ROUND_TRIPS, LATENCY_MOST_S = 0.05, 40, 1.5
-"""A call widens until one deletion takes LATENCY_S plus so many round trips. The limit is below a round's deadline."""
+LATENCY_S, LATENCY_ROUND_TRIPS, MAX_LATENCY_S = 0.05, 40, 1.5
+"""A call widens until one deletion takes LATENCY_S plus this many round trips. The limit is below a round's deadline."""
 ROUND_TRIPS_KEPT = 100
 
 
 class Deletion(NamedTuple):
-    """One object to delete: the arguments of `Objects.delete`."""
-
     key: bytes
     version: str | None = None
     conditions: Conditions | None = None
@@ -42,93 +40,87 @@ class Deletions:
         self.objects = objects
         self.turns = asyncio.Semaphore(ALL_AT_ONCE)
         self.extra = 0
-        """How many of EXTRA_MOST are taken."""
+        """How many of the MAX_EXTRA slots are in use."""
         self._round_trips_s: deque[float] = deque(maxlen=ROUND_TRIPS_KEPT)
 
     def now(self) -> float:
         return self.objects.uploads.env.now()
 
     async def run(
-        self, bucket: str, unwanted: Sequence[Deletion], operation: bytes = b""
+        self, bucket: str, items: Sequence[Deletion], operation: bytes = b""
     ) -> list[Deleted | AtollError]:
-        """Delete these objects. Return the result of each, in the same order. `operation`: the id of this call; a
-        deletion without a version is not done twice under this id (`HeadChange`).
-
-        While the last CALL_AT_ONCE deletions have all failed with Unavailable, further ones get Unavailable without
-        being tried. So a call ends within some seconds if no key has a majority. Raises Invalid for a malformed bucket
-        name, NotFound if there is no such bucket, and Unavailable if its record cannot be read."""
+        """Delete these objects, and return their results in order. After CALL_AT_ONCE consecutive Unavailable errors
+        the rest fail untried, so the call ends within seconds if no key has a quorum."""
         began_s = self.now()
         await self.objects.buckets.find(bucket, fresh=True)
         self._round_trips_s.append(self.now() - began_s)
-        # The shortest, because the others include waits that wide calls have caused.
-        latency_s = min(LATENCY_MOST_S, LATENCY_S + LATENCY_ROUND_TRIPS * min(self._round_trips_s))
-        return await _Call(self, bucket, unwanted, operation, latency_s).run()
+        # Use the minimum, because the other samples include queueing that wide calls have caused.
+        latency_s = min(MAX_LATENCY_S, LATENCY_S + LATENCY_ROUND_TRIPS * min(self._round_trips_s))
+        return await _Call(self, bucket, items, operation, latency_s).run()
 
 
 class _Call:
     """One call: CALL_AT_ONCE workers that take turns with those of other calls, and extra ones as its width allows."""
 
     def __init__(
-        self, shared: Deletions, bucket: str, unwanted: Sequence[Deletion], operation: bytes, latency_s: float
+        self, shared: Deletions, bucket: str, items: Sequence[Deletion], operation: bytes, latency_s: float
     ) -> None:
         self._shared = shared
         self._bucket = bucket
         self._operation = operation
         self._latency_s = latency_s
-        self._unwanted = unwanted
-        self._left: deque[int]
+        self._deletions = items
+        self._pending: deque[int]
         self._results: dict[int, Deleted | AtollError] = {}
         self._group: asyncio.TaskGroup
         # Deletions of one key wait for each other in queues with a limit (`KeyLocks`).
-        self._of_key: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_AT_ONCE))
+        self._key_slots: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_AT_ONCE))
         self._width = CALL_AT_ONCE
         self._extra, self._was_wide = 0, False  # extra workers, and whether there ever were any
         self._ended, self._since_s = 0, shared.now()  # since the width was set
         self._unavailable = 0  # deletions in a row that found no majority
 
     async def run(self) -> list[Deleted | AtollError]:
-        """If owners do not answer a wide call, its width may be the cause, as when its keys stop being cached. So what has
-        certainly not been deleted then gets a second try, without extra workers."""
-        await self._work_off(range(len(self._unwanted)))
+        """High concurrency can itself cause timeouts, as when the keys are no longer cached. So after a wide call,
+        deletions that certainly failed are retried without extra workers."""
+        await self._run_workers(range(len(self._deletions)))
         if self._was_wide:
             failed = [at for at, result in self._results.items() if isinstance(result, Unavailable)]
             failed.sort(reverse=True)  # those that were not tried come first
-            await self._work_off(at for at in failed if not isinstance(self._results[at], UnknownOutcome))
-        return [self._results[at] for at in range(len(self._unwanted))]
+            await self._run_workers(at for at in failed if not isinstance(self._results[at], UnknownOutcome))
+        return [self._results[at] for at in range(len(self._deletions))]
 
-    async def _work_off(self, which: Iterable[int]) -> None:
-        self._left, self._unavailable = deque(which), 0
+    async def _run_workers(self, indexes: Iterable[int]) -> None:
+        self._pending, self._unavailable = deque(indexes), 0
         try:
             async with asyncio.TaskGroup() as self._group:
-                for _ in range(min(CALL_AT_ONCE, len(self._left))):
+                for _ in range(min(CALL_AT_ONCE, len(self._pending))):
                     self._group.create_task(self._work())
         finally:
             self._shared.extra -= self._extra  # of workers that were cancelled
 
     async def _work(self) -> None:
-        while self._left:
-            at = self._left.popleft()
-            async with self._of_key[self._unwanted[at].key], self._shared.turns:
-                self._results[at] = await self._delete(self._unwanted[at])
+        while self._pending:
+            at = self._pending.popleft()
+            async with self._key_slots[self._deletions[at].key], self._shared.turns:
+                self._results[at] = await self._delete(self._deletions[at])
 
     async def _work_extra(self) -> None:
         self._was_wide = True
-        while self._left and CALL_AT_ONCE + self._extra <= self._width:
-            at = self._left.popleft()
-            async with self._of_key[self._unwanted[at].key]:
-                self._results[at] = await self._delete(self._unwanted[at])
+        while self._pending and CALL_AT_ONCE + self._extra <= self._width:
+            at = self._pending.popleft()
+            async with self._key_slots[self._deletions[at].key]:
+                self._results[at] = await self._delete(self._deletions[at])
         self._extra -= 1
         self._shared.extra -= 1
 
-    async def _delete(self, one: Deletion) -> Deleted | AtollError:
-        """Delete one object. Return the result or the error. After CALL_AT_ONCE results in a row were Unavailable,
-        return Unavailable without trying."""
+    async def _delete(self, item: Deletion) -> Deleted | AtollError:
         if self._unavailable >= CALL_AT_ONCE:
             return Unavailable("not tried, as no majority answered for the objects before it; try again")
         result: Deleted | AtollError
         try:
             result = await self._shared.objects.delete(
-                self._bucket, one.key, one.conditions, self._operation, one.version, bypass=one.bypass, batch=one.batch
+                self._bucket, item.key, item.conditions, self._operation, item.version, bypass=item.bypass, batch=item.batch
             )  # fmt: skip
         except AtollError as error:
             result = error
@@ -141,16 +133,16 @@ class _Call:
         return result
 
     def _adjust(self) -> None:
-        """Each time that a width of deletions has ended, set the width to their rate times the latency aimed at."""
+        """After every `_width` deletions, set the width to their rate times the target latency."""
         self._ended += 1
         if self._ended < self._width:
             return
         now_s = self._shared.now()
         rate = self._ended / max(now_s - self._since_s, 1e-6)
-        self._width = max(CALL_AT_ONCE, min(int(rate * self._latency_s), CALL_AT_ONCE + EXTRA_MOST))
+        self._width = max(CALL_AT_ONCE, min(int(rate * self._latency_s), CALL_AT_ONCE + MAX_EXTRA))
         self._ended, self._since_s = 0, now_s
         lacking = self._width - CALL_AT_ONCE - self._extra
-        for _ in range(min(lacking, len(self._left), EXTRA_MOST - self._shared.extra)):
+        for _ in range(min(lacking, len(self._pending), MAX_EXTRA - self._shared.extra)):
             self._extra += 1
             self._shared.extra += 1
             self._group.create_task(self._work_extra())

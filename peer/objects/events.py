@@ -1,4 +1,4 @@
-"""The queue of events for targets. It has a row for each change of an object that matches a rule of its bucket.
+"""The queue of bucket notifications. It has a row for each change of an object that matches a rule of its bucket.
 
 No transaction covers two registers. So the row of an event is written before the object's head changes, and says afterwards
 whether the change happened:
@@ -54,15 +54,12 @@ ANNOUNCED, DONE = 1, 2
 TRIES: Final = 32
 """How often an event is announced again because other peers change the key."""
 WRITE_S: Final = 10.0
-"""The longest time that writing a row may take. A change of a register takes less, even with LINK-6. The sender might miss a
-row that appears later."""
-CLOSING_MOST: Final = 256
+"""The deadline for writing a row; the sender might miss a later one. A register change takes less, even with LINK-6."""
+MAX_CLOSING: Final = 256
 """How many rows may be updated at a time after their clients were answered. Beyond that, requests wait for the update."""
 
 
 class Event(NamedTuple):
-    """One change of an object, for one target."""
-
     state: int
     kind: str
     """S3's name for the change, such as `s3:ObjectCreated:Put`."""
@@ -86,12 +83,10 @@ class Event(NamedTuple):
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
-        """Return the payload of the event's row."""
         return bytes(msgpack.packb((1, *self)))
 
     @staticmethod
     def decode(payload: bytes) -> Event:
-        """Decode the payload of an event's row. Raises Corrupt for anything but an event of a known format."""
         return Event(*fields_in(payload, (len(Event._fields) + 1,), "the row of an event"))
 
 
@@ -106,29 +101,22 @@ def column_of(target: str, place: bytes = b"") -> bytes:
 
 
 def place_in_row(row: bytes) -> bytes:
-    """Return the place in the row key of an event."""
     return row[-BALLOT_BYTES:]
 
 
 def is_removal(event: Event) -> bool:
-    """Whether the event reports that a version was removed, or hidden by a delete marker."""
     return event.kind.startswith((REMOVED, EXPIRED))
 
 
 class Events:
-    """Announces the events of the changes that this peer coordinates."""
-
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
         self.turns = KeyLocks(replica.env)
-        """Requests of this peer that change the same key take turns. Otherwise each would have to announce its event again
-        after every other one."""
+        """Serializes this peer's changes of one key, which would otherwise force each other to announce again."""
         self.closing = 0
 
     def of(self, known: Bucket, key: bytes, operation: bytes = b"", how: str = "") -> Announcement | None:
-        """Return the event of one change, to be announced; None if the bucket has no notification rules. Whether a rule
-        matches is checked later. `operation`: the id of the change, if the client gave one. `how`: how the object is
-        created, such as "Put" or "Copy"."""
+        """Return an announcement for one change; None if the bucket has no rules. Rules are matched later."""
         if known.more is None or RULES not in known.more:
             return None
         return Announcement(self, known, key, operation, how)
@@ -136,34 +124,31 @@ class Events:
     async def removing(
         self, known: Bucket, key: bytes, version: str, remove: Callable[[], Awaitable[Head | None]]
     ) -> Head | None:
-        """Remove a version by calling `remove`, which returns the removed version or None. Return that result. If a
-        version was removed and a rule matches, an event is queued. If the event cannot be stored first, this raises,
-        and nothing is removed."""
-        return await self._around(known, key, f"{_removed()}:{DELETE}", version, remove, lambda gone: gone)
+        """Call `remove`, and queue an event if it returns a removed version."""
+        return await self._around(
+            known, key, f"{_removal_family()}:{DELETE}", version, remove, lambda gone: gone
+        )
 
     async def describing(
         self, known: Bucket, key: bytes, kind: str, version: str, change: Callable[[], Awaitable[Version | None]]
     ) -> Version | None:  # fmt: skip
-        """Change the tags or another property of a version by calling `change`, which returns the changed version or
-        None. Return that result. If it is a version other than a delete marker, and a rule matches, an event of this
-        `kind` is queued, even if no value differs. `version` is "" for the current one. With `kind` "" nothing is
-        reported. If the event cannot be stored first, this raises, and nothing is changed."""
-        return await self._around(known, key, kind, version, change, _described)
+        """Call `change`, which updates a version's properties, and queue an event even if no value differs. `version`
+        is "" for the current one. An empty `kind` queues nothing."""
+        return await self._around(known, key, kind, version, change, _updated_head)
 
     async def _around(
         self, known: Bucket, key: bytes, kind: str, version: str, change: Callable[[], Awaitable[T]],
         changed: Callable[[T], Head | None],
     ) -> T:  # fmt: skip
-        """Make a change that commits no new head, queue its event if a rule matches, and return the result of `change`.
-        `changed` takes the result of `change` and returns the version that was changed, or None if none was. If the
-        event cannot be stored, the change is not made, and the error of `Announcement.announce_change` is raised."""
+        """Run a change that commits no new head; `changed` extracts the affected version from its result. If the event
+        cannot be stored first, this raises and the change is not made."""
         announcement = self.of(known, key)
         if announcement is None or not announcement.fits(kind):
             return await change()
         head = known.objects(self.replica.epoch.partition_power).row_key(key)
-        now = await self.replica.registers.read(head, gate=known.generation)
+        current = await self.replica.registers.read(head, gate=known.generation)
         try:
-            await announcement.announce_change(kind, version, now.ballot)
+            await announcement.announce_change(kind, version, current.ballot)
             done = await change()
         except UnknownOutcome:
             raise  # the row is settled later
@@ -178,14 +163,12 @@ class Announcement:
     """The event of one change, from its announcement until the outcome of the change is known."""
 
     def __init__(self, events: Events, known: Bucket, key: bytes, operation: bytes, how: str) -> None:
-        """`operation`: the id of the change, if the client gave one. `how`: how the object is created, as in S3's event
-        names (`notifications.KINDS`)."""
         self._events = events
         self._registers = events.replica.registers
         self._env = events.replica.env
         self._known = known
         self._key = key
-        self._given = operation
+        self._client_operation = operation
         self._how = how
         self._above = NONE
         self._tries = 0
@@ -200,9 +183,7 @@ class Announcement:
         return next((rule.target for rule in rules_of(self._known) if rule.fits(kind, self._key)), "")
 
     async def around(self, change: Callable[[], Awaitable[T]]) -> T:
-        """Make a change and record its outcome in the event. `change` must call `announce` first, and ask `is_late`
-        before it proposes a head. Changes of one key on this peer run one at a time; raises Unavailable (SlowDown) if
-        the wait is too long. After UnknownOutcome the row stays announced (EVENT-3)."""
+        """Run `change` and record its outcome. It must call `announce`, and check `is_late` before it proposes a head."""
         turn = self._known.id + self._key
         await self._events.turns.acquire(turn, BUDGET_S)
         try:
@@ -218,12 +199,10 @@ class Announcement:
         return done
 
     async def announce(self, head: Head | None) -> bytes:
-        """Store the row of the event unless it is there already (EVENT-1). Return its place, or NONE if no rule
-        matches. `head` is the head to be accepted, None for a deletion. An earlier row is replaced if its kind, version
-        or place no longer fits. A new row also sets `operation`, the id under which the head must be changed: the
-        client's, or else a new random one. Raises Unavailable or Full; then the object is unchanged."""
+        """Store the event's row (EVENT-1) and set `operation`. Return its place, or NONE if no rule matches. An earlier
+        row is replaced if its kind, version or place is outdated."""
         removed = head is None or head.is_marker
-        family = _removed() if removed else CREATED
+        family = _removal_family() if removed else CREATED
         kind = f"{family}:{(DELETE if head is None else MARKER) if removed else self._how}"
         version = "" if head is None or self._known.versioning == NEVER else head.version
         event = self._event
@@ -237,20 +216,18 @@ class Announcement:
             raise Unavailable(
                 "other requests keep changing this key; slow down and try again", code="SlowDown"
             )
-        facts = (0, "", "") if head is None else (head.size, head.etag, head.content_type)
-        self.operation = self._given or self._env.rng.getrandbits(64).to_bytes(8, "big")
-        return await self._write(kind, self.operation, version, facts)
+        details = (0, "", "") if head is None else (head.size, head.etag, head.content_type)
+        self.operation = self._client_operation or self._env.rng.getrandbits(64).to_bytes(8, "big")
+        return await self._write(kind, self.operation, version, details)
 
     async def announce_change(self, kind: str, version: str, above: bytes) -> None:
-        """Announce a change that commits no new head. `above`: the ballot of the present head. A rule must match
-        `kind`. Raises as `_write`."""
+        """Announce a change that commits no new head. A rule must match `kind`. `above`: the current head's ballot."""
         self._above = above
         await self._write(kind, b"", version, (0, "", ""))
 
     async def close_with(self, head: Head | None) -> None:
-        """Close an event from `announce_change`, and wait for the update of its row. `head`: the version that was
-        changed or removed; None drops the event. Call it before the client is answered, as such an event cannot be
-        settled for certain."""
+        """Close an event from `announce_change` with the affected version; None drops the event. Call this before
+        answering the client, because such an event cannot be settled reliably later."""
         if self._event is not None and head is not None and not is_removal(self._event):
             version = "" if self._known.versioning == NEVER else head.version
             self._event = self._event._replace(
@@ -258,14 +235,12 @@ class Announcement:
             )
         await self.close(head is not None, anew=True)
 
-    async def _write(self, kind: str, operation: bytes, version: str, facts: tuple[int, str, str]) -> bytes:
-        """Store a new row for the event, and return its place. A rule must match `kind`. `facts`: size, ETag and
-        content type. Raises as `Registers.change`, but Unavailable if the outcome is unknown or the write took longer
-        than WRITE_S; the object is unchanged then, but the row may exist."""
+    async def _write(self, kind: str, operation: bytes, version: str, details: tuple[int, str, str]) -> bytes:
+        """Store a new row and return its place. `details`: size, ETag and content type. The row may exist after an error."""
         known, key, caller = self._known, self._key, callers.user()
         rule = next(rule for rule in rules_of(known) if rule.fits(kind, key))
         event = Event(
-            ANNOUNCED, kind, operation, self._env.wall_us(), known.name, known.id, known.tenant, key, version, *facts,
+            ANNOUNCED, kind, operation, self._env.wall_us(), known.name, known.id, known.tenant, key, version, *details,
             rule.id, caller, CURRENT.get(), {CLIENT: address} if (address := callers.ADDRESS.get()) else None,
         )  # fmt: skip
         began_s = self._env.now()
@@ -283,13 +258,11 @@ class Announcement:
 
     @property
     def _place(self) -> bytes:
-        """The place (EVENT-2) of the row that was announced last."""
         return place_in_row(self._row)
 
     def is_late(self, current: Current, wanted: Assign) -> bool:
-        """Whether the event must be announced again, at a higher place, before `wanted` replaces `current` (EVENT-2).
-        If so, note the ballot that the new place must exceed. If not, note whether there is anything to report: the
-        deletion of a missing object has no event, unless it leaves a delete marker."""
+        """Whether the event needs a higher place before `wanted` replaces `current` (EVENT-2). If not, record whether
+        there is anything to report: deleting a missing object has no event, unless it leaves a delete marker."""
         if self._event is None:
             return False
         newest = max(current.ballot, current.floor)
@@ -304,28 +277,23 @@ class Announcement:
         self._replaces = False
 
     async def close(self, happened: bool, *, anew: bool = False) -> None:
-        """Record whether the change happened: the row is marked as done, or deleted. Does nothing if no event is
-        announced. The update runs in the background, unless CLOSING_MOST are under way. If it fails, the row is settled
-        later. `anew`: wait for it, and if the change happened, write the row even if it was settled meanwhile."""
+        """Mark the row as done or delete it, normally in the background. If that fails, the row is settled later. With
+        `anew`, wait for the update, and mark the row as done even if it was settled meanwhile."""
         event, row = self._event, self._row
         if event is None:
             return
         self._event = None
         self._events.closing += 1
-        if anew or self._events.closing > CLOSING_MOST:
+        if anew or self._events.closing > MAX_CLOSING:
             await self._close(row, event, happened, anew)
         else:
             self._env.spawn(self._close(row, event, happened, anew), "event")
 
     async def _close(self, row: bytes, event: Event, happened: bool, anew: bool) -> None:
-        """Mark the row as done if the change `happened`, otherwise delete it; then count `Events.closing` down. A row
-        that was settled meanwhile stays as it is, unless both `anew` and `happened` are set. If the update fails, the
-        row is settled later."""
         announced = event.encode()
         wanted = Assign(event._replace(state=DONE).encode() if happened else None)
 
         def judge(current: Current) -> Assign | type[Keep]:
-            """Store the outcome if the row is still as announced, or if both `anew` and `happened` are set."""
             return wanted if current.payload == announced or (anew and happened) else Keep
 
         try:
@@ -336,12 +304,9 @@ class Announcement:
             self._events.closing -= 1
 
 
-def _described(found: Version | None) -> Head | None:
-    """Return the version whose properties changed; None if there is none, or for a delete marker, which stays as it is."""
-    return None if found is None or found.head.is_marker else found.head
+def _updated_head(version: Version | None) -> Head | None:
+    return None if version is None or version.head.is_marker else version.head
 
 
-def _removed() -> str:
-    """Return the family of events for deletions: REMOVED for a client's request, EXPIRED when this peer
-    applies a lifecycle rule."""
+def _removal_family() -> str:
     return EXPIRED if callers.CALLER.get() is callers.SYSTEM else REMOVED

@@ -29,9 +29,9 @@ class By(Flag):
     RESTORE = auto()
     """A restore that makes an old version current again. `peer.backup.version_states` decides what a backup holds."""
     COMPLETION = auto()
-    """Of an upload in parts, from the fields that it was begun with."""
+    """The completion of a multipart upload, which takes the fields that the upload was created with."""
     REENCRYPTION = auto()
-    """A copy that gets, changes or loses a key of the client. It has other stored bytes, and another ETag."""
+    """A copy that adds, changes or removes an SSE-C key. Its stored bytes and ETag differ from the source's."""
     SAME_BYTES = COPY | RENAME | REWIND | RESTORE | COMPLETION
     """For facts about the stored bytes, and for unknown fields."""
     ALL = SAME_BYTES | REENCRYPTION
@@ -76,24 +76,23 @@ CLASS = Field[str]("class", By.ALL)
 ACL = Field[str]("acl", By.COMPLETION | By.RESTORE)
 """Who else may read the object (`peer.s3.subresources.acls`)."""
 LOCK = TupleField[tuple[str, int, bool]]("lock", By.COMPLETION | By.RESTORE)
-"""A `locks.Lock`."""
 USER = Field[bytes]("user", By.COMPLETION | By.RESTORE | By.RENAME)
-"""The user for whom the bytes count. The root key belongs to no user."""
+"""The user whose quota is charged. The root key belongs to no user."""
 AUTHOR = Field[bytes]("author", USER.carried)
 """Who stored the bytes, if that is not USER: the recipient of a share, or GUEST."""
 GUEST: Final = b"guest"
 SUMS = Field[dict[str, str]]("sums", By.SAME_BYTES)
 """Checksums: name of the algorithm -> base64."""
 CUSTOMER = Field[bytes]("customer", By.SAME_BYTES)
-"""The envelope, if the bytes are encrypted with a key of the client (`customer`)."""
+"""The SSE-C envelope (`customer`)."""
 HOLDER = Field[bytes]("attempt", By.NONE)
 """`Head.holder`, if that is not the head's own attempt."""
 PLACEHOLDER = Field[int]("placeholder", By.NONE)
-"""Of an empty file from WebDAV: for how many seconds its content is expected (PLACEHOLDER-1)."""
+"""On an empty file from WebDAV: for how many seconds its content is expected (PLACEHOLDER-1)."""
 BY_HOLDER = Field[bool]("by_holder", By.NONE)
 """The holder of a WebDAV lock has stored it (DAVLOCK-5)."""
 
-# --- from uploads in parts
+# --- from multipart uploads
 
 CHECKSUM = TupleField[tuple[str, str]]("checksum", By.SAME_BYTES)
 """The algorithm and the type of the checksum that the object shall have."""
@@ -106,30 +105,29 @@ PARTS = Field[bytes]("parts", By.SAME_BYTES)
 PART_LISTS = Field[bytes]("part_lists", By.SAME_BYTES)
 """The names of the chunks that hold a long list of parts."""
 KEY_NUMBER = Field[int]("key", By.NONE)
-"""Of a part: the number of the bucket's key that it is encrypted with."""
+"""On a part: the number of the bucket key that encrypts it."""
 
 # --- from deletions, renames, rewinds and restores
 
 BATCH = Field[str]("batch", By.NONE)
-"""Of a delete marker: its client's label for the deletions that belong together."""
+"""On a delete marker: the client's label for a group of deletions."""
 MOVED = Field[bool]("moved", By.NONE)
-"""Of a delete marker that a move has left: the object exists under another name."""
+"""On a delete marker: the object was moved to another name."""
 WENT = TupleField[tuple[str, bytes, str, str, int]]("went", By.NONE)
-"""Of a delete marker that a rename has left: a `heads.Destination`."""
+"""On the delete marker of a rename: a `heads.Destination`."""
 ORIGIN = TupleField[tuple[int, int, bytes, bytes, Sequence[list[Any]]]]("origin", By.NONE)
-"""Of a head that a rename has made: a `heads.Origin`."""
+"""On a renamed version: a `heads.Origin`."""
 ASIDE = TupleField[tuple[bytes, str]]("aside", By.NONE)
-"""Of the copy that a program keeps while it saves a file by WebDAV: the key and version that it duplicates."""
+"""On the temporary copy that a program makes while it saves over WebDAV: the original's key and version."""
 PAIRED = TupleField[tuple[int, str, bytes]]("paired", By.NONE)
-"""Of what a rewind has written outside its range (REWIND-4): its own `modified_us`, and the bucket and key in the range."""
+"""On a rewind's write outside its range (REWIND-4): its `modified_us`, and the related bucket and key in the range."""
 FOREIGN = TupleField[tuple[int, str]]("foreign", By.SAME_BYTES)
-"""Of a restored head whose ETag was made with another chunk size: that size, and its CUT or ""."""
+"""On a restored head whose ETag was made with another chunk size: that size, and its CUT or ""."""
 RESTORED = Field[int]("restored", By.SAME_BYTES)
 """When a head was restored, in microseconds. Its other times are those that the sender gave."""
 
 
 def carried(more: More | None, by: By) -> More | None:
-    """The fields that this kind of write takes from its source."""
     return {
         name: value
         for name, value in (more or {}).items()
@@ -138,7 +136,6 @@ def carried(more: More | None, by: By) -> More | None:
 
 
 def merged(*maps: More | None) -> More | None:
-    """The fields of all maps; a later value wins."""
     return {name: value for more in maps if more for name, value in more.items()} or None
 
 

@@ -1,4 +1,4 @@
-"""The records behind names: object heads and buckets, as versioned msgpack arrays.
+"""The stored records of objects and buckets, as versioned msgpack arrays.
 
 Head, format 1:    [1, size, etag, modified us, content type, metadata map or nil, attempt, kind, names]
 Head, format 2:    [2, ... as format 1 ..., flags, tags map or nil, upload id, key number, salt, map of more fields or nil]
@@ -48,20 +48,19 @@ NULL_VERSION, DELETE_MARKER, KEPT = 1, 2, 4
 """Flags of a head. KEPT: history has a row with the same version."""
 BUCKET_ID_BYTES = 8
 ACL = "acl"
-"""The text among a bucket's rights that holds its ACL."""
+"""The entry in a bucket's rights that holds its ACL."""
 CUT = "x-atoll-cut"
 """The header for `fields.CUT`."""
 # Released names of some `fields`:
 SUMS, USER, HOLDER, MOVED, WENT, ORIGIN = "sums", "user", "attempt", "moved", "went", "origin"
 PAIRED, BATCH, FOREIGN, RESTORED, CUSTOMER = "paired", "batch", "foreign", "restored", "customer"
 LIMITS = "limits"
-"""The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
+"""The optional field of a bucket with its quota: bytes and objects, 0 for no limit."""
 CLOSED_FOR_RESTORE = "closed"
 """The optional field of a bucket that clients must not use yet (BUCKET-6): true."""
 COMPRESS = "compress"
 """The optional field of a bucket whose new chunks are compressed: true."""
 NULL = "null"
-"""The version id of every null version."""
 NEVER, ENABLED, SUSPENDED = 0, 1, 2
 """Whether a bucket keeps the versions that writes replace. SUSPENDED: it did so earlier."""
 NAME_BYTES = 32
@@ -72,33 +71,31 @@ _BUCKET_SHARDS = 16
 PLAIN_HEAD = b"\x99\1"
 """How a head of format 1 begins: a msgpack array of 9 fields, and the number of the format."""
 _WITHOUT_FORMAT = {PLAIN_HEAD: b"\x98", b"\x9f\2": b"\x9e"}
-"""How heads of formats 1 and 2 begin, and how an array of only their other fields begins."""
+"""Maps the first bytes of a head in format 1 or 2 to the header of the same array without the format number."""
 
 _pack = msgpack.Packer().pack
 _space = lru_cache(4096)(Space)  # every request needs one, and finding it is faster than making it
 
 
-class Former(NamedTuple):
-    """A name that a renamed object had."""
-
+class FormerName(NamedTuple):
     bucket: str
     key: bytes
     version: str
-    """The place of the version that left, as a version id; also for a null version."""
+    """The version's place under that name, encoded as a version id even for a null version."""
     has_older: bool
     """Whether older versions stayed there."""
 
 
 class Origin(NamedTuple):
-    """Where a version that a rename has made came from (`peer.objects.renames`)."""
+    """The source of a renamed version (`peer.objects.renames`)."""
 
     made_us: int
-    """The `modified_us` of its own head. Peers of 0.10.0 and before hand the field on to copies, which have another."""
+    """The head's `modified_us`. A mismatch shows that a peer of 0.10.0 or earlier passed this field on to a copy."""
     stored_us: int
     intent: bytes
     attempt: bytes
-    """That of the version that was copied."""
-    former: list[Former]
+    """The attempt of the source version."""
+    former: list[FormerName]
     """The latest first; never empty."""
 
     def stored(self) -> list[Any]:
@@ -106,12 +103,11 @@ class Origin(NamedTuple):
         return [*self[:-1], [list(name) for name in self.former]]
 
     def into(self, more: More | None) -> More | None:
-        """Return the optional fields with this origin."""
         return fields.ORIGIN.into(more, tuple(self.stored()))
 
 
 class Destination(NamedTuple):
-    """Where a rename has taken a version, and the place (as a version id) and time that it had before."""
+    """The target of a rename. `left` and `left_us` are the source version's place (as a version id) and time."""
 
     bucket: str
     key: bytes
@@ -121,7 +117,7 @@ class Destination(NamedTuple):
 
 
 class Attributes(msgspec.Struct, frozen=True):
-    """What a writer says about an object, besides its bytes. `more` has the optional `fields`, such as ACL and lock."""
+    """The properties that a writer gives an object. `more` has the optional `fields`, such as ACL and lock."""
 
     content_type: str
     metadata: dict[str, str] | None = None
@@ -143,7 +139,7 @@ class Head(NamedTuple):
     flags: int = NULL_VERSION
     tags: dict[str, str] | None = None
     upload: bytes = b""
-    """The id of the upload in parts that made the object, b"" if none did."""
+    """The id of the multipart upload that created the object, or b""."""
     key_number: int = 0
     """The number of the bucket's key that the bytes are encrypted with; 0 if they are plain."""
     salt: bytes = b""
@@ -151,15 +147,13 @@ class Head(NamedTuple):
     more: More | None = None
 
     def encode(self) -> bytes:
-        """Encode in format 1 if the head needs nothing newer, else in format 2."""
         if self[8:] == _PLAIN and self.kind <= MANIFEST:
             return bytes(_pack((1, *self[:8])))
         return bytes(_pack((2, *self)))
 
     @staticmethod
     def decode(payload: bytes) -> Head:
-        """Decode a head. Raises Corrupt for anything but a head of a known format. That includes an unsettled head,
-        which `decode_head` reads."""
+        """Raises Corrupt for an unsettled head; use `decode_head` where one can occur."""
         try:  # a listing decodes thousands, and msgspec builds the tuple itself
             return _decode_typed(_WITHOUT_FORMAT[payload[:2]] + payload[2:])
         except (KeyError, msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError):
@@ -177,63 +171,55 @@ class Head(NamedTuple):
 
     @property
     def holder(self) -> bytes:
-        """The attempt in the references to its chunks. It is the head's own, unless the bytes were stored again
-        (`rewriting`, `restoring`)."""
+        """The attempt in its chunks' references. `backfill` and `from_backup` make it differ from `attempt`."""
         return fields.HOLDER.of(self.more) or self.attempt
 
     @property
     def version(self) -> str:
-        """The version id that clients see."""
         return NULL if self.flags & NULL_VERSION else version_at(place_of(self.attempt))
 
     @property
     def is_null(self) -> bool:
-        """Whether this is S3's null version, whose version id is "null"."""
         return bool(self.flags & NULL_VERSION)
 
     @property
     def is_marker(self) -> bool:
-        """Whether this is a delete marker. While it is the newest version, the key has no current object."""
         return bool(self.flags & DELETE_MARKER)
 
     @property
     def needs_key(self) -> bool:
-        """Whether the stored bytes are ciphertext that only the client's key opens."""
+        """Whether the object is encrypted with SSE-C."""
         return fields.CUSTOMER.name in (self.more or ())
 
     @property
     def envelope(self) -> bytes:
-        """What checks the client's key; b"" unless it `needs_key`."""
         return fields.CUSTOMER.of(self.more) or b""
 
     @property
     def has_moved(self) -> bool:
-        """Whether this is the delete marker that a move has left."""
         return self.is_marker and bool(fields.MOVED.of(self.more))
 
     @property
     def destination(self) -> Destination | None:
-        """Where the object went, if this is the delete marker that a rename has left."""
         field = fields.WENT.of(self.more)
         return None if field is None else Destination(*field[:5])
 
     @property
     def origin(self) -> Origin | None:
-        """Where the version came from, if a rename has made it."""
         field = fields.ORIGIN.of(self.more)
         if field is None or field[0] != self.modified_us:
             return None
-        return Origin(field[0], field[1], field[2], field[3], [Former(*one[:4]) for one in field[4]])
+        return Origin(field[0], field[1], field[2], field[3], [FormerName(*name[:4]) for name in field[4]])
 
     @property
     def paired(self) -> tuple[str, bytes] | None:
-        """The bucket and key for whose rewind this was written, if that is another name."""
+        """If a rewind wrote this version outside its range, the related bucket and key in the range."""
         field = fields.PAIRED.of(self.more)
         return None if field is None or field[0] != self.modified_us else (field[1], field[2])
 
     @property
     def described(self) -> tuple[object, ...]:
-        """What a copy takes from its source: ETag, size, envelope, content type, metadata, tags, fields `By.ALL`."""
+        """The content and properties that a copy shares with its source, for comparisons."""
         content = self.etag, self.size, self.envelope
         optional = class_of(self.more), *(field.of(self.more) for field in _DESCRIBING)
         return *content, self.content_type, self.metadata or None, self.tags or None, *optional
@@ -254,7 +240,7 @@ _decode_typed = msgspec.msgpack.Decoder(
 
 
 class Found(NamedTuple):
-    """An object that is there: its head, and its bytes if they are inline and were asked for."""
+    """The result of an object lookup: its head, and its inline bytes if they were requested."""
 
     head: Head
     inline: bytes | None
@@ -267,21 +253,18 @@ class Found(NamedTuple):
 
 
 class Unsettled(NamedTuple):
-    """Takes the place of a head while a removal is unfinished. The removal must be finished before anything else."""
+    """Replaces a head while the removal of the current version is unfinished (VERSION-5)."""
 
     token: bytes
     gone: bytes
     """The place of the version that was removed."""
     null: bool
-    """Whether that was the null version."""
 
     def encode(self) -> bytes:
-        """Return the payload that takes the place of the head in its register."""
         return bytes(_pack((REMOVING[1], *self)))
 
 
 def decode_head(payload: bytes) -> Head | Unsettled:
-    """Decode the value in the register of an object's key. Raises Corrupt."""
     if not payload.startswith(REMOVING):
         return Head.decode(payload)
     try:
@@ -293,13 +276,11 @@ def decode_head(payload: bytes) -> Head | Unsettled:
 
 
 def envelope_in(more: More | None) -> bytes:
-    """Return the envelope among the optional fields of a head, upload or part; b"" if there is none."""
     return fields.CUSTOMER.of(more) or b""
 
 
 def stored_by(user: bytes, more: More | None) -> More | None:
-    """Return a copy of the optional fields `more` that names `user` as the one who stored the bytes; with b"" it names
-    no user. None if no field is left."""
+    """Return `more` with `fields.USER` replaced; b"" removes it."""
     return fields.USER.into(fields.without(more, fields.USER), user)
 
 
@@ -331,15 +312,14 @@ class Bucket:
     deleting_us: int = 0
     versioning: int = NEVER
     gates: int = 0
-    """The generation at which all gates were open after the last change of a setting; 0 if the bucket was created
-    unencrypted and no setting ever changed. If it is behind `generation`, some gates may lag (`buckets.is_changing`)."""
+    """The last generation at which all gates were opened (`buckets.is_changing`). It is 0 if the bucket was created
+    unencrypted and no setting has changed since."""
     tenant: bytes = b""
     key_number: int = 0
     """The number of the key that encrypts new data; 0 if the bucket is not encrypted."""
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
-        """Encode in format 1 if all newer fields have their defaults, else in format 2."""
         fields = (
             self.id,
             self.name,
@@ -356,21 +336,18 @@ class Bucket:
 
     @staticmethod
     def decode(payload: bytes) -> Bucket:
-        """Decode a bucket's record. Raises Corrupt for anything but a bucket of a known format."""
         return Bucket(*fields_in(payload, (8, 13), "a bucket's record"))
 
     @property
     def compresses(self) -> bool:
-        """Whether its owner wants new chunks compressed."""
         return COMPRESS in (self.more or ())
 
     @property
     def is_closed(self) -> bool:
-        """Whether a restore has yet to complete it."""
+        """Whether the bucket is still being restored (BUCKET-6)."""
         return CLOSED_FOR_RESTORE in (self.more or ())
 
     def objects(self, partition_power: int) -> Space:
-        """The key space of its objects."""
         return _space(OBJECT, self.id, self.shards, partition_power)
 
     def history(self, partition_power: int) -> Space:
@@ -378,11 +355,9 @@ class Bucket:
         return Space(HISTORY, self.id, self.shards, partition_power)
 
     def uploads(self, partition_power: int) -> Space:
-        """The key space of uploads in parts that are not finished."""
         return Space(UPLOAD, self.id, self.shards, partition_power)
 
     def parts(self, partition_power: int) -> Space:
-        """The key space of the parts of unfinished uploads."""
         return Space(PART, self.id, self.shards, partition_power)
 
 
@@ -390,8 +365,7 @@ _PLAIN_BUCKET = (NEVER, 0, b"", 0, None)
 
 
 def fields_in(payload: bytes, counts: tuple[int, ...], what: str) -> list[Any]:
-    """Return the fields of a record without its format number. A record of format n has `counts[n - 1]` fields in all.
-    `what` names the record in errors. Raises Corrupt."""
+    """Decode a record, without its format number. Format n has `counts[n - 1]` fields. `what` is used in errors."""
     try:
         fields = msgpack.unpackb(payload)
     except ValueError as error:  # the base of what msgpack raises
@@ -408,5 +382,4 @@ def fields_in(payload: bytes, counts: tuple[int, ...], what: str) -> list[Any]:
 
 
 def bucket_names(partition_power: int) -> Space:
-    """The key space of bucket names."""
     return Space(SYSTEM, _BUCKETS_ID, _BUCKET_SHARDS, partition_power)

@@ -1,4 +1,4 @@
-"""The one reader of the rows that a key can have: its head, its history, its uploads in parts, and their parts.
+"""The one reader of the rows that a key can have: its head, its history, its multipart uploads, and their parts.
 
 Code that walks over rows calls `read_row`, and matches the result exhaustively (`assert_never`). So the type checker
 finds a caller that forgets versions or parts, and every caller that a new kind of row concerns.
@@ -39,8 +39,6 @@ class HeadRow(_Row):
 
 @dataclass(frozen=True, slots=True)
 class UnsettledRow(_Row):
-    """The head while the removal of the current version is unfinished (VERSION-5)."""
-
     mark: Unsettled
 
     def successor(self, payloads: Payloads) -> HistoryRow | None:
@@ -64,12 +62,10 @@ class HistoryRow(_Row):
 
     @property
     def prefix(self) -> bytes:
-        """What all rows of this key's history begin with."""
         return self.row[:PREFIX_BYTES] + escaped(self.key)
 
     def is_overridden(self, payloads: Payloads) -> bool:
-        """Whether this row does not count, because the key's head holds its version or has removed it. Chunks that
-        only this row names may be gone."""
+        """Whether the head supersedes this row, by holding or removing its version. The row's chunks may then be gone."""
         first = head_row_of(self.row)
         payload = dict(payloads(first, first + b"\0")).get(first)
         if payload is None:
@@ -80,26 +76,25 @@ class HistoryRow(_Row):
 
 
 @dataclass(frozen=True, slots=True)
-class _OfUpload(_Row):
+class _MultipartRow(_Row):
     upload: bytes
     payload: bytes
 
     @property
     def prefix(self) -> bytes:
-        """What all rows of this upload in this row's table begin with."""
         return self.row[:PREFIX_BYTES] + escaped(self.key) + self.upload
 
 
 @dataclass(frozen=True, slots=True)
-class UploadRow(_OfUpload):
-    """An upload in parts that is not finished. It names no chunks."""
+class UploadRow(_MultipartRow):
+    """An unfinished multipart upload. It names no chunks."""
 
     def record(self) -> UploadRecord:
         return UploadRecord.decode(self.payload)
 
 
 @dataclass(frozen=True, slots=True)
-class PartRow(_OfUpload):
+class PartRow(_MultipartRow):
     """One part of an upload. It may outlast the upload's row."""
 
     def record(self) -> PartRecord:
@@ -114,7 +109,6 @@ KeyRow = HeadRow | UnsettledRow | HistoryRow | UploadRow | PartRow
 
 
 def read_row(row: bytes, payload: bytes) -> KeyRow:
-    """Read the payload of the row with the row key `row`. Raises Corrupt, also for a row outside KEY_TABLES."""
     table, column = row[0], row[PREFIX_BYTES:]
     if table == OBJECT:
         head = decode_head(payload)
@@ -129,10 +123,8 @@ def read_row(row: bytes, payload: bytes) -> KeyRow:
 
 
 def history_prefix(head_row: bytes) -> bytes:
-    """Return the prefix of all rows of history of the key whose head has this row key."""
     return bytes((HISTORY,)) + head_row[1:PREFIX_BYTES] + escaped(head_row[PREFIX_BYTES:])
 
 
 def head_row_of(history_row: bytes) -> bytes:
-    """Return the row key of the head of the key that has this row of history."""
     return bytes((OBJECT,)) + history_row[1:PREFIX_BYTES] + unescaped(history_row[PREFIX_BYTES:])[0]

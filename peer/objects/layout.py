@@ -43,11 +43,9 @@ from peer.replication.chunks.rows import split_names
 PIECES_IN_HEAD = 40
 MANIFESTS_IN_HEAD = 64
 PIECE = struct.Struct(">32sI16s")
-"""Name, length and salt of a chunk."""
 COVERED = struct.Struct(">32sQ")
 """Name of a manifest, and the number of the object's bytes that are in its chunks."""
 PACKED_PIECE = struct.Struct(">32sII16s")
-"""Name, length, stored length and salt of a chunk."""
 PACKED_COVERED = struct.Struct(">32sQQ")
 """As COVERED, and the stored length of those bytes."""
 NO_SALT = bytes(16)
@@ -56,56 +54,52 @@ RECENT_BYTES = 8 << 20
 PART_LISTS = fields.PART_LISTS.name  # released name
 
 
-class Form(NamedTuple):
-    """How a pair of kinds lists chunks. Every entry begins with a name."""
+class ListFormat(NamedTuple):
+    """The list format that two kinds share, one for lists in the head and one for manifests. Entries begin with a name."""
 
     in_head: int
     in_manifests: int
     entry_bytes: int
     manifest_entry_bytes: int
-    most_in_head: int
-    most_manifests: int
+    max_in_head: int
+    max_manifests: int
 
 
-_EQUAL = Form(CHUNKS, MANIFEST, NAME_BYTES, NAME_BYTES, CHUNKS_IN_HEAD, MANIFESTS_IN_HEAD)
-_SIZED = Form(PIECES, PIECE_MANIFESTS, PIECE.size, COVERED.size, PIECES_IN_HEAD, MANIFESTS_IN_HEAD)
+_EQUAL = ListFormat(CHUNKS, MANIFEST, NAME_BYTES, NAME_BYTES, CHUNKS_IN_HEAD, MANIFESTS_IN_HEAD)
+_SIZED = ListFormat(PIECES, PIECE_MANIFESTS, PIECE.size, COVERED.size, PIECES_IN_HEAD, MANIFESTS_IN_HEAD)
 # With twice the manifests, compression does not lower the size of the largest object.
-_PACKED = Form(
+_PACKED = ListFormat(
     PACKED, PACKED_MANIFESTS, PACKED_PIECE.size, PACKED_COVERED.size, PIECES_IN_HEAD, 2 * MANIFESTS_IN_HEAD
 )
-_FORMS = {kind: form for form in (_EQUAL, _SIZED, _PACKED) for kind in (form.in_head, form.in_manifests)}
+_FORMATS = {kind: form for form in (_EQUAL, _SIZED, _PACKED) for kind in (form.in_head, form.in_manifests)}
 
 
-def _form_of(kind: int) -> Form:
-    if kind not in _FORMS:
+def _format_of(kind: int) -> ListFormat:
+    if kind not in _FORMATS:
         raise Corrupt("an object's head has a kind that this version does not know; upgrade this peer")
-    return _FORMS[kind]
+    return _FORMATS[kind]
 
 
 def is_sized(kind: int) -> bool:
-    """Whether this is PIECES or PIECE_MANIFESTS."""
-    return _FORMS.get(kind) is _SIZED
+    return _FORMATS.get(kind) is _SIZED
 
 
 def is_packed(kind: int) -> bool:
     """Whether the chunks of this kind may be compressed. They may also have any size."""
-    return _FORMS.get(kind) is _PACKED
+    return _FORMATS.get(kind) is _PACKED
 
 
 class StoredContent(Protocol):
-    """A record that says where bytes lie: the head of an object, or the record of a part."""
+    """A head or a part's record. `heads` explains `kind` and `names`."""
 
     @property
-    def size(self) -> int:
-        """The length of the object or part, in bytes."""
+    def size(self) -> int: ...
 
     @property
-    def kind(self) -> int:
-        """Where the bytes lie, and so which form `names` has: INLINE, CHUNKS or another kind of `heads`."""
+    def kind(self) -> int: ...
 
     @property
-    def names(self) -> bytes:
-        """The encoded list of the chunks, or of their manifests."""
+    def names(self) -> bytes: ...
 
 
 class Piece(NamedTuple):
@@ -117,12 +111,11 @@ class Piece(NamedTuple):
     length: int
     salt: bytes = NO_SALT
     saved: int = 0
-    """How much shorter than `length` it is once compressed; 0 if it is not."""
+    """Bytes saved by compression; 0 if the chunk is not compressed."""
     tagged: bool = False
 
     @property
     def stored(self) -> int:
-        """The length of the chunk that `name` names."""
         return tagged_bytes(self.length - self.saved) if self.tagged else self.length - self.saved
 
     def decrypt(self, cipher: BucketCipher | None, chunk: memoryview) -> int:
@@ -140,12 +133,11 @@ class Piece(NamedTuple):
 
     @property
     def stop(self) -> int:
-        """The offset in the object just after this chunk."""
         return self.start + self.length
 
 
 class Run(NamedTuple):
-    """Consecutive chunks of an object that stand in one list: in the head, or in a manifest."""
+    """Consecutive chunks of an object in one list: in the head, or in a manifest."""
 
     start: int
     size: int
@@ -162,19 +154,15 @@ class Run(NamedTuple):
 
     @property
     def stop(self) -> int:
-        """The offset in the object just after these chunks."""
         return self.start + self.size
 
     def pieces(self, listed: bytes, start: int = 0, first: int = 0) -> Iterator[Piece]:
-        """Yield this run's chunks, except those that end before the object's byte `start` or have a number below
-        `first`. `listed`: the content of the run's manifest, or `self.listed` if it has none. The iterator raises
-        Corrupt when it finds that the list is too short, or that its sizes do not add up to the run's."""
+        """Yield the chunks from byte `start` and chunk number `first` on. `listed`: the manifest, or else `self.listed`."""
         if self.chunk_bytes:
             return self._equal(listed, max((start - self.start) // self.chunk_bytes, first - self.first, 0))
         return self._sized(listed, start, first)
 
     def _equal(self, listed: bytes, skipped: int) -> Iterator[Piece]:
-        """Yield chunks from a list of names, except the first `skipped`. Raises Corrupt if there are too few."""
         for at in range(skipped, -(-self.size // self.chunk_bytes)):
             name = listed[at * NAME_BYTES : (at + 1) * NAME_BYTES]
             if len(name) != NAME_BYTES:
@@ -183,9 +171,6 @@ class Run(NamedTuple):
             yield Piece(self.first + at, name, self.start + offset, min(self.chunk_bytes, self.size - offset))
 
     def _sized(self, listed: bytes, start: int, first: int) -> Iterator[Piece]:
-        """Yield chunks from a list of entries with sizes. Skip those that end before the object's byte `start` or have
-        a number below `first`. Raises Corrupt if the list ends within an entry, or, after the last chunk, if the sizes
-        do not add up to the run's."""
         layout, offset = PACKED_PIECE if self.packed else PIECE, self.start
         for number, entry in enumerate(_entries(layout, listed), self.first):
             length = entry[1] & ~_TAGGED_BIT
@@ -206,11 +191,10 @@ def _entries(layout: struct.Struct, listed: bytes) -> Iterator[tuple[Any, ...]]:
 
 
 def runs_of(head: StoredContent, chunk_bytes: int) -> list[Run]:
-    """Return the lists of an object's chunks, in order; none if it is empty, or its bytes lie beside its head.
-    `chunk_bytes`: the cluster's chunk size. Raises Corrupt for a head that contradicts itself."""
+    """Return an object's chunk lists in order; none if it is empty or inline."""
     if head.kind == INLINE or not head.size:
         return []
-    form = _form_of(head.kind)
+    form = _format_of(head.kind)
     equal, packed = chunk_bytes if form is _EQUAL else 0, form is _PACKED
     if head.kind == form.in_head:
         return [Run(0, head.size, 0, b"", head.names, equal, packed)]
@@ -225,8 +209,8 @@ def runs_of(head: StoredContent, chunk_bytes: int) -> list[Run]:
 
 
 def _manifests(head: StoredContent, chunk_bytes: int) -> list[tuple[bytes, int]]:
-    """Return the name of each manifest, and how many bytes it covers. Raises Corrupt."""
-    if len(head.names) % _form_of(head.kind).manifest_entry_bytes:
+    """Return each manifest's name and the number of bytes that it covers."""
+    if len(head.names) % _format_of(head.kind).manifest_entry_bytes:
         raise Corrupt("an object's head ends within the name of a manifest")
     if head.kind == MANIFEST:
         covers = in_manifest(MANIFEST, chunk_bytes) * chunk_bytes
@@ -240,7 +224,7 @@ def _manifests(head: StoredContent, chunk_bytes: int) -> list[tuple[bytes, int]]
 
 
 def saved_in(kind: int, names: bytes) -> int:
-    """Return by how many bytes compression has shortened an object or part. Reads no manifest. Raises Corrupt."""
+    """Return the bytes saved by compression, without reading any manifest."""
     if not is_packed(kind):
         return 0
     if kind == PACKED:
@@ -250,7 +234,7 @@ def saved_in(kind: int, names: bytes) -> int:
 
 def in_manifest(kind: int, chunk_bytes: int) -> int:
     """Return how many chunks a full manifest lists, in an object of this kind (LAYOUT-1)."""
-    return chunk_bytes // _form_of(kind).entry_bytes
+    return chunk_bytes // _format_of(kind).entry_bytes
 
 
 class Pieces:
@@ -260,42 +244,38 @@ class Pieces:
         self, load: Callable[[bytes], Awaitable[bytes]], head: StoredContent, chunk_bytes: int,
         start: int = 0, first: int = 0,
     ) -> None:  # fmt: skip
-        """`load(name)` reads a chunk. Chunks that end before the object's byte `start`, or have a number below `first`,
-        are skipped. Raises as `runs_of`."""
+        """Begin at the object's byte `start` and at chunk number `first`."""
         self._load = load
         self._start, self._first = start, first
         self._runs = [run for run in runs_of(head, chunk_bytes) if run.stop > start]
         while len(self._runs) > 1 and self._runs[1].first <= first:
             del self._runs[0]
-        self._here: Iterator[Piece] = iter(())
+        self._pieces: Iterator[Piece] = iter(())
 
     async def next(self) -> Piece | None:
-        """Return the next chunk, None after the last one. Raises Corrupt, and what `load` raises."""
-        while (piece := next(self._here, None)) is None:
+        while (piece := next(self._pieces, None)) is None:
             if not self._runs:
                 return None
             run = self._runs.pop(0)
             listed = await self._load(run.manifest) if run.manifest else run.listed
-            self._here = run.pieces(listed, self._start, self._first)
+            self._pieces = run.pieces(listed, self._start, self._first)
         return piece
 
 
-class RecentManifests:
-    """The manifests that were used last, up to RECENT_BYTES, so that each range of a large object need not read its list
-    again. A manifest never changes, as its name is its hash."""
+class ManifestCache:
+    """An LRU cache of manifests for range reads. It needs no invalidation, because a manifest's name is its hash."""
 
     def __init__(self, load: Callable[[bytes], Awaitable[bytes]]) -> None:
         self._load = load
-        self._kept: OrderedDict[bytes, bytes] = OrderedDict()
+        self._cache: OrderedDict[bytes, bytes] = OrderedDict()
         self._bytes = 0
 
     async def load(self, name: bytes) -> bytes:
-        """Return the content of a manifest. Raises as `load` of the constructor."""
-        listed = self._kept.get(name) or await self._load(name)
-        self._bytes += len(listed) - len(self._kept.pop(name, b""))
-        self._kept[name] = listed
+        listed = self._cache.get(name) or await self._load(name)
+        self._bytes += len(listed) - len(self._cache.pop(name, b""))
+        self._cache[name] = listed
         while self._bytes > RECENT_BYTES:
-            self._bytes -= len(self._kept.popitem(last=False)[1])
+            self._bytes -= len(self._cache.popitem(last=False)[1])
         return listed
 
 
@@ -305,8 +285,7 @@ class Lists:
     def __init__(
         self, store: Callable[[bytes], Awaitable[bytes]], chunk_bytes: int, *, sized: bool = False, packed: bool = False
     ) -> None:  # fmt: skip
-        """`store(data)` stores a manifest as a chunk and returns its name. `sized`: the chunks may have any size, and may be
-        encrypted. `packed`: they may also be compressed."""
+        """`sized`: the chunks may have any size, and may be encrypted. `packed`: they may also be compressed."""
         self._store = store
         self._chunk_bytes = chunk_bytes
         self._form = _PACKED if packed else _SIZED if sized else _EQUAL
@@ -317,9 +296,7 @@ class Lists:
     async def add(
         self, name: bytes, length: int, salt: bytes = NO_SALT, saved: int = 0, tagged: bool = False
     ) -> None:
-        """Add the next chunk, as `Piece` describes it. Without `sized` or `packed`, only the name is listed, so all chunks
-        but the last must have the full size. A list that becomes full is stored as a manifest. Raises as `store`, and
-        Invalid (EntityTooLarge)."""
+        """Add the next `Piece`. Without `sized` or `packed`, all chunks but the last must have the full size."""
         assert not saved or self._form is _PACKED
         self._listed += self._entry(name, length | _TAGGED_BIT * tagged, length - saved, salt)
         self._covered += length
@@ -333,12 +310,11 @@ class Lists:
         return PIECE.pack(name, length, salt) if self._form is _SIZED else name
 
     async def end(self) -> tuple[int, bytes]:
-        """Store the last list as a manifest, unless the head can list all chunks itself. Return `kind` and `names` for
-        the head. Raises as `add`."""
+        """Store the last manifest, if one is needed. Return the head's `kind` and `names`."""
         if self._form is _PACKED and not self._saved and not self._manifests:
             self._unpack_list()
         form = self._form
-        if not self._manifests and len(self._listed) <= form.most_in_head * form.entry_bytes:
+        if not self._manifests and len(self._listed) <= form.max_in_head * form.entry_bytes:
             return form.in_head, bytes(self._listed)
         if self._listed:
             await self._end_manifest()
@@ -352,9 +328,8 @@ class Lists:
         self._listed = bytearray().join(self._entry(*entry) for entry in entries)
 
     async def _end_manifest(self) -> None:
-        """Store the present list as a manifest, and begin a new one. Raises as `add`."""
         form = self._form
-        if len(self._manifests) >= form.most_manifests * form.manifest_entry_bytes:
+        if len(self._manifests) >= form.max_manifests * form.manifest_entry_bytes:
             raise too_large(largest(self._chunk_bytes, form.in_manifests))
         name = await self._store(bytes(self._listed))
         if form is _PACKED:
@@ -365,11 +340,10 @@ class Lists:
         self._covered = self._saved = 0
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what garbage collection must look at if no head is accepted, as two groups (concatenated names, kind).
-        The first has the manifests stored so far. The second, of kind 0, has the chunks added since the last manifest,
-        but only as many as a head can list."""
+        """Return what becomes garbage if no head is accepted, in the form of `named_in`: the manifests so far, and the
+        chunks since the last one, but only as many as a head can list."""
         form = self._form
-        loose = bytes(self._listed[: form.most_in_head * form.entry_bytes])
+        loose = bytes(self._listed[: form.max_in_head * form.entry_bytes])
         return [
             (_names(bytes(self._manifests), form.manifest_entry_bytes), form.in_manifests),
             (_names(loose, form.entry_bytes), 0),
@@ -377,15 +351,12 @@ class Lists:
 
 
 def largest(chunk_bytes: int, kind: int = MANIFEST) -> int:
-    """Return the size of the largest object of this kind: the bytes that are listed by as many manifests as a head can
-    name."""
-    return _form_of(kind).most_manifests * in_manifest(kind, chunk_bytes) * chunk_bytes
+    return _format_of(kind).max_manifests * in_manifest(kind, chunk_bytes) * chunk_bytes
 
 
-def too_large(most: int) -> Invalid:
-    """The error (413) for an object above the limit of `most` bytes."""
+def too_large(limit: int) -> Invalid:
     return Invalid(
-        f"an object of this cluster has at most {most} bytes; split the data into several objects",
+        f"an object of this cluster has at most {limit} bytes; split the data into several objects",
         code="EntityTooLarge",
         status=413,
     )
@@ -395,26 +366,23 @@ def too_large(most: int) -> Invalid:
 
 
 def named_in(head: Head) -> list[tuple[bytes, int]]:
-    """Return the names of the chunks that a head names directly, as groups (concatenated names, kind). The kind is the
-    head's if the chunks are manifests, otherwise 0. Chunks that hold the object's list of parts are a second group."""
+    """Return the chunks that a head names directly: `names_in_head`, and a second group for its list of parts."""
     parts = fields.PART_LISTS.of(head.more)
     return [names_in_head(head), (parts, 0)] if parts else [names_in_head(head)]
 
 
 def names_in_head(head: StoredContent) -> tuple[bytes, int]:
-    """Return the names of the chunks that hold an object's bytes, or of their manifests; and the head's kind if they are
-    manifests, else 0."""
+    """Return the concatenated names in a head, and its kind if they are manifests, else 0."""
     if head.kind == INLINE:
         return head.names, 0
-    form = _form_of(head.kind)
+    form = _format_of(head.kind)
     if head.kind == form.in_head:
         return _names(head.names, form.entry_bytes), 0
     return _names(head.names, form.manifest_entry_bytes), head.kind
 
 
 def names_in_manifest(kind: int, manifest: bytes) -> bytes:
-    """Return the names of the chunks that a manifest lists, 32 bytes each. `kind`: that of the head. Raises Corrupt."""
-    return _names(manifest, _form_of(kind).entry_bytes)
+    return _names(manifest, _format_of(kind).entry_bytes)
 
 
 def _names(listed: bytes, entry_bytes: int) -> bytes:

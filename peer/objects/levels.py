@@ -8,15 +8,11 @@ from peer.errors import AtollError
 
 
 class Leveled(Protocol):
-    """What has a format level, such as an epoch."""
-
     @property
-    def format_level(self) -> int:
-        """The ring's format level, which decides what formats peers may write."""
+    def format_level(self) -> int: ...
 
 
 def need(epoch: Leveled, level: int) -> None:
-    """Raise AtollError (501 NotImplemented) unless the ring has this format level or a higher one."""
     if epoch.format_level < level:
         raise AtollError(
             f"this needs format level {level}, and the ring has {epoch.format_level}: upgrade all peers first, then run"

@@ -35,52 +35,47 @@ async def list_objects(
     after: bytes,
     limit: int,
 ) -> Listing:
-    """Return at most `limit` keys and common prefixes that follow `after`, in byte order. `limit` is capped at
-    `pages.MAX_LIMIT`. If `after` lies within a common prefix that has further keys, that prefix is listed, too. A page
-    has fewer entries, perhaps none, if the scan passes deleted keys for LONGEST_S; the next page continues at `next`.
-
-    Raises Invalid for a malformed bucket name, NotFound (NoSuchBucket), Unavailable.
-    """
+    """Return a page of the keys and common prefixes after `after`, in byte order. If `after` lies within a common
+    prefix that has further keys, that prefix is listed, too."""
 
     async def page(known: Bucket) -> Listing:
-        """Scan the bucket's heads into one page. Delete markers are skipped, and interrupted removals are finished."""
-        filling: PageBuilder[tuple[bytes, Head]] = PageBuilder(replica.env, prefix, delimiter, limit)
+        builder: PageBuilder[tuple[bytes, Head]] = PageBuilder(replica.env, prefix, delimiter, limit)
         space = known.objects(replica.epoch.partition_power)
-        start = filling.begin(after)
+        start = builder.begin(after)
         if start is not None and delimiter and (lone := _lone_keys_below(prefix)):
             for key in lone:
                 head = await objects.current(known, key) if key >= start else None
-                if head and not head.is_marker and not filling.add(key, (key, head)):
+                if head and not head.is_marker and not builder.add(key, (key, head)):
                     break
             start = None
         while start is not None:
-            want = filling.left + 1
-            found = await replica.scans.page(
-                space, start, filling.end, want, known.generation, view=filling.view()
+            want = builder.left + 1
+            scan = await replica.scans.page(
+                space, start, builder.end, want, known.generation, view=builder.view()
             )
-            settled = await settle_heads(replica.env, found.entries, known, objects.current)
+            settled = await settle_heads(replica.env, scan.entries, known, objects.current)
             if not delimiter:
                 heads = [
                     (key, head)
-                    for key, payload in found.entries
+                    for key, payload in scan.entries
                     if (head := settled[key] if key in settled else Head.decode(payload))
                     and not head.flags & DELETE_MARKER
                 ]
-                filling.add_all(heads)
+                builder.add_all(heads)
             else:
-                for key, payload in found.entries:
-                    if key < filling.behind:  # not decoded: there may be many
+                for key, payload in scan.entries:
+                    if key < builder.behind:  # not decoded: there may be many
                         continue
                     if payload == FOLDER:
-                        filling.add(key, None)
+                        builder.add(key, None)
                     elif (
                         head := settled[key] if key in settled else Head.decode(payload)
                     ) and not head.is_marker:
-                        filling.add(key, (key, head))
-                    if filling.next is not None:
+                        builder.add(key, (key, head))
+                    if builder.next is not None:
                         break
-            start = None if found.bound is None else filling.resume(found.bound)
-        return Listing(filling.entries, filling.prefixes, None if filling.next is None else filling.next[0])
+            start = None if scan.bound is None else builder.resume(scan.bound)
+        return Listing(builder.entries, builder.prefixes, None if builder.next is None else builder.next[0])
 
     return await objects.in_bucket(bucket, page)
 

@@ -12,7 +12,7 @@ RESERVED = "atoll-http-"
 """The prefix of reserved names. Clients may not choose such names for their own entries."""
 
 REDIRECT = "x-amz-website-redirect-location"
-"""Where a website sends those who ask for the object."""
+"""The header that makes a website redirect requests for the object."""
 HEADERS = {
     RESERVED + name.lower(): name
     for name in (
@@ -24,12 +24,10 @@ HEADERS = {
         REDIRECT,
     )
 }
-"""By name in the map: the header."""
 
 
 def split(metadata: Mapping[str, str] | None) -> tuple[dict[str, str], dict[str, str]]:
-    """Split a head's metadata map into (headers by their names in HTTP, the user's own entries). The headers are the
-    entries with the reserved names in HEADERS."""
+    """Split a metadata map into (HTTP headers, user metadata)."""
     headers, own = {}, {}
     for name, value in (metadata or {}).items():
         if name in HEADERS:
@@ -45,8 +43,7 @@ def redirects(metadata: Mapping[str, str] | None) -> bool:
 
 
 def with_own(metadata: dict[str, str] | None, own: Mapping[str, str] | None) -> dict[str, str] | None:
-    """Return the map with `own` in the place of the user's entries; None if no entry is left, and unchanged if `own` is
-    None."""
+    """Replace the user metadata by `own`, unless that is None. The headers stay."""
     if own is None:
         return metadata
     return {name: value for name, value in (metadata or {}).items() if name in HEADERS} | dict(own) or None

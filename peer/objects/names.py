@@ -1,4 +1,4 @@
-"""What buckets and keys may be called: S3's bucket rules, keys of 1 to 1,024 bytes of UTF-8."""
+"""Validates names: S3's rules for buckets, and 1 to 1,024 bytes of UTF-8 for keys."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ _RESERVED_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
 
 
 def check_bucket_name(name: str) -> str:
-    """Return the name. Raises Invalid, with the rule of S3 that the name breaks."""
     problem = _bucket_problem(name)
     if problem:
         raise Invalid(f"{name[:80]!r} cannot name a bucket: {problem}", code="InvalidBucketName")
@@ -22,7 +21,6 @@ def check_bucket_name(name: str) -> str:
 
 
 def _bucket_problem(name: str) -> str:
-    """Return which rule the name breaks; "" if none."""
     if not 3 <= len(name) <= 63:
         return "it must have 3 to 63 characters"
     if not _BUCKET.fullmatch(name):
@@ -35,7 +33,6 @@ def _bucket_problem(name: str) -> str:
 
 
 def check_key(raw: bytes) -> bytes:
-    """Return the key. Raises Invalid if it is empty, too long or not UTF-8."""
     if not raw:
         raise invalid_argument("an object key must not be empty")
     if len(raw) > MAX_KEY_BYTES:

@@ -1,4 +1,4 @@
-"""The rules by which events of a bucket are sent to targets. They lie in the bucket's record.
+"""Notification rules, which are stored in the bucket's record.
 
 A rule names a target, which an operator has allowed (`peer.notifications.targets`), and the changes of objects that are
 reported to it, by S3's names for them. At most one rule of a bucket matches a change, as in S3.
@@ -25,8 +25,8 @@ from ring.levels import EVENTS_LEVEL
 LEVEL: Final = EVENTS_LEVEL  # released name
 RULES: Final = "notify"
 """The optional field of a bucket's record that holds its rules."""
-MOST: Final = 100
-MOST_BYTES: Final = 16 << 10
+MAX_RULES: Final = 100
+MAX_BYTES: Final = 16 << 10
 """The limit for all rules of a bucket together. Every peer that uses the bucket keeps them in memory."""
 ID_CHARACTERS: Final = 255
 KEY_BYTES: Final = 1024
@@ -46,12 +46,9 @@ KINDS: Final = {
 QUEUE, TOPIC, FUNCTION = "sqs", "sns", "lambda"
 """What S3's clients call a target. Atoll treats all three alike, and returns the word that the client used."""
 TARGET: Final = re.compile("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
-"""The name of a target."""
 
 
 class Rule(NamedTuple):
-    """One rule: changes of the objects whose keys have this prefix and suffix are reported to a target."""
-
     id: str
     target: str
     events: tuple[str, ...]
@@ -61,7 +58,6 @@ class Rule(NamedTuple):
     service: str = QUEUE
 
     def fits(self, event: str, key: bytes) -> bool:
-        """Whether the rule matches this change of this key. `event`: S3's name for it, such as `s3:ObjectCreated:Put`."""
         return (
             (event in self.events or f"{event.rpartition(':')[0]}:*" in self.events)
             and key.startswith(self.prefix.encode())
@@ -69,14 +65,12 @@ class Rule(NamedTuple):
         )
 
     def to_map(self) -> dict[str, Any]:
-        """Return the rule in the form that JSON shows."""
-        told = {"id": self.id, "target": self.target, "events": list(self.events)}
-        told |= {name: value for name in ("prefix", "suffix") if (value := getattr(self, name))}
-        return told if self.service == QUEUE else told | {"service": self.service}
+        entry = {"id": self.id, "target": self.target, "events": list(self.events)}
+        entry |= {name: value for name in ("prefix", "suffix") if (value := getattr(self, name))}
+        return entry if self.service == QUEUE else entry | {"service": self.service}
 
 
 def rules_of(bucket: Bucket) -> Sequence[Rule]:
-    """Return the notification rules in a bucket's record."""
     return loaded(None if bucket.more is None else bucket.more.get(RULES))
 
 
@@ -85,121 +79,113 @@ def stored(rules: Sequence[Rule]) -> list[Any] | None:
     return [[id, target, list(events), *rest] for id, target, events, *rest in rules] or None
 
 
-def loaded(found: list[Any] | None) -> Sequence[Rule]:
-    """Return the rules in the field RULES."""
-    return [Rule(id, target, tuple(events), *rest) for id, target, events, *rest in found or ()]
+def loaded(field: list[Any] | None) -> Sequence[Rule]:
+    return [Rule(id, target, tuple(events), *rest) for id, target, events, *rest in field or ()]
 
 
 def to_map(rules: Sequence[Rule]) -> dict[str, Any]:
-    """Return the JSON document that `parse` takes."""
     return {"rules": [rule.to_map() for rule in rules]}
 
 
 # --- which rules are valid
 
 
-def parse(told: object) -> list[Rule]:
-    """Read the rules in a JSON document; one without an id gets that of `id_of`. Raises Invalid for wrong fields and
-    types; `check` validates the values."""
-    if not isinstance(told, dict) or told.keys() != {"rules"} or not isinstance(told["rules"], list):
-        raise _wrong(
+def parse(doc: object) -> list[Rule]:
+    """Parse a JSON document. This checks only fields and types; `check` validates the values."""
+    if not isinstance(doc, dict) or doc.keys() != {"rules"} or not isinstance(doc["rules"], list):
+        raise _invalid(
             'they are an object like {"rules": [{"target": "NAME", "events": ["s3:ObjectCreated:*"]}]}'
         )
-    _check_count(told["rules"])
-    return [_rule(number, one) for number, one in enumerate(told["rules"], 1)]
+    _check_count(doc["rules"])
+    return [_parse_rule(number, entry) for number, entry in enumerate(doc["rules"], 1)]
 
 
 def _check_count(rules: Sequence[object]) -> None:
-    if len(rules) > MOST:
-        raise _wrong(f"there are {len(rules)} rules; a bucket has at most {MOST}")
+    if len(rules) > MAX_RULES:
+        raise _invalid(f"there are {len(rules)} rules; a bucket has at most {MAX_RULES}")
 
 
-def _rule(number: int, told: object) -> Rule:
-    """Read one rule of a document. `number`: its position, from 1, for errors. Raises Invalid."""
-    if not isinstance(told, dict) or (
-        unknown := told.keys() - {"id", "target", "events", "prefix", "suffix", "service"}
+def _parse_rule(number: int, entry: object) -> Rule:
+    if not isinstance(entry, dict) or (
+        unknown := entry.keys() - {"id", "target", "events", "prefix", "suffix", "service"}
     ):
-        what = f"the unknown field {min(unknown)!r}" if isinstance(told, dict) else "no fields"
-        raise _wrong(f"rule {number} has {str(what)[:80]}")
-    events = told.get("events")
-    texts: dict[str, Any] = {"target": told.get("target")}
-    texts |= {name: told.get(name) or "" for name in ("id", "prefix", "suffix")}
-    texts["service"] = told.get("service", QUEUE)
-    if not isinstance(events, list) or not all(type(one) is str for one in (*events, *texts.values())):
-        raise _wrong(f"rule {number} needs a target and a list of events; all other fields are texts")
+        what = f"the unknown field {min(unknown)!r}" if isinstance(entry, dict) else "no fields"
+        raise _invalid(f"rule {number} has {str(what)[:80]}")
+    events = entry.get("events")
+    texts: dict[str, Any] = {"target": entry.get("target")}
+    texts |= {name: entry.get(name) or "" for name in ("id", "prefix", "suffix")}
+    texts["service"] = entry.get("service", QUEUE)
+    if not isinstance(events, list) or not all(type(text) is str for text in (*events, *texts.values())):
+        raise _invalid(f"rule {number} needs a target and a list of events; all other fields are texts")
     rule = Rule(events=tuple(events), **texts)
     return rule._replace(id=rule.id or id_of(rule))
 
 
 def id_of(rule: Rule) -> str:
-    """Return the id of a rule that was given none. It is made from the rule's content, so equal rules have equal ids."""
+    """Derive a default id from the rule's content, so that equal rules have equal ids."""
     return hashlib.sha256(repr(rule._replace(id="")).encode("utf-8", "surrogatepass")).hexdigest()[:16]
 
 
 def check(rules: Sequence[Rule]) -> None:
-    """Raises Invalid if these rules are malformed, too many or too long, share an id, or overlap. Whether their targets
-    exist is not checked."""
+    """Validate the rules. This does not check whether their targets exist."""
     _check_count(rules)
     for rule in rules:
-        _check(rule)
+        _check_rule(rule)
     if len({rule.id for rule in rules}) < len(rules):
-        raise _wrong("two rules have the same id")
-    if len(msgpack.packb([list(rule) for rule in rules])) > MOST_BYTES:
-        raise _wrong(f"they take more than {MOST_BYTES:,} bytes in all")
-    changes = [(rule, _members(rule.events)) for rule in rules]
-    for (one, these), (other, those) in combinations(changes, 2):
-        if not these.isdisjoint(those) and _share_keys(one, other):
-            raise _wrong(
-                f"those for {_about(one)} and for {_about(other)} match the same change of an object;"
+        raise _invalid("two rules have the same id")
+    if len(msgpack.packb([list(rule) for rule in rules])) > MAX_BYTES:
+        raise _invalid(f"they take more than {MAX_BYTES:,} bytes in all")
+    changes = [(rule, _expand_wildcards(rule.events)) for rule in rules]
+    for (first, these), (second, those) in combinations(changes, 2):
+        if not these.isdisjoint(those) and _share_keys(first, second):
+            raise _invalid(
+                f"those for {_describe(first)} and for {_describe(second)} match the same change of an object;"
                 " give them prefixes, suffixes or events that do not overlap"
             )
 
 
-def _about(rule: Rule) -> str:
-    """Return a rule's target and keys, for messages: clients need not give ids."""
+def _describe(rule: Rule) -> str:
+    """Describe a rule for error messages. Its id would not help, because clients need not give one."""
     return f"{rule.target} (keys {f'{rule.prefix}*{rule.suffix}'!r})"
 
 
-def _check(rule: Rule) -> None:
-    """Raises Invalid if this rule is not valid by itself."""
+def _check_rule(rule: Rule) -> None:
     if not 0 < len(rule.id) <= ID_CHARACTERS:
-        raise _wrong(f"an id has 1 to {ID_CHARACTERS} characters")
+        raise _invalid(f"an id has 1 to {ID_CHARACTERS} characters")
     if TARGET.fullmatch(rule.target) is None:
-        raise _wrong(f"{rule.target[:80]!r} is not a valid target name")
+        raise _invalid(f"{rule.target[:80]!r} is not a valid target name")
     if rule.service not in (QUEUE, TOPIC, FUNCTION):
-        raise _wrong(f"the service of {rule.id!r} must be {QUEUE}, {TOPIC} or {FUNCTION}")
+        raise _invalid(f"the service of {rule.id!r} must be {QUEUE}, {TOPIC} or {FUNCTION}")
     if not rule.events:
-        raise _wrong(f"the rule {rule.id!r} has no events")
+        raise _invalid(f"the rule {rule.id!r} has no events")
     for event in rule.events:
         family, _, member = event.rpartition(":")
         if member not in (*KINDS.get(family, ()), *(("*",) if family in KINDS else ())):
             known = ", ".join(f"{family}:*" for family in KINDS)
-            raise _wrong(f"{event[:80]!r} is no known event; use {known}, or one of their members")
+            raise _invalid(f"{event[:80]!r} is no known event; use {known}, or one of their members")
     for what in (rule.id, rule.prefix, rule.suffix):
         try:
             size = len(what.encode())
         except UnicodeEncodeError:
-            raise _wrong(f"id, prefix or suffix of {rule.id!r} is not valid Unicode") from None
+            raise _invalid(f"id, prefix or suffix of {rule.id!r} is not valid Unicode") from None
         if size > KEY_BYTES:
-            raise _wrong(f"a prefix or suffix has at most {KEY_BYTES} bytes")
+            raise _invalid(f"a prefix or suffix has at most {KEY_BYTES} bytes")
 
 
-def _share_keys(one: Rule, other: Rule) -> bool:
+def _share_keys(first: Rule, second: Rule) -> bool:
     """Whether one key could match both rules."""
-    return (one.prefix.startswith(other.prefix) or other.prefix.startswith(one.prefix)) and (
-        one.suffix.endswith(other.suffix) or other.suffix.endswith(one.suffix)
+    return (first.prefix.startswith(second.prefix) or second.prefix.startswith(first.prefix)) and (
+        first.suffix.endswith(second.suffix) or second.suffix.endswith(first.suffix)
     )
 
 
-def _members(events: Iterable[str]) -> set[str]:
-    """Return the changes that these names stand for, with `FAMILY:*` expanded."""
-    found: set[str] = set()
+def _expand_wildcards(events: Iterable[str]) -> set[str]:
+    expanded: set[str] = set()
     for event in events:
         family, _, member = event.rpartition(":")
-        found |= {f"{family}:{one}" for one in (KINDS[family] if member == "*" else (member,))}
-    return found
+        expanded |= {f"{family}:{name}" for name in (KINDS[family] if member == "*" else (member,))}
+    return expanded
 
 
-def _wrong(why: str) -> Invalid:
-    """The error (InvalidArgument) for notification rules that are refused for this reason."""
+def _invalid(why: str) -> Invalid:
     return invalid_argument(f"these rules for notifications cannot be set: {why}")

@@ -1,7 +1,8 @@
 """What all listings of a bucket share: prefix, delimiter, positions, and how a page fills up.
 
 A listing reads rows in the order of their keys. With a delimiter it shows one **common prefix** instead of all keys
-that begin with it, and continues after them.
+that begin with it, and continues after them. A scan may return a single key, the **witness**, for such a prefix. Any
+page may be short or empty although more follow (LONGEST_S).
 """
 
 from __future__ import annotations
@@ -21,8 +22,7 @@ from peer.replication.value import REMOVING
 MAX_LIMIT = 1000
 SETTLED_AT_ONCE = 32
 LONGEST_S = 10.0
-"""The time after which a page ends where it is, perhaps without an entry. So the client gets an answer in time, however many
-deleted keys the listing passes."""
+"""A page ends after this time, so that the client gets an answer however many deleted keys the scan must skip."""
 
 Current = Callable[[Bucket, bytes], Coroutine[Any, Any, Head | None]]
 """Returns the version in the head of a key, which may be a delete marker. An unfinished removal is finished first."""
@@ -35,18 +35,16 @@ V = TypeVar("V")
 
 
 class PageBuilder(Generic[E]):
-    """A page that is being filled, with up to `limit` entries and common prefixes, but at most MAX_LIMIT. `next` is the
-    position after which the next page begins; None until more is found."""
+    """Collects up to `limit` entries and common prefixes. `next` is set once another page must follow."""
 
     def __init__(self, env: Env, prefix: bytes, delimiter: bytes, limit: int) -> None:
-        """Begin an empty page. Its time (LONGEST_S) runs from now. `delimiter`: b"" for no common prefixes."""
         self._now = env.now
         self._until_s = env.now() + LONGEST_S
         self._prefix = prefix
         self._delimiter = delimiter
         self._limit = max(0, min(limit, MAX_LIMIT))
         self._last: Position = (b"", "")
-        is_lone = any(prefix in one.lone_keys for one in (JUDGED.get() or {}).values())
+        is_lone = any(prefix in permit.lone_keys for permit in (JUDGED.get() or {}).values())
         self.end = prefix + b"\0" if is_lone else prefix_end(prefix)
         """The listing ends before this key; b"" if it has no end."""
         self.behind = b""
@@ -57,11 +55,10 @@ class PageBuilder(Generic[E]):
 
     @property
     def left(self) -> int:
-        """How many entries and common prefixes the page can still take."""
         return self._limit - len(self.entries) - len(self.prefixes)
 
     def view(self, *, markers: bool = False, folders: bool = True) -> View:
-        """What to ask scans for. With `folders`, one witness stands for all keys of a common prefix."""
+        """Return the view for scans. With `folders`, they return only a witness for each common prefix."""
         folders = folders and len(self._delimiter) <= MAX_KEY_BYTES  # no key has a longer one
         return View(len(self._prefix), self._delimiter if folders else b"", markers)
 
@@ -79,8 +76,7 @@ class PageBuilder(Generic[E]):
         return self._limit > 0 and key.startswith(self._prefix) and self.common(key) is None
 
     def resume(self, passed: bytes) -> bytes | None:
-        """Return the key to read on from, after all keys up to `passed` were read; None if the page ends here. If it
-        ends because its time is up, `next` is set."""
+        """Return where to continue after all keys up to `passed` were read; None if the page ends here."""
         if self.next is not None:
             return None
         if self.behind > passed:
@@ -92,25 +88,25 @@ class PageBuilder(Generic[E]):
         return None if self.end and start >= self.end else start
 
     def late_at(self, position: Position) -> bool:
-        """If the page's time (LONGEST_S) is up, end it by setting `next` to `position`. Return whether `next` is set,
-        by this call or before."""
+        """End the page at `position` if its time is up. Return whether it has ended, now or earlier."""
         if self._now() >= self._until_s:
             self.end_at(position)
         return self.next is not None
 
     def end_at(self, position: Position) -> Position:
-        """End the page early, and return `next`. A sender that may see a folder only from outside gets no position
-        within it: the page ends with that folder instead, although all its keys may turn out to be deleted."""
-        if self.common(position[0]) and not all(one.lists_below for one in (JUDGED.get() or {}).values()):
+        """End the page early, and return `next`. The cursor must not reveal a key in a folder that the caller may not
+        list. The page then ends with that folder, even though all its keys may turn out to be deleted."""
+        if self.common(position[0]) and not all(
+            permit.lists_below for permit in (JUDGED.get() or {}).values()
+        ):
             self.add(position[0], None)
             position = self._last
         self.next = position
         return position
 
-    def add(self, key: bytes, entry: E | None, which: str = "") -> bool:
-        """Add an entry, or the common prefix of its key; a key under the last common prefix is skipped. `entry` is None
-        for a witness. `which`: the entry's version id or upload id, for `next`. If the page was full, add nothing, set
-        `next` and return False."""
+    def add(self, key: bytes, entry: E | None, entry_id: str = "") -> bool:
+        """Add an entry (None for a witness) or its common prefix. `entry_id` is its version id or upload id. If the page
+        is full, set `next` and return False."""
         if key < self.behind:
             return True
         if self.left <= 0:
@@ -120,7 +116,7 @@ class PageBuilder(Generic[E]):
         if common is None:
             assert entry is not None, "a witness is in a folder"
             self.entries.append(entry)
-            self._last = key, which
+            self._last = key, entry_id
         else:
             self.prefixes.append(common)
             self._last = common, ""
@@ -128,8 +124,7 @@ class PageBuilder(Generic[E]):
         return True
 
     def add_all(self: PageBuilder[tuple[bytes, V]], entries: Sequence[tuple[bytes, V]]) -> None:
-        """Add entries that begin with their key, in a listing without a delimiter. If not all fit, add the first ones
-        and set `next`."""
+        """Add as many (key, value) entries as fit. This is only for listings without a delimiter."""
         taken = entries[: self.left]
         if taken:
             self.entries += taken
@@ -138,7 +133,6 @@ class PageBuilder(Generic[E]):
             self.next = self._last
 
     def common(self, key: bytes) -> bytes | None:
-        """Return the common prefix that is listed instead of a key; None if the key is listed itself."""
         if not self._delimiter or not key.startswith(self._prefix):
             return None
         at = key.find(self._delimiter, len(self._prefix))
@@ -148,16 +142,15 @@ class PageBuilder(Generic[E]):
 async def settle_heads(
     env: Env, entries: Sequence[tuple[bytes, bytes]], known: Bucket, current: Current
 ) -> dict[bytes, Head | None]:
-    """Finish the interrupted removals among these heads (key, payload), by calling `current` for each unsettled one.
-    Return the version that is current afterwards, or None, for these keys only. Raises as `current`."""
+    """Finish the interrupted removals among these (key, payload) pairs. Return the new heads of those keys only."""
     keys = [key for key, payload in entries if payload.startswith(REMOVING)]
-    found: dict[bytes, Head | None] = {}
+    settled: dict[bytes, Head | None] = {}
     for at in range(0, len(keys), SETTLED_AT_ONCE):
-        some = keys[at : at + SETTLED_AT_ONCE]
-        tasks = [env.spawn(current(known, key), "settle") for key in some]
+        batch = keys[at : at + SETTLED_AT_ONCE]
+        tasks = [env.spawn(current(known, key), "settle") for key in batch]
         heads = await asyncio.gather(*tasks, return_exceptions=True)
-        for key, head in zip(some, heads, strict=True):
+        for key, head in zip(batch, heads, strict=True):
             if isinstance(head, BaseException):
                 raise head
-            found[key] = head
-    return found
+            settled[key] = head
+    return settled

@@ -26,23 +26,22 @@ from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM
 
 
 def attempt_named(row: bytes, payload: bytes) -> bytes:
-    """Return the attempt that holds the chunks of the object, part or bucket's key in this row. Raises Corrupt, also
-    for an unsettled head."""
+    """Return the attempt that holds the chunks of the object, part or bucket key in this row."""
     if row[0] == SYSTEM:
         return KeyRecord.decode(payload).attempt
-    match found := read_row(row, payload):
+    match parsed := read_row(row, payload):
         case HeadRow() | HistoryRow():
-            return found.head.holder
+            return parsed.head.holder
         case PartRow():
-            return found.record().attempt
+            return parsed.record().attempt
         case UnsettledRow() | UploadRow():
             raise Corrupt("this row does not say which attempt holds the chunks")
         case _:
-            assert_never(found)
+            assert_never(parsed)
 
 
 def first_chunk(row: bytes, payload: bytes) -> tuple[bytes, bytes] | None:
-    """Return the name of the first chunk that any row names, with the attempt; None if it names none. Raises Corrupt."""
+    """Return (name of the first chunk, attempt) for a row of any table; None if it names no chunk."""
     if row[0] == SYSTEM and (name := chunk_in(row, payload)):
         return name, KeyRecord.decode(payload).attempt
     match read_row(row, payload) if row[0] in (OBJECT, HISTORY, PART) else None:
@@ -56,8 +55,7 @@ def first_chunk(row: bytes, payload: bytes) -> tuple[bytes, bytes] | None:
 
 
 def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
-    """Return the rows of history whose versions may hold the chunks of this attempt. `back`: the row to which the
-    chunks' references point back. Return [] if that is the row of a part or of a bucket's key."""
+    """Return the history rows whose versions may hold the chunks of this attempt."""
     if back[0] == HISTORY:
         return [back]
     if back[0] != OBJECT:
@@ -67,8 +65,7 @@ def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
 
 
 def first_row(back: bytes) -> bytes:
-    """Return the row that garbage collection reads first for the back pointer `back`. That is `back` itself, except for
-    a row of history: then it is the head of the same key, as the version may be current (VERSION-8)."""
+    """Return the row that garbage collection reads first. A version in history may also be current (VERSION-8)."""
     return head_row_of(back) if back[0] == HISTORY else back
 
 

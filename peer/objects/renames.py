@@ -38,11 +38,21 @@ from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
 from peer.objects import callers, fields
 from peer.objects.buckets import rights_id
-from peer.objects.commit import Gains, HeadChange
+from peer.objects.commit import HeadChange, QuotaScope
 from peer.objects.conditions import Conditions, try_again
 from peer.objects.copies import Changes, Copies, Moved, check_move
 from peer.objects.fields import By
-from peer.objects.heads import NEVER, Bucket, Destination, Former, Found, Head, Origin, fields_in, version_at
+from peer.objects.heads import (
+    NEVER,
+    Bucket,
+    Destination,
+    FormerName,
+    Found,
+    Head,
+    Origin,
+    fields_in,
+    version_at,
+)
 from peer.objects.metadata import split, with_own
 from peer.objects.notifications import DELETE, PUT, TAGGED
 from peer.objects.versions.history import TRIES, contended
@@ -56,17 +66,14 @@ from ring.levels import VERSIONS_LEVEL
 RENAMES_ID: Final = (19).to_bytes(8, "big")
 SHARDS: Final = 64
 LEASE_S: Final = 15.0
-"""How long after a claim its copy may still come. One that comes later, or a wrong clock, leaves a second copy at worst."""
-SEARCHED_MOST: Final = 1000
-"""Among how many of the target's newest versions a copy is looked for."""
-FORMER_MOST: Final = 8
-FORMER_BYTES_MOST: Final = 2200
+"""How long after a claim the copy may still arrive. A later copy, or a wrong clock, leaves a duplicate at worst."""
+MAX_SEARCHED: Final = 1000
+MAX_FORMER_NAMES: Final = 8
+MAX_FORMER_BYTES: Final = 2200
 """Bounds of the former names that a head keeps. Two keys of the greatest length fit."""
 
 
 class Intent(NamedTuple):
-    """A rename that has begun."""
-
     id: bytes
     """The operation id of the copy."""
     claimed_us: int
@@ -77,9 +84,9 @@ class Intent(NamedTuple):
     key: bytes
     version: str
     attempt: bytes
-    """Of the version that leaves. Unlike the id, it tells null versions apart."""
+    """The source version's attempt. Unlike a version id, it distinguishes null versions."""
     tags: dict[str, str] | None
-    """Those that were copied."""
+    """The tags at the time of the copy."""
     to_bucket: str
     to_key: bytes
     more: dict[str, Any] | None = None
@@ -98,13 +105,10 @@ class Intent(NamedTuple):
 
 
 def renames_space(partition_power: int) -> Space:
-    """The key space of all intents."""
     return Space(SYSTEM, RENAMES_ID, SHARDS, partition_power)
 
 
 class Renames:
-    """Renames objects; one for each peer."""
-
     def __init__(self, writes: Writes, copies: Copies) -> None:
         self._writes = writes
         self._copies = copies
@@ -121,9 +125,8 @@ class Renames:
         content_type: str | None = None,
         more: fields.More | None = None,
     ) -> Moved:
-        """Rename `source`, a current version with its inline bytes, or finish an interrupted rename to this target.
-        `conditions` apply to the target. Raises Denied if the version is locked, and NotFound if it is gone; see
-        `repeated` then. At format level 1, which has neither versions nor quotas, this is a move that keeps the time."""
+        """Rename a current version, or finish an interrupted rename to this target. After NotFound, try `repeated`.
+        `source` and `conditions` are as for `Copies.copy`. At format level 1 this is a move that keeps the time."""
         check_move(source, bucket, key)
         head = source.head
         changes = Changes(content_type, metadata_with_time(head), more=more, by=By.RENAME)
@@ -139,23 +142,23 @@ class Renames:
         if seen and moved and (seen.to_bucket, seen.to_key) == (bucket, key):
             return moved
         known = await self._writes.buckets.find(source.bucket)
-        gains: Gains = (
+        gains: QuotaScope = (
             "all" if Default.of(known) is not None else "none" if bucket == source.bucket else "bucket"
         )
-        former = await self._former(known, source)
+        former = await self._former_names(known, source)
         own_id = operation or self._replica.env.rng.getrandbits(64).to_bytes(8, "big")
         claimed: list[Intent] = []
 
         async def claim(change: HeadChange) -> HeadChange:
-            """Claim the version now that the bytes are ready, and make the copy that of the intent."""
+            """Claim the version now that the bytes are stored, and link the copy to the intent."""
             copy = change.head
             assert copy is not None
-            mine = Intent(
+            own = Intent(
                 own_id, self._replica.env.wall_us(), copy.attempt, known.tenant, source.bucket, source.key,
                 head.version, head.attempt, head.tags, bucket, key,
             )  # fmt: skip
-            intent = await self._claim(mine, seen)
-            claimed.extend((mine, intent))
+            intent = await self._claim(own, seen)
+            claimed.extend((own, intent))
             await self._check_source(intent)
             origin = Origin(copy.modified_us, head.stored_us, intent.id, head.attempt, former)
             more = fields.ending_with(origin.into(copy.more), fields.USER)
@@ -169,7 +172,7 @@ class Renames:
             )
         except AtollError as error:
             if claimed and not isinstance(error, UnknownOutcome):
-                await self._release(claimed[0])  # not one that it has joined
+                await self._release(claimed[0])  # has no effect on an intent that this request only joined
             raise
         intent = claimed[1]
         assert done.head is not None
@@ -185,7 +188,7 @@ class Renames:
         return Moved(await self._copies.made_by(bucket, key, own_id) or done.head, False)
 
     async def repeated(self, bucket: str, key: bytes, to_bucket: str, to_key: bytes) -> Head | None:
-        """For a rename whose source is gone: if the target came from there, finish what is left, and return its head."""
+        """Handle a retry whose source is gone: if the target came from there, finish the rename and return its head."""
         head = await self._writes.in_bucket(to_bucket, partial(self._current, key=to_key))
         origin = None if head is None else head.origin
         if origin is None or (origin.former[0].bucket, origin.former[0].key) != (bucket, key):
@@ -212,21 +215,21 @@ class Renames:
 
     async def _check_source(self, intent: Intent) -> None:
         """Raise unless the version is still current and unlocked (RENAME-3)."""
-        now = await self._writes.in_bucket(intent.bucket, partial(self._current, key=intent.key))
-        if now is None or now.is_marker:
+        current = await self._writes.in_bucket(intent.bucket, partial(self._current, key=intent.key))
+        if current is None or current.is_marker:
             raise NotFound("the object was deleted or renamed meanwhile", code="NoSuchKey")
-        if now.attempt != intent.attempt:
+        if current.attempt != intent.attempt:
             raise try_again("the object was replaced meanwhile, so nothing changed; try again")
-        self._check_lock(now)
+        self._check_lock(current)
 
-    async def _former(self, known: Bucket, source: Found) -> list[Former]:
-        """The former names of the copy. Beyond the bounds, those without older versions are dropped first, then the
-        oldest. The latest always stays."""
+    async def _former_names(self, known: Bucket, source: Found) -> list[FormerName]:
+        """Return the copy's former names, always including the latest. Over the limits, names without older versions
+        are dropped first, then the oldest."""
         head, left = source.head, version_at(source.head.place)
         older = [] if known.versioning == NEVER else await self._versions(known, source.key, left, 1, head)
-        names = [Former(source.bucket, source.key, left, bool(older) and not older[0].has_moved)]
+        names = [FormerName(source.bucket, source.key, left, bool(older) and not older[0].has_moved)]
         names += head.origin.former if head.origin else ()
-        while len(names) > FORMER_MOST or sum(len(one.key) for one in names) > FORMER_BYTES_MOST:
+        while len(names) > MAX_FORMER_NAMES or sum(len(name.key) for name in names) > MAX_FORMER_BYTES:
             del names[max(range(1, len(names)), key=lambda at: (not names[at].has_older, at))]
         return names
 
@@ -245,7 +248,7 @@ class Renames:
                 if self._is_stale(intent):
                     await self._release(intent)
                 return None
-            if versions[0].is_marker and not versions[0].has_moved and (await self._leaving(intent))[1]:
+            if versions[0].is_marker and not versions[0].has_moved and (await self._read_source(intent))[1]:
                 if not self._is_stale(intent):
                     raise _busy()  # its request may still go on
                 await self._end(intent)  # the user saw both, and has chosen the old name
@@ -253,8 +256,7 @@ class Renames:
             return await self._finish(intent, copy)
 
     async def _finish_unchanged(self, intent: Intent, head: Head, copy: Head) -> Moved | None:
-        """Do steps 3 and 4 without reading first: their conditions refuse any other version than `head`, which is not
-        locked. None if another request came between."""
+        """Fast path for steps 3 and 4: rely on conditions instead of reading. Return None if `head` has changed."""
         if head.tags != intent.tags:
             return None
         same = Conditions(judged=head)
@@ -270,7 +272,7 @@ class Renames:
         tags = intent.tags
         with callers.acting_for(intent.tenant):  # RENAME-5
             for tries in range(TRIES):
-                head, is_current, is_free = await self._leaving(intent)
+                head, is_current, is_free = await self._read_source(intent)
                 if head is None or Lock.of(head.more).refusal(self._replica.env.clocks.cautious_us()):
                     await self._end(intent)
                     return Moved(copy, head is None and is_free)
@@ -286,21 +288,21 @@ class Renames:
                         await self._remove(intent, head, replace(same, old=True))
         raise contended()
 
-    async def _leaving(self, intent: Intent) -> tuple[Head | None, bool, bool]:
-        """The version that leaves, if it is there; whether it is current; whether its name has no object."""
+    async def _read_source(self, intent: Intent) -> tuple[Head | None, bool, bool]:
+        """Return (the source version or None, whether it is current, whether its key has no object)."""
 
-        async def look(known: Bucket) -> tuple[Head | None, bool, bool]:
-            now = await self._current(known, intent.key)
-            if now is not None and now.attempt == intent.attempt:
-                return now, True, False
+        async def read(known: Bucket) -> tuple[Head | None, bool, bool]:
+            current = await self._current(known, intent.key)
+            if current is not None and current.attempt == intent.attempt:
+                return current, True, False
             old = None
             if known.versioning != NEVER:
                 old = await self._writes.history(known, intent.key).find(intent.version)
             head = old.head if old is not None and old.head.attempt == intent.attempt else None  # RENAME-2
-            return head, False, now is None or now.is_marker
+            return head, False, current is None or current.is_marker
 
         try:
-            return await self._writes.in_bucket(intent.bucket, look)
+            return await self._writes.in_bucket(intent.bucket, read)
         except NotFound:  # the bucket
             return None, False, True
 
@@ -331,8 +333,8 @@ class Renames:
     async def _carry_tags(
         self, intent: Intent, copy: Head, copied: dict[str, str] | None, tags: dict[str, str] | None
     ) -> None:
-        """Give the copy the tags that the version has got since, unless it has got its own. Not in a bucket with
-        rights: nobody has judged these tags, and they may decide who can read."""
+        """Apply the source's later tag changes to the copy, unless the copy's tags changed, too. Skip buckets with
+        rights: tags may grant access there, and these were never authorized."""
 
         def changed(head: Head) -> Head:
             return head._replace(tags=tags) if intent.made(head) and head.tags == copied else head
@@ -352,23 +354,22 @@ class Renames:
         payload = (await self._replica.registers.read(self._row(attempt))).payload
         return None if payload is None else Intent.decode(payload)
 
-    async def _claim(self, mine: Intent, seen: Intent | None) -> Intent:
-        """Store the intent (RENAME-3). Return it as stored, which differs if it has joined another.
-        `seen`: an earlier intent, whose copy was not found."""
+    async def _claim(self, own: Intent, seen: Intent | None) -> Intent:
+        """Store the intent or join an existing one (RENAME-3). `seen`: an earlier intent whose copy was not found."""
 
         def judge(current: Current) -> Any:
             other = None if current.payload is None else Intent.decode(current.payload)
-            if other is not None and other.claimant == mine.claimant:
+            if other is not None and other.claimant == own.claimant:
                 return Keep
             if other is None or (other == seen and self._is_stale(other)):
-                return Assign(mine.encode())
-            if (other.to_bucket, other.to_key) != (mine.to_bucket, mine.to_key):
+                return Assign(own.encode())
+            if (other.to_bucket, other.to_key) != (own.to_bucket, own.to_key):
                 return _busy()
-            return Assign(other._replace(claimed_us=mine.claimed_us, claimant=mine.claimant).encode())
+            return Assign(other._replace(claimed_us=own.claimed_us, claimant=own.claimant).encode())
 
-        stands = await self._replica.registers.change(self._row(mine.attempt), judge)
-        stored = None if stands.payload is None else Intent.decode(stands.payload)
-        if stored is None or (stored.to_bucket, stored.to_key) != (mine.to_bucket, mine.to_key):
+        result = await self._replica.registers.change(self._row(own.attempt), judge)
+        stored = None if result.payload is None else Intent.decode(result.payload)
+        if stored is None or (stored.to_bucket, stored.to_key) != (own.to_bucket, own.to_key):
             raise _busy()
         return stored
 
@@ -379,11 +380,11 @@ class Renames:
     async def _end(self, intent: Intent) -> None:
         await self._delete(intent, lambda stored: stored.id == intent.id)
 
-    async def _delete(self, intent: Intent, is_it: Callable[[Intent], bool]) -> None:
+    async def _delete(self, intent: Intent, matches: Callable[[Intent], bool]) -> None:
         def judge(current: Current) -> Any:
             return (
                 Assign(None)
-                if current.payload is not None and is_it(Intent.decode(current.payload))
+                if current.payload is not None and matches(Intent.decode(current.payload))
                 else Keep
             )
 
@@ -403,28 +404,28 @@ class Renames:
         return None if version is None else version.head
 
     async def _versions(
-        self, known: Bucket, key: bytes, after: str = "", most: int = SEARCHED_MOST, head: Head | None = None
+        self, known: Bucket, key: bytes, after: str = "", limit: int = MAX_SEARCHED, head: Head | None = None
     ) -> list[Head]:
         """The newest versions of a key that are older than `after`. `head`: its current one, if that was read already."""
 
         async def current(known: Bucket, key: bytes) -> Head | None:
             return head or await self._current(known, key)
 
-        found: list[Head] = []
-        while len(found) < most:
+        heads: list[Head] = []
+        while len(heads) < limit:
             lister = VersionLister(
-                self._replica, known, current, prefix=key, delimiter=b"", limit=most - len(found)
+                self._replica, known, current, prefix=key, delimiter=b"", limit=limit - len(heads)
             )
             page = await lister.of_key(key, after)
-            found += [one.head for one in page.entries]
+            heads += [entry.head for entry in page.entries]
             if page.next is None:
                 break
             after = page.next[1]
-        return found
+        return heads
 
 
 def metadata_with_time(head: Head) -> dict[str, str]:
-    """The metadata of a version, with the file's time in it."""
+    """Return a version's metadata with the file's modification time added."""
     own = split(head.metadata)[1]
     return with_own(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}
 

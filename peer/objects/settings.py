@@ -24,57 +24,48 @@ from ring.levels import SETTINGS_LEVEL
 
 SETTINGS_ID: Final = (9).to_bytes(8, "big")
 SHARDS: Final = 64
-MOST_BYTES: Final = 256 << 10
-_HERE: Final = bytes(msgpack.packb([1]))
+MAX_BYTES: Final = 256 << 10
+_PAYLOAD: Final = bytes(msgpack.packb([1]))
 
 
 class Settings:
-    """Reads and writes the settings of buckets; one for each peer."""
-
     def __init__(self, replica: Replica, buckets: Buckets) -> None:
         self._replica = replica
         self._buckets = buckets
 
     async def get(self, bucket: str, name: str) -> bytes | None:
-        """Return the content of a setting; None if it is not set. Raises NotFound (NoSuchBucket), Unavailable, Corrupt."""
         return await self.of(await self._buckets.find(bucket, fresh=True), name)
 
     async def of(self, bucket: Bucket, name: str) -> bytes | None:
-        """Return the content of a setting of a bucket whose record was read before; None if it is not set. Raises
-        Unavailable, and Corrupt for a format that this version does not know."""
         current = await self._replica.registers.read(self._row(bucket, name), want_side=True)
         if current.payload is None:
             return None
-        if current.payload != _HERE:
+        if current.payload != _PAYLOAD:
             raise Corrupt(
                 f"the setting {name!r} of a bucket has a format this version does not know; upgrade this peer"
             )
         return current.side or b""
 
     async def set(self, bucket: str, name: str, content: bytes | None) -> None:
-        """Change a setting; None removes it. Raises NotFound (NoSuchBucket), Invalid (more than MOST_BYTES), Unavailable,
-        and 501 while the ring has format level 1."""
-        if content is not None and len(content) > MOST_BYTES:
+        """Change a setting; None removes it."""
+        if content is not None and len(content) > MAX_BYTES:
             raise Invalid(
-                f"the setting {name!r} has {len(content):,} bytes; at most {MOST_BYTES:,} are kept with a bucket",
+                f"the setting {name!r} has {len(content):,} bytes; at most {MAX_BYTES:,} are kept with a bucket",
                 code="EntityTooLarge",
             )
         need(self._replica.epoch, SETTINGS_LEVEL)
-        found = await self._buckets.find(bucket, fresh=True)
-        wanted = Assign(None) if content is None else Assign(_HERE, content)
+        known = await self._buckets.find(bucket, fresh=True)
+        wanted = Assign(None) if content is None else Assign(_PAYLOAD, content)
 
         def judge(_: Current) -> Assign:
-            """Write the new setting, whatever the register holds."""
             return wanted
 
-        await self._replica.registers.change(self._row(found, name), judge)
+        await self._replica.registers.change(self._row(known, name), judge)
 
     def _row(self, bucket: Bucket, name: str) -> bytes:
-        """The row key of a setting. All settings of a bucket are in one shard."""
         space = settings_space(self._replica.epoch.partition_power)
         return space.prefix(space.shard_of(bucket.id)) + bucket.id + name.encode()
 
 
 def settings_space(partition_power: int) -> Space:
-    """The key space of all settings."""
     return Space(SYSTEM, SETTINGS_ID, SHARDS, partition_power)

@@ -26,14 +26,14 @@ from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
 from peer.objects.damage import Damage
-from peer.objects.encryption.backfill import Rewriting
+from peer.objects.encryption.backfill import Backfill
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
 from peer.objects.encryption.customer import Access, CustomerKey, Keystream, check
 from peer.objects.encryption.masters import Masters
 from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.fields import More
 from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
-from peer.objects.layout import Pieces, RecentManifests, too_large
+from peer.objects.layout import ManifestCache, Pieces, too_large
 from peer.objects.levels import need
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
@@ -56,7 +56,7 @@ from peer.objects.upload import (
     stored_inline,
 )
 from peer.objects.versions.from_backup import Restoring
-from peer.objects.versions.history import GarbageCan, Version, is_current
+from peer.objects.versions.history import GarbageSink, Version, is_current
 from peer.objects.versions.listing import VersionLister, VersionsPage
 from peer.objects.versions.locks import UNLOCKED, Default, Lock, no_locks
 from peer.objects.versions.rewind import Rewinding
@@ -68,35 +68,31 @@ from peer.replication.replica import Replica
 from ring.levels import CONTENT_LEVEL, VERSIONS_LEVEL
 
 INLINE_MAX = 24 * 1024
-LISTED_BY = "`atoll repair damaged` lists all damaged objects, and how to mend them"
-DAMAGED = f"the object is damaged: some of its bytes are lost on all peers; {LISTED_BY}"
+REPAIR_HINT = "`atoll repair damaged` lists all damaged objects, and how to mend them"
+DAMAGED = f"the object is damaged: some of its bytes are lost on all peers; {REPAIR_HINT}"
 _NOT_SEALED = Sealed()
 
 
 class ObjectPut(Struct, frozen=True):
-    """What to store with a body, and on which terms."""
-
     attributes: Attributes
     size: int | None
-    """The body's length; None if it is unknown."""
     conditions: Conditions | None = None
     operation: bytes = b""
-    """Its id, 8 bytes. The put is not done again, through any peer, while it is among the key's last 16 changes."""
+    """The operation id, 8 bytes (`HeadChange`)."""
     how: str = PUT
-    """What its event calls the creation, such as "Put" or "Post"."""
+    """The S3 event type, such as "Put" or "Post"."""
     seal: Seal | None = None
     hash_chunk: HashChunk | None = None
     customer: CustomerKey | None = None
     """Encrypts the body (SSE-C); it excludes `hash_chunk`."""
     keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None
-    """Called once the bytes are stored; it may refuse the object. The object gets the first key where `conditions` hold."""
+    """Returns candidate keys once the bytes are stored, or raises. The object gets the first where `conditions` hold."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deleted:
-    """The result of a deletion. `existed`: whether this request found the object or version. `version`: the id that the
-    request named, even if no such version existed; else that of the delete marker that was made, if any. `marker`:
-    whether that is a delete marker."""
+    """The result of a deletion. `version`: the requested id, even if it did not exist, or else that of the new delete
+    marker. `marker`: whether that version is a delete marker."""
 
     existed: bool
     version: str | None
@@ -104,11 +100,7 @@ class Deleted:
 
 
 class DeleteMarker(NotFound):
-    """The object, or the version, that was asked for is a delete marker."""
-
     def __init__(self, head: Head, message: str, version: str | None) -> None:
-        """`head`: the marker. `version`: the id that the request named, which makes this a 405 (MethodNotAllowed); with
-        None it is a 404 (NoSuchKey)."""
         super().__init__(message, code="NoSuchKey" if version is None else "MethodNotAllowed")
         self.head = head
         if version is not None:
@@ -120,12 +112,9 @@ class Objects:
 
     def __init__(
         self, replica: Replica, chunks: Chunks, pool: BufferPool, inline_max: int = INLINE_MAX,
-        garbage: GarbageCan | None = None, masters: Masters | None = None, work: Work = here,
+        garbage: GarbageSink | None = None, masters: Masters | None = None, work: Work = here,
         budget: Budget = PLENTY,
     ) -> None:  # fmt: skip
-        """`pool`: the buffers that `chunks` reads into, and that bodies are read into. `inline_max`: the size of the
-        largest object that is stored beside its head. `masters`: the master keys that this peer was given. `work`
-        encrypts and decrypts."""
         self.keys = BucketKeys(replica, chunks, pool, garbage, masters or Masters())
         self.buckets = Buckets(replica, self.keys)
         self.settings = Settings(replica, self.buckets)
@@ -136,27 +125,26 @@ class Objects:
         self.pool = pool
         self._env = replica.env
         self._replica = replica
-        self._manifests = RecentManifests(chunks.load)
+        self._manifests = ManifestCache(chunks.load)
         self._read_ahead = ReadAhead(replica.env, pool)
         rekeying = Rekeying(self.uploads, self.keys, garbage)
         self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage)
-        self.copies = Copies(self._writes, self._admitted)
+        self.copies = Copies(self._writes, self._report_loss)
         self.renames = Renames(self._writes, self.copies)
         self.rewinding = Rewinding(self._writes, self.copies)
         self.damage = Damage(self._writes)
         self.restoring = Restoring(self._writes, self.uploads, self.copies, self.damage)
-        self.rewriting = Rewriting(self._writes)
+        self.rewriting = Backfill(self._writes)
         self.in_bucket = self._writes.in_bucket
         self.history = self._writes.history
         self.multipart = Multipart(self._writes, self.uploads)
 
     @property
     def chunk_bytes(self) -> int:
-        """The cluster's chunk size."""
         return self._replica.epoch.chunk_bytes
 
     def obey(self, quotas: Quotas) -> None:
-        """Have these quotas limit what is stored. They use `buckets` of this instance, so they are made after it."""
+        """Enforce these quotas. They depend on `self.buckets`, so the constructor cannot take them."""
         self._writes.quotas = quotas
 
     # --- writing
@@ -168,24 +156,19 @@ class Objects:
         how: str = PUT, hash_chunk: HashChunk | None = None, keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None,
         storage_class: str = STANDARD, customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
-        """The released form of `write`. It gets no further arguments."""
+        """The released form of `write`. Do not add parameters."""
         more = lock.into(fields.ACL.into(labelled(storage_class), acl))
         attributes = Attributes(content_type, metadata, tags, more)
         put = ObjectPut(attributes, size, conditions, operation, how, seal, hash_chunk, customer, keys)
         return await self.write(bucket, key, body, put)
 
     async def write(self, bucket: str, key: bytes, body: Body, put: ObjectPut) -> Head:
-        """Store an object, and return its head. It is durable on a majority when this returns. First the bytes are
-        stored, then the head is accepted; until then nothing is visible.
-
-        Raises Invalid (a malformed key, a body that is too large or not of the length `put.size`, or a lock in a bucket
-        without locks), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full, and 501 at format
-        level 1 for a head with newer fields, such as tags."""
+        """Store an object. It is invisible until its head is accepted, and durable on a majority when this returns."""
         check_key(key)
-        size, customer, hidden = put.size, put.customer, None
+        size, customer, encrypted = put.size, put.customer, None
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
-            body = hidden = CustomerBody(body, customer, self.uploads.work)
+            body = encrypted = CustomerBody(body, customer, self.uploads.work)
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
             raise too_large(self.uploads.largest)
@@ -221,13 +204,13 @@ class Objects:
                 if size is not None and stored.size != size:
                     raise incomplete(stored.size, size)
                 sealed = _NOT_SEALED if put.seal is None else put.seal()
-                sealed = sealed if hidden is None else hidden.hide(sealed)
+                sealed = sealed if encrypted is None else encrypted.hide(sealed)
                 attributes = put.attributes
                 head = Head(
                     stored.size, sealed.etag or stored.etag, await self._env.clocks.stamp_us(),
                     attributes.content_type, attributes.metadata or None, attempt, stored.kind, stored.names,
                     tags=attributes.tags or None, key_number=known.key_number, salt=stored.salt,
-                    more=self._more(attributes.more, sealed, user),
+                    more=self._optional_fields(attributes.more, sealed, user),
                 )  # fmt: skip
                 change = HeadChange(
                     self._writes.allowed(head), stored.inline, put.conditions, put.operation, how=put.how,
@@ -243,7 +226,7 @@ class Objects:
                 if upload is not None and (accepted is None or accepted.attempt != attempt):
                     self._writes.abandon(attempt, upload.back, upload.names())
 
-    def _more(self, more: More | None, sealed: Sealed, user: bytes) -> More | None:
+    def _optional_fields(self, more: More | None, sealed: Sealed, user: bytes) -> More | None:
         """Add checksums and user to the writer's optional fields. Checksums are left out at format level 1."""
         if self._replica.epoch.format_level >= VERSIONS_LEVEL:
             more = sealed.into(more)
@@ -256,14 +239,11 @@ class Objects:
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",
         version: str | None = None, *, bypass: bool = False, batch: str = "",
     ) -> Deleted:  # fmt: skip
-        """Delete an object. In a bucket that keeps versions, a delete marker hides it. While versioning is suspended,
-        that marker replaces the null version, which is lost. With `version`, that version is removed for good. Raises
-        as `write`, and Denied if the version is locked. `bypass` overrides a retention in governance mode. `operation`:
-        the id of a deletion without `version`, as for `write`. `batch`: a label that the marker keeps.
+        """Delete an object as S3 does, or remove `version` permanently. `bypass` overrides a retention in governance mode.
 
         Without `version`, a tombstone or delete marker is written even if there is no object. A put whose outcome is
-        unknown may have reached a minority of the owners; only a tombstone with a higher ballot keeps it from appearing
-        later."""
+        unknown may have reached a minority of the owners; only a higher ballot keeps it from appearing later.
+        """
         check_key(key)
         if version is not None:
             return await self._remove(bucket, key, version, conditions, bypass)
@@ -284,11 +264,7 @@ class Objects:
     async def _remove(
         self, bucket: str, key: bytes, version: str, conditions: Conditions | None, bypass: bool
     ) -> Deleted:
-        """Remove one version for good. In a bucket that never kept versions, "null" names the object, and no other
-        version exists. `bypass` overrides a retention in governance mode."""
-
         async def remove(known: Bucket) -> Deleted:
-            """Remove the version under this record of the bucket. A record without versioning is read again first."""
             # A cached record may be outdated, and no owner is asked below that would refuse it.
             if known.versioning == NEVER:
                 known = await self.buckets.find(bucket, fresh=True)
@@ -299,55 +275,46 @@ class Objects:
                     raise is_current()
                 done = await self._writes.delete_plain(known, key, conditions)
                 return Deleted(done.found is not None, version, False)
-            gone = await self._writes.events.removing(
+            removed = await self._writes.events.removing(
                 known,
                 key,
                 version,
                 partial(self.history(known, key).remove, version, conditions, bypass=bypass),
             )
-            return Deleted(gone is not None, version, gone is not None and gone.is_marker)
+            return Deleted(removed is not None, version, removed is not None and removed.is_marker)
 
         return await self.in_bucket(bucket, remove)
 
     async def retag(
         self, bucket: str, key: bytes, tags: dict[str, str] | None, version: str | None = None
     ) -> Head:
-        """Replace the tags of an object, or of one of its versions; None removes them. Raises as `find` and `write`."""
         kind = f"{TAGGED}:{PUT if tags else DELETE}"
-        return await self._describe(bucket, key, version, lambda head: head._replace(tags=tags or None), kind)
+        return await self._update(bucket, key, version, lambda head: head._replace(tags=tags or None), kind)
 
     async def set_acl(self, bucket: str, key: bytes, acl: str, version: str | None = None) -> Head:
-        """Set who else may read an object, or one of its versions; "" for nobody else. Raises as `find` and `write`."""
-
         def changed(head: Head) -> Head:
-            """Return the head with the new ACL; without that field if `acl` is empty."""
             return head._replace(more=fields.ACL.into(fields.without(head.more, fields.ACL), acl))
 
-        return await self._describe(bucket, key, version, changed, f"{ACL_SET}:{PUT}")
+        return await self._update(bucket, key, version, changed, f"{ACL_SET}:{PUT}")
 
     async def set_metadata(self, bucket: str, key: bytes, judged: Head, metadata: dict[str, str]) -> Head:
-        """Replace the metadata of the current version in place, without an event. Raises Conflict unless that version is
-        still `judged`. The caller decides whether it may be changed: its lock is not checked."""
+        """Replace the metadata in place if the current version equals `judged`. This ignores locks and sends no event."""
 
         def changed(head: Head) -> Head:
             if refusal := Conditions(judged=judged).refusal(head):
                 raise refusal
             return head._replace(metadata=metadata or None)
 
-        return await self._describe(bucket, key, None, changed)
+        return await self._update(bucket, key, None, changed)
 
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,
         bypass: bool = False,
     ) -> Head:  # fmt: skip
-        """Change the lock of a version, or of the current one. `change` takes the old lock and returns the new one; it
-        may be called more than once. Raises as `find`, Denied if the present retention forbids the change, and Invalid
-        if the bucket has no locks. `bypass` overrides a retention in governance mode."""
+        """Apply `change`, which may be called more than once, to a version's lock."""
         refusal: AtollError | None = None
 
         def changed(head: Head) -> Head:
-            """Return the head with its new lock. If the old lock forbids that, set `refusal` and return the head as it
-            is."""
             nonlocal refusal
             old = Lock.of(head.more)
             new = change(old)
@@ -356,26 +323,23 @@ class Objects:
 
         if Default.of(await self.buckets.find(bucket, fresh=True)) is None:
             raise no_locks()
-        head = await self._describe(bucket, key, version, changed)
+        head = await self._update(bucket, key, version, changed)
         if refusal is not None:
             raise refusal
         return head
 
-    async def _describe(
+    async def _update(
         self, bucket: str, key: bytes, version: str | None, changed: Callable[[Head], Head], kind: str = ""
     ) -> Head:
-        """Replace the head of a version by what `changed` returns for it, and return the new head; the bytes stay.
-        `version`: None for the current one. `kind`: S3's name for the event, "" if there is none. Raises NotFound if
-        there is no such version, and DeleteMarker if it is a delete marker."""
+        """Apply `changed` to a version's head; the bytes stay. `kind`: the S3 event name, or "" for no event."""
         check_key(key)
 
         async def describe(known: Bucket) -> Head:
-            """Change the version, queue its event if a notification rule matches, and return the new head."""
             change = partial(
                 self.history(known, key).describe, version, lambda head: self._writes.allowed(changed(head))
             )
-            found = await self._writes.events.describing(known, key, kind, version or "", change)
-            return self._present(found, bucket, key, version).head
+            stored = await self._writes.events.describing(known, key, kind, version or "", change)
+            return self._require(stored, bucket, key, version).head
 
         return await self.in_bucket(bucket, describe)
 
@@ -384,30 +348,26 @@ class Objects:
     async def find(
         self, bucket: str, key: bytes, *, inline: bool = True, version: str | None = None, customer: Access = None
     ) -> Found:  # fmt: skip
-        """Return the head of an object, or of its version `version`. With `inline`, also return its inline bytes,
-        decrypted and verified. Raises NotFound (NoSuchBucket, NoSuchKey, NoSuchVersion; DeleteMarker if the object is
-        hidden by one, or `version` names one), Invalid for a malformed key, Unavailable, Corrupt.
+        """Look up an object or version. With `inline`, also return its inline bytes, decrypted and verified.
 
-        `customer`: the key of an object that `needs_key`, or STORED. Raises as `customer.check`; without `inline` and
-        without a key, only `read` does."""
+        `customer`: the SSE-C key, or STORED. Without `inline`, a missing key is only detected by `read`.
+        """
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:
-            """Return the bucket's id and the version, which may be a delete marker, even one in history; None if there
-            is none."""
             versions = self.history(known, key)
             if version is not None:
                 return known.id, await versions.find(version, want_side=inline)
-            there = await versions.current(want_side=inline)
-            if there is None and known.versioning != NEVER:
+            stored = await versions.current(want_side=inline)
+            if stored is None and known.versioning != NEVER:
                 newest = await versions.newest()  # if it is a delete marker, the answer names it
                 if newest is not None and newest.is_marker:
-                    there = Version(newest, None)
-            return known.id, there
+                    stored = Version(newest, None)
+            return known.id, stored
 
         try:
-            bucket_id, there = await self.in_bucket(bucket, read)
-            head, side = self._present(there, bucket, key, version)
+            bucket_id, stored = await self.in_bucket(bucket, read)
+            head, side = self._require(stored, bucket, key, version)
             if customer is not None or (inline and head.more):
                 check(head.envelope, customer)
             if head.kind == INLINE and inline:
@@ -417,7 +377,7 @@ class Objects:
         except (Abstained, Lost) as error:
             if not inline:
                 raise
-            raise await self._admitted(
+            raise await self._report_loss(
                 await self.find(bucket, key, inline=False, version=version), error
             ) from None
         return Found(head, side, bucket, key, bucket_id, customer)
@@ -433,8 +393,6 @@ class Objects:
         return side
 
     async def current(self, known: Bucket, key: bytes) -> Head | None:
-        """Return the version in the head of a key, which may be a delete marker; None if the head is empty. An
-        interrupted removal is finished first, unless the disks are too full (`History.current`)."""
         version = await self.history(known, key).current()
         return None if version is None else version.head
 
@@ -442,12 +400,8 @@ class Objects:
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"",
         after_version: str = "", limit: int = MAX_LIMIT,
     ) -> VersionsPage:  # fmt: skip
-        """Return at most `limit` versions and common prefixes, delete markers included. `limit` is capped at MAX_LIMIT,
-        and a page may be short or empty although more follow. It begins after the version `after_version` of
-        `after_key`, or after all versions of that key if `after_version` is "". Raises NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> VersionsPage:
-            """List one page of versions under this record of the bucket."""
             lister = VersionLister(
                 self._replica, known, self.current, prefix=prefix, delimiter=delimiter, limit=limit
             )
@@ -456,36 +410,32 @@ class Objects:
         return await self.in_bucket(bucket, page)
 
     @staticmethod
-    def _present(found: Version | None, bucket: str, key: bytes, version: str | None) -> Version:
-        """Return `found`. Raises NotFound if it is None, and DeleteMarker if it is one. The other arguments are for the
-        error."""
-        if found is not None and not found.head.is_marker:
-            return found
+    def _require(stored: Version | None, bucket: str, key: bytes, version: str | None) -> Version:
+        if stored is not None and not stored.head.is_marker:
+            return stored
         shown = key[:80].decode("utf-8", "replace")
-        if found is None:
+        if stored is None:
             if version is None:
                 raise NotFound(f"bucket {bucket!r} has no object {shown!r}", code="NoSuchKey")
             raise NotFound(
                 f"the object {shown!r} in bucket {bucket!r} has no version {version[:80]!r}",
                 code="NoSuchVersion",
             )
-        told = f"the object {shown!r} in bucket {bucket!r} is deleted"
+        message = f"the object {shown!r} in bucket {bucket!r} is deleted"
         if version is not None:
-            told = (
+            message = (
                 f"version {version[:80]} of {shown!r} in bucket {bucket!r} is a delete marker: it has no content;"
                 " ask for an older version"
             )
-        raise DeleteMarker(found.head, told, version)
+        raise DeleteMarker(stored.head, message, version)
 
     async def read(
         self, found: Found, start: int, stop: int, *, ahead: bool = True
     ) -> AsyncGenerator[Lease, None]:
-        """Yield leases on the verified bytes [start, stop), in order. Each ends when the next is asked for or the
-        generator is closed. `stop` must not exceed the object's size. For an inline object, `found` must have its bytes.
+        """Yield leases on the verified bytes [start, stop). Each lease ends when the generator advances or is closed.
 
-        Reads only the chunks that the range needs. With `ahead`, the next chunks are fetched while one is being sent. If
-        a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`). Also raises as
-        `BucketKeys.cipher` and `customer.check`, and Unavailable if a chunk's owners do not answer."""
+        `stop` must not exceed the size, and `found` must include any inline bytes. `ahead` enables read-ahead.
+        """
         head = found.head
         check(head.envelope, found.customer)
         if start >= stop:
@@ -506,7 +456,7 @@ class Objects:
                     at += lease.length
                     yield lease
         except Corrupt as error:
-            raise await self._why_gone(found, error) from error
+            raise await self._read_error(found, error) from error
 
     async def _keystream(self, found: Found) -> Keystream | None:
         if not isinstance(found.customer, CustomerKey):
@@ -528,24 +478,22 @@ class Objects:
             yield partial(spin_ups.read, fetch) if spin_ups.idle and piece.stop < stop else fetch  # SPIN-3
             start = piece.stop
 
-    async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
-        """Look the version up again, and return the error for a chunk that could not be read. That is Unavailable
-        (ObjectReplaced) if the version was overwritten, removed or encrypted meanwhile, as its chunks are only kept for
-        a while then. Otherwise it is as `_admitted`, also if the version is kept as an old one. Raises the lookup's errors
-        other than NotFound."""
+    async def _read_error(self, found: Found, error: Corrupt) -> AtollError:
+        """Return the error for an unreadable chunk. If the version was replaced, removed or encrypted meanwhile, the
+        chunk was probably garbage-collected, which is no damage."""
         try:
             now = await self.find(found.bucket, found.key, inline=False, version=found.head.version)
             replaced = now.head.holder != found.head.holder
         except NotFound:
             replaced = True
         if not replaced:
-            return await self._admitted(found, error) if isinstance(error, Lost) else error
+            return await self._report_loss(found, error) if isinstance(error, Lost) else error
         return Unavailable(
             "the object was replaced or deleted while it was being read; read it again", code="ObjectReplaced"
         )
 
-    async def _admitted(self, found: Found, error: Abstained | Lost) -> AtollError:
-        """List a version that could not be read if its bytes are lost, and return the error that says so; else `error`."""
+    async def _report_loss(self, found: Found, error: Abstained | Lost) -> AtollError:
+        """List an unreadable version as damaged if its bytes are lost. Return the error to raise."""
         chunk = error.chunk if isinstance(error, Lost) else b""
         with contextlib.suppress(AtollError):  # the worker `damage` tries again
             examine = partial(self.damage.examine, key=found.key, head=found.head, chunk=chunk)
@@ -553,9 +501,9 @@ class Objects:
                 lost = Lost(DAMAGED, chunk)
                 lost.retry = False
                 return lost
-        return Lost(f"{error}; {LISTED_BY}", chunk) if isinstance(error, Lost) else error
+        return Lost(f"{error}; {REPAIR_HINT}", chunk) if isinstance(error, Lost) else error
 
 
-def _same_sums(key: CustomerKey, one: Head, other: Head) -> bool:
+def _same_sums(key: CustomerKey, head: Head, other: Head) -> bool:
     """Whether two heads have this key and the same checksums. Their ETags differ even if their plain bytes do not."""
-    return key.sums(one.envelope) == key.sums(other.envelope)
+    return key.sums(head.envelope) == key.sums(other.envelope)

@@ -1,4 +1,4 @@
-"""What tags an object may have: as many, and as long, as S3 allows."""
+"""Validates tags against S3's limits."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from collections.abc import Mapping
 
 from peer.errors import Invalid
 
-MOST = 10
+MAX_TAGS = 10
 NAME_CHARACTERS = 128
 VALUE_CHARACTERS = 256
 
 
-def check_tags(tags: Mapping[str, str], most: int = MOST, of: str = "an object") -> dict[str, str] | None:
-    """Return the tags, None if there are none. Raises Invalid if they are too many, too long or not valid Unicode, or
-    if a name is empty."""
-    if len(tags) > most:
-        raise Invalid(f"{of} may have {most} tags, not {len(tags)}", code="InvalidTag")
+def check_tags(
+    tags: Mapping[str, str], limit: int = MAX_TAGS, of: str = "an object"
+) -> dict[str, str] | None:
+    if len(tags) > limit:
+        raise Invalid(f"{of} may have {limit} tags, not {len(tags)}", code="InvalidTag")
     for name, value in tags.items():
         if not 1 <= len(name) <= NAME_CHARACTERS:
             raise Invalid(

@@ -55,36 +55,31 @@ EMPTY_ETAG = etag_of_digests(())
 
 
 class Body(Protocol):
-    """A request body."""
-
     async def read(self, *, few: bool = False) -> bytes:
-        """Return the next bytes, b"" at the end; `few` asks for a small number, and may be ignored. Raises Invalid if
-        the body ends too early."""
+        """Return the next bytes, b"" at the end. `few` is a hint to return little. A truncated body raises Invalid."""
 
-    def holds_buffer(self, yes: bool) -> None:
-        """Note whether the upload is filling a buffer from now on. While it is, a client that stalls can be cut off if other
-        requests wait for buffers."""
+    def holds_buffer(self, held: bool) -> None:
+        """Report whether the upload holds a buffer. If so, a stalled client can be cut off when others wait for one."""
 
 
 class EmptyBody:
     async def read(self, *, few: bool = False) -> bytes:
         return b""
 
-    def holds_buffer(self, yes: bool) -> None:
+    def holds_buffer(self, held: bool) -> None:
         pass
 
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """What a surface adds once the body has ended: an ETag to use instead of Atoll's own, and checksums to store."""
+    """What a front end, such as S3, supplies after the body: an ETag to use instead of Atoll's own, and checksums."""
 
     etag: str | None = None
     sums: dict[str, str] | None = None
     envelope: bytes = b""
-    """In place of `sums`, if the body is encrypted with a key of the client."""
+    """Replaces `sums` if the body uses SSE-C."""
 
     def into(self, more: More | None) -> More | None:
-        """Return the optional fields with the checksums or the envelope, if there are any."""
         more = fields.SUMS.into(more, self.sums) if self.sums else more
         return fields.CUSTOMER.into(more, self.envelope) if self.envelope else more
 
@@ -92,13 +87,12 @@ class Sealed:
 Seal = Callable[[], Sealed]
 """Called between the end of a body and the commit of its head. If it raises, nothing is stored."""
 HashChunk = Callable[[memoryview], asyncio.Future[None]]
-"""Lets a surface hash a body in the buffers of its upload. It is called with the plain bytes of each chunk, in their order.
-The bytes stay unchanged until the future is done, and all futures are done before the `Seal` is called. It is not called
-for a body that is stored beside its head."""
+"""Lets a front end hash each chunk's plaintext in the upload's buffer, in order. It is not called for inline bodies.
+The bytes stay unchanged until the future is done, and all futures are done before the `Seal` is called."""
 
 
 class CustomerBody:
-    """A body, encrypted with a key of the client under a new nonce (SSEC-1)."""
+    """Encrypts a body with an SSE-C key, under a new nonce (SSEC-1)."""
 
     def __init__(self, body: Body, key: CustomerKey, work: Work) -> None:
         self._body = body
@@ -111,8 +105,8 @@ class CustomerBody:
         piece = await self._body.read(few=few)
         return await self._work(len(piece), partial(self._stream.update, piece))
 
-    def holds_buffer(self, yes: bool) -> None:
-        self._body.holds_buffer(yes)
+    def holds_buffer(self, held: bool) -> None:
+        self._body.holds_buffer(held)
 
     def hide(self, sealed: Sealed, part: str = "") -> Sealed:
         """Drop the ETag of the plain bytes, and put their checksums into the envelope (SSEC-2). A `part`, named by upload
@@ -143,12 +137,11 @@ class StoredChunk(NamedTuple):
     digest: bytes
     salt: bytes
     saved: int = 0
-    """As in `Piece`."""
     tagged: bool = False
 
 
 class Queues:
-    """Where a peer's uploads wait, by user: for a buffer, and with the filled buffer for the disks.
+    """Per-user queues in which uploads wait, first for a buffer and then for the disks.
 
     Slow clients need many buffers. The disks need few chunks at once, and each further one delays all other requests.
     For buffers, a user's slow uploads count as another user, so that the fast ones need not wait for them.
@@ -181,7 +174,7 @@ class Queues:
             return lease.hand_on()
 
     def note_received(self) -> None:
-        """A client's bytes are progress (TURN-3), unless the last chunk could not be stored."""
+        """Count received bytes as progress (TURN-3), unless the last chunk could not be stored."""
         if not self._is_failing:
             self.buffers.note_progress()
 
@@ -189,7 +182,7 @@ class Queues:
         self.buffers.note_wasted((CALLER.get(), is_slow))
 
     def note_moving(self) -> None:
-        """Over a slow line a chunk may take longer than TURN-3 waits."""
+        """Count a partial transfer as progress: on a slow link, a whole chunk may take longer than TURN-3 waits."""
         self.buffers.note_progress()
         self.disks.note_progress()
 
@@ -215,8 +208,8 @@ class Queues:
 
 
 class VerifyingWriter(NamedTuple):
-    """Stores chunks that may be damaged on the disks. A put takes an equal chunk for good unless a read has shown
-    otherwise, so each is read back, and stored again if that fails."""
+    """Reads each chunk back, and stores it again if that fails. A plain put trusts an existing equal chunk, which may
+    be damaged without any read having noticed."""
 
     chunks: Chunks
     pool: BufferPool
@@ -246,7 +239,6 @@ class Uploads:
         work: Work = here,
         budget: Budget = PLENTY,
     ) -> None:
-        """`inline_max`: the size of the largest body that is not cut into chunks. `work` compresses and encrypts."""
         self.env = env
         self.chunks = chunks
         self.pool = pool
@@ -258,13 +250,11 @@ class Uploads:
 
     @property
     def chunk_bytes(self) -> int:
-        """The cluster's chunk size."""
         return self._ring.epoch.chunk_bytes
 
     @property
     def largest(self) -> int:
-        """The size in bytes that no object may exceed. An encrypted one, or one of chunks of any size, has a lower
-        limit (`layout.largest`)."""
+        """The maximum object size. Encrypted objects and those with uneven chunks have a lower one (`layout.largest`)."""
         return largest(self.chunk_bytes)
 
     async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
@@ -274,23 +264,21 @@ class Uploads:
             return await self._writer.put(lease, attempt, back)
 
     def window(self, size: int | None, attempt: bytes, back: bytes) -> Window | None:
-        """The window for storing `size` bytes, if that is known. None for one chunk, and for chunks that are read back."""
+        """Return a window for `size` bytes; None for a single chunk, or if chunks are read back."""
         if self._writer is not self.chunks or (size is not None and size <= self.chunk_bytes):
             return None
         return self.chunks.window(attempt, back)
 
     def compresses(self, bucket: Bucket, *, needs_key: bool) -> bool:
-        """Whether bytes are to be compressed in this bucket. `needs_key`: they are ciphertext. A restored bucket may have
-        the setting in a ring of a lower level."""
+        """SSE-C ciphertext is never compressed. The level is checked because a restored bucket may bring the setting."""
         return bucket.compresses and not needs_key and self._ring.epoch.format_level >= CONTENT_LEVEL
 
     async def put(
         self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes, *, compress: bool = False,
         reading: asyncio.Future[None] | None = None, window: Window | None = None,
     ) -> StoredChunk:  # fmt: skip
-        """Take over `lease`, and store its data as a chunk: compressed if that is wanted and pays, then encrypted by
-        `cipher`. Both overwrite the buffer, and so wait until `reading` is done. With a `window`, which must have the same
-        reference, the chunk is durable only once that is confirmed."""
+        """Take over `lease` and store it as a chunk. Compression and encryption overwrite the buffer, so they wait for
+        `reading`. A `window` must have the same reference; the chunk is durable only once that is confirmed."""
         length, digest, salt, packed = lease.length, b"", NO_SALT, None
         if compress and looks_compressible(lease.data):
             packed = await self.work(PACKING_COST * length, partial(_packed, lease.data))
@@ -321,8 +309,7 @@ class Uploads:
         return StoredChunk(name, digest or name, salt, length - size, tagged)
 
     async def get(self, piece: Piece, cipher: BucketCipher | None) -> Lease:
-        """The reverse of `put`: return a lease on all plain bytes of a chunk. It takes one buffer, so readers never wait for
-        each other's second one. Raises as `Chunks.get`, and Corrupt if the chunk cannot be decrypted or unpacked."""
+        """Return a chunk's plaintext. This uses a single buffer, so readers cannot deadlock waiting for a second one."""
         with await self.chunks.get(piece.name, piece.stored) as lease:
 
             def decode() -> None:
@@ -367,7 +354,7 @@ class Uploads:
 
 
 class VerifiedUploads(Uploads):
-    """Uploads with the turns and buffers of `uploads` that read each chunk back."""
+    """Reads each chunk back after storing it. It shares the queues and buffers of `uploads`."""
 
     def __init__(self, uploads: Uploads) -> None:
         chunks, pool = uploads.chunks, uploads.pool
@@ -384,9 +371,7 @@ class Upload:
         cipher: BucketCipher | None = None, hash_chunk: HashChunk | None = None, compress: bool = False,
         size: int | None = None,
     ) -> None:  # fmt: skip
-        """The references of the chunks get `attempt` and the back pointer `back`. `inline`: whether a small body may be
-        stored beside the head. `cipher` encrypts the bytes; None leaves them plain. `hash_chunk` is called with the
-        plain bytes of each chunk, in order. `size`: the announced length, which is not checked."""
+        """`inline`: whether a small body may be stored inline. `size`: the announced length, which is not checked."""
         self._uploads = uploads
         self._queues = uploads.queues
         self._body = body
@@ -411,9 +396,7 @@ class Upload:
         self._etag = EtagOfDigests()
 
     async def run(self) -> Stored:
-        """Read the body to its end and store it. All chunks are durable when this returns. A body that may be inline
-        and has at most `inline_max` bytes is only returned, in `Stored.inline`. Raises as `Body.read`, `Turns.take`,
-        `BufferPool.take`, `Chunks.put` and `Lists.add`."""
+        """Store the whole body durably as chunks. An inline body is only returned, in `Stored.inline`."""
         try:
             return await self._run()
         finally:
@@ -423,7 +406,6 @@ class Upload:
                 await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _run(self) -> Stored:
-        """Do the work of `run`. After an error, puts of chunks may still be running."""
         gathered, more = await self._gather()
         if len(gathered) <= self._inline_max and not more:
             return stored_inline(bytes(gathered), self._cipher)
@@ -443,8 +425,7 @@ class Upload:
         return Stored(kind, names, self._size, self._etag.value(), None)
 
     async def _gather(self) -> tuple[bytearray, bool]:
-        """Read into memory, without a buffer of the pool, until there are at least GATHER_BYTES or a chunk's worth, or
-        the body ends. Return the bytes, and whether more may follow."""
+        """Read the start of the body without taking a pool buffer. Return it, and whether more may follow."""
         gathered = bytearray()
         while len(gathered) < min(GATHER_BYTES, self._chunk_bytes):
             piece = await self._receive()
@@ -458,20 +439,19 @@ class Upload:
         piece = await self._body.read(few=few)
         self._waited_s += self._uploads.env.now() - began_s
         self._received_bytes += len(piece)
-        # It stays slow: what piles up while it waits for a turn is read at once, and would make it look fast.
+        # The flag is never cleared: data that piles up during a wait for a turn would make the client look fast.
         self._is_slow |= self._waited_s * SLOW_BYTES_S > max(self._received_bytes, GATHER_BYTES)
         return piece
 
     async def _read(self, pending: list[memoryview], *, few: bool = False) -> bool:
-        """Add the next bytes of the body to `pending`. Return False at its end. `few`: read only a small number."""
+        """Append the next bytes to `pending`. Return False at the end of the body."""
         piece = await self._receive(few=few)
         if piece:
             pending.append(memoryview(piece))
         return bool(piece)
 
     async def _fill_one(self, pending: list[memoryview], more: bool) -> bool:
-        """Wait for a turn and a buffer, fill it from `pending` and the body, and start its put. Return False if the
-        body has ended. `more`: whether the body may have more bytes than `pending`."""
+        """Wait for a buffer, fill it, and start its put. Return False if the body has ended."""
         is_slow = self._is_slow
         with await self._queues.take_buffer(is_slow=is_slow) as lease:
             self._body.holds_buffer(True)
@@ -484,7 +464,6 @@ class Upload:
                 self._body.holds_buffer(False)
 
     async def _fill(self, lease: Lease, pending: list[memoryview], more: bool) -> bool:
-        """Fill the buffer, and hand it on to a put once fewer than IN_FLIGHT run; no put if there were no bytes."""
         filled = 0
         target = lease.select(self._chunk_bytes)
         while filled < self._chunk_bytes:
@@ -512,10 +491,9 @@ class Upload:
         return more
 
     def _start_put(self, lease: Lease) -> None:
-        """Put a chunk in a task of its own, while `hash_chunk` reads it."""
         hash_chunk, spawn = self._hash_chunk, self._uploads.env.spawn
-        hashing = None if hash_chunk is None else lease.share().during(lambda its: hash_chunk(its.data))
-        self._tasks.append(lease.during(lambda its: spawn(self._put(its, hashing), "chunk put")))
+        hashing = None if hash_chunk is None else lease.share().during(lambda held: hash_chunk(held.data))
+        self._tasks.append(lease.during(lambda held: spawn(self._put(held, hashing), "chunk put")))
 
     async def _put(self, lease: Lease, hashing: asyncio.Future[None] | None) -> tuple[StoredChunk, int]:
         """Return the stored chunk and its length. `hashing` is shielded: cancelling it would end its lease, but not
@@ -535,41 +513,38 @@ class Upload:
         return chunk, length
 
     async def _collect(self) -> None:
-        """Wait for the oldest put, and add its chunk to the ETag and the lists. So the chunks are listed in the order
-        of the body."""
+        """Wait for the oldest put, so that chunks enter the ETag and the lists in order."""
         (name, digest, salt, saved, tagged), length = await self._tasks[0]
         self._tasks.pop(0)
         self._etag.add(digest)
         await self._lists.add(name, length, salt, saved, tagged)
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what was stored so far, as `Lists.names`, for garbage collection in case no head will name it. Chunks
-        whose puts `_collect` has not seen are missing."""
+        """Return `Lists.names`, which lacks the chunks that `_collect` has not seen."""
         return self._lists.names()
 
 
 def _packed(plain: memoryview) -> tuple[bytes, bytes] | None:
-    """The frame of a chunk and the hash of its plain bytes; None if it gains too little."""
+    """Return a chunk's compressed frame and the hash of its plaintext; None if compression saves too little."""
     frame = pack(plain)
     return None if frame is None else (frame, blake3(plain).digest())
 
 
 async def read_all(body: Body, size: int) -> bytes:
-    """Read a small body into memory, until it has `size` bytes or ends. The length is not checked: the result may be
-    shorter or longer."""
+    """Read until there are `size` bytes or the body ends. The result may be shorter or longer."""
     pieces = []
-    got = 0
-    while got < size:
+    received = 0
+    while received < size:
         piece = await body.read()
         if not piece:
             break
         pieces.append(piece)
-        got += len(piece)
+        received += len(piece)
     return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
 
 def stored_inline(data: bytes, cipher: BucketCipher | None = None) -> Stored:
-    """Return the `Stored` for bytes that will lie beside the head, encrypted if there is a `cipher`. Nothing is written."""
+    """Prepare bytes for inline storage. Nothing is written."""
     etag = etag_of(data) if data else EMPTY_ETAG
     if cipher is None:
         return Stored(INLINE, b"", len(data), etag, data)
@@ -581,9 +556,10 @@ def is_etag_of(etag: str, data: bytes) -> bool:
     return (etag_of(data) if "-" in etag else md5(data, usedforsecurity=False).hexdigest()) == etag
 
 
-def incomplete(got: int, size: int) -> Invalid:
-    """The error for a body that had `got` bytes instead of the announced `size`."""
-    return Invalid(f"the body ended after {got} of {size} bytes; nothing was stored", code="IncompleteBody")
+def incomplete(received: int, size: int) -> Invalid:
+    return Invalid(
+        f"the body ended after {received} of {size} bytes; nothing was stored", code="IncompleteBody"
+    )
 
 
 class EtagOfDigests:
@@ -593,11 +569,9 @@ class EtagOfDigests:
         self._hash = blake3()
         self._count = 0
 
-    def add(self, name: bytes) -> None:
-        """Add `name`, the digest of the next chunk."""
-        self._hash.update(name)
+    def add(self, digest: bytes) -> None:
+        self._hash.update(digest)
         self._count += 1
 
     def value(self) -> str:
-        """The ETag so far, without quotes: 32 hex digits, "-" and the number of chunks."""
         return f"{self._hash.hexdigest()[:32]}-{self._count}"

@@ -47,7 +47,7 @@ ALL_INLINE: Final = b"I"
 
 
 def objects_here(sums: Sums | None, label: bytes) -> int:
-    """How many objects with this label a peer has counted in its own rows so far."""
+    """Return how many objects with this label the peer has counted in its own rows so far."""
     return 0 if sums is None else sums.of([label], lambda owners: True)[0][1]
 
 
@@ -67,7 +67,6 @@ def saved_label(bucket: bytes) -> bytes:
 
 
 def user_label(user: bytes) -> bytes:
-    """Return the label of the sums for all that a user has stored."""
     return b"u" + user
 
 
@@ -77,8 +76,7 @@ def day_label(time_us: int) -> bytes:
 
 
 def weigh(row: bytes, value: bytes) -> Weight | None:
-    """Return the bytes and objects that a row adds to usage, and under which labels; None if it does not count, or if
-    this software cannot read it. `row`: the row key. `value`: the register's whole value, not only its payload."""
+    """Return a row's usage; None if it has none or is unreadable. `value` is the whole register, not only the payload."""
     table = row[0]
     if table not in (OBJECT, HISTORY, UPLOAD, PART):
         return None
@@ -87,7 +85,7 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
         return None
     bucket = row[3:11]
     if table in (OBJECT, HISTORY) and payload.startswith(PLAIN_HEAD):  # most heads, in a third of the time
-        size = _integer(payload, len(PLAIN_HEAD))
+        size = _unpack_uint(payload, len(PLAIN_HEAD))
         return Weight((bucket, ALL_HEADS, ALL_INLINE) if size <= INLINE_MAX else (bucket, ALL_HEADS), size, 1)
     if payload.startswith(REMOVING):
         return None
@@ -115,8 +113,7 @@ def _upload_labels(row: bytes) -> tuple[bytes, ...]:
 
 
 def _weight(labels: tuple[bytes, ...], size: int, count: int, more: More | None, layout: list[Any]) -> Weight:
-    """The weight of `size` bytes and `count` objects. It is charged to `labels`, and to the user if `more`, the
-    record's optional fields, names one. `labels` begin with the bucket's. `layout`: the record's kind and names."""
+    """The bucket's label must be first in `labels`. `layout`: the record's kind and names."""
     user, saved = USER.of(more), saved_in(*layout)
     also = Weight((saved_label(labels[0]), ALL_SAVED), saved, 0) if saved else None
     if layout[0] == INLINE:
@@ -124,7 +121,6 @@ def _weight(labels: tuple[bytes, ...], size: int, count: int, more: More | None,
     return Weight(labels if user is None else (*labels, user_label(user)), size, count, also)
 
 
-def _integer(packed: bytes, at: int) -> int:
-    """Decode the unsigned msgpack integer at the offset `at`."""
+def _unpack_uint(packed: bytes, at: int) -> int:
     first = packed[at]
     return first if first < 0x80 else int(struct.unpack_from(_WIDTHS[first], packed, at + 1)[0])

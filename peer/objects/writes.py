@@ -1,7 +1,6 @@
 """What all writes of objects share: finding the bucket, the commit of a head, references, and cleaning up after failures.
 
-Puts and deletions (`store`), uploads in parts (`multipart`) and copies (`copies`) prepare a head. `Writes.commit` has it
-accepted.
+Puts and deletions (`store`), `multipart` and `copies` each prepare a head, and pass it to `Writes.commit`.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from peer.errors import AtollError, Conflict
 from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
 from peer.objects.buckets import Buckets
-from peer.objects.commit import Commit, Done, Gains, HeadChange
+from peer.objects.commit import Commit, CommitResult, HeadChange, QuotaScope
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.rekeying import Rekeying
@@ -26,7 +25,7 @@ from peer.objects.layout import is_packed, named_in, names_in_manifest
 from peer.objects.levels import need
 from peer.objects.metadata import redirects
 from peer.objects.notifications import COPY
-from peer.objects.versions.history import GarbageCan, History
+from peer.objects.versions.history import GarbageSink, History
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
 from peer.replication.registers.gates import GateRefused
@@ -36,20 +35,16 @@ from ring.levels import CONTENT_LEVEL, VERSIONS_LEVEL
 log = logging.getLogger(__name__)
 
 GATE_TRIES = 4
-TIDYING_MOST = 2048
-"""How many keys have their versions tidied at the same time after writes; more than `deletions` ends at once. Others are
-left to upkeep."""
+MAX_TIDYING = 2048
+"""The limit on background tidy tasks; upkeep handles the overflow. It exceeds the concurrency of `deletions`."""
 
 T = TypeVar("T")
 
 
 class Writes:
-    """The parts that all writes of one peer use."""
-
     def __init__(
-        self, replica: Replica, chunks: Chunks, buckets: Buckets, rekeying: Rekeying, garbage: GarbageCan | None
+        self, replica: Replica, chunks: Chunks, buckets: Buckets, rekeying: Rekeying, garbage: GarbageSink | None
     ) -> None:  # fmt: skip
-        """`garbage` is told of chunks that may no longer be needed; with None, they are not reported."""
         self.replica = replica
         self.rekeying = rekeying
         self.chunks = chunks
@@ -57,21 +52,16 @@ class Writes:
         self.garbage = garbage
         self.events = Events(replica)
         self.quotas: Quotas | None = None
-        """The limits of buckets, tenants and users; None if there are none. Assigned by `Objects.obey`."""
         self.tidying = 0
-        """How many keys have their versions tidied now."""
 
     @property
     def power(self) -> int:
-        """The ring's partition power."""
         return self.replica.epoch.partition_power
 
     # --- the bucket
 
     async def in_bucket(self, name: str, act: Callable[[Bucket], Awaitable[T]]) -> T:
-        """Call `act` with the bucket as this peer knows it. If an owner's gate refuses that record as outdated, read
-        the bucket again and repeat the call. Gates that turn out to lag behind the record are brought up to date.
-        Return the result of `act`. Raises GateRefused after GATE_TRIES calls, and as `Buckets.find`."""
+        """Call `act` with the cached bucket record. If a gate refuses that, retry with a fresh one."""
         tries = 0
         while True:
             bucket = await self.buckets.find(name, fresh=tries > 0)
@@ -85,9 +75,7 @@ class Writes:
                 if tries > 1 and refused.generation < bucket.generation:
                     await self.buckets.heal_gates(bucket)
 
-    async def allowance(self, known: Bucket, user: bytes, gains: Gains = "all") -> Allowance:
-        """Return the allowance through which a request of this user reserves room in a bucket; UNLIMITED if no quota
-        applies."""
+    async def allowance(self, known: Bucket, user: bytes, gains: QuotaScope = "all") -> Allowance:
         if self.quotas is None or gains == "none":
             return UNLIMITED
         return (
@@ -103,12 +91,10 @@ class Writes:
             await self.replica.registers.wake(known.objects(self.power).row_key(key))
 
     def history(self, known: Bucket, key: bytes) -> History:
-        """The versions of a key, for one request."""
         return History(self.replica, known, key, self.garbage)
 
     def allowed(self, head: Head) -> Head:
-        """Return the head, or raise 501 (NotImplemented) if the ring's format level is too low for it. What needs
-        level 3 is not checked here."""
+        """Raise 501 if the ring's format level is too low for the head. Features of level 3 are not checked here."""
         if head.needs_level_2:
             need(self.replica.epoch, VERSIONS_LEVEL)
         if redirects(head.metadata):
@@ -117,35 +103,30 @@ class Writes:
 
     async def commit(
         self, bucket: str, key: bytes, change: HeadChange, attempts: contextlib.ExitStack, referred: Bucket | None = None
-    ) -> Done:  # fmt: skip
-        """Commit a change of a key's head (`peer.objects.commit`). `referred`: the bucket's record for which the bytes
-        were stored; None for a deletion. If the bucket has got its first limits since, room is reserved first. If it
-        has another encryption key, or compresses otherwise, the bytes are stored again first. The attempts that this
-        issues stay open until `attempts` closes. In a bucket with versions, the key may be tidied afterwards in the
-        background (`_tidy`). Raises as `in_bucket`, `Commit.run`, `Allowance.need` and `_rekeyed`.
+    ) -> CommitResult:  # fmt: skip
+        """Commit a change of a key's head. `referred`: the bucket record for which the bytes were stored. If the bucket
+        has since got its first quota, it is charged; if its key or compression differs, the bytes are stored again.
 
         BUCKET-5  A head is accepted only if its bytes are encrypted with the key that the bucket's record names, at the
         record's generation. So once a bucket's encryption is on, no plain object is added (BUCKET-3).
         """
         commits = [Commit(self.replica, self.refer, self.garbage, self.events, key, change, referred)]
         rekeyed: list[tuple[Head, bytes]] = []
-        asked = referred
+        charged = referred
 
-        async def run(known: Bucket) -> tuple[Bucket, Done]:
-            """Commit the head under this record of the bucket, after meeting its new limits or key. Return the record
-            and the result."""
-            nonlocal change, referred, asked
+        async def run(known: Bucket) -> tuple[Bucket, CommitResult]:
+            nonlocal change, referred, charged
             await self.wake(known, key)
             head = change.head
             if (
                 head is not None
-                and asked is not None
-                and LIMITS in (known.more or {}).keys() - (asked.more or {})
+                and charged is not None
+                and LIMITS in (known.more or {}).keys() - (charged.more or {})
             ):
                 # The bucket has got limits since the bytes were stored.
                 allowance = attempts.enter_context(await self.allowance(known, callers.payer(), change.gains))
                 await allowance.need(head.size, 1)
-                asked = known
+                charged = known
             if head is not None and referred is not None and self._is_outdated(change, head, referred, known):
                 back = known.objects(self.power).row_key(key)
                 change, head = await self._rekeyed(change, head, referred, known, back, attempts)
@@ -173,7 +154,7 @@ class Writes:
     def _is_outdated(self, change: HeadChange, head: Head, referred: Bucket, known: Bucket) -> bool:
         """Whether bytes that were stored for `referred` must be stored again for `known`. A peer may learn only at the
         commit of a put that compression was switched on or off. Copies and completions keep the chunks that they find."""
-        if not _key(head, referred).is_as(KeyId.of(known)):
+        if not _key_id(head, referred).matches(KeyId.of(known)):
             return True
         if (
             known.compresses == referred.compresses
@@ -186,7 +167,7 @@ class Writes:
 
     async def commit_first(
         self, known: Bucket, stored_for: bytes, keys: Sequence[bytes], change: HeadChange, attempts: contextlib.ExitStack
-    ) -> Done:  # fmt: skip
+    ) -> CommitResult:  # fmt: skip
         """Commit a head at the first of `keys` that raises no Conflict. Its bytes were stored for the key `stored_for`."""
         for key in keys[:-1]:
             with contextlib.suppress(Conflict):
@@ -195,7 +176,7 @@ class Writes:
 
     async def _commit_at(
         self, known: Bucket, stored_for: bytes, key: bytes, change: HeadChange, attempts: contextlib.ExitStack
-    ) -> Done:  # fmt: skip
+    ) -> CommitResult:  # fmt: skip
         assert change.head is not None
         if key == stored_for or change.head.kind == INLINE:
             return await self.commit(known.name, key, change, attempts, known)
@@ -215,20 +196,17 @@ class Writes:
     async def _rekeyed(
         self, change: HeadChange, head: Head, referred: Bucket, known: Bucket, back: bytes, attempts: contextlib.ExitStack
     ) -> tuple[HeadChange, Head]:  # fmt: skip
-        """Store the bytes again with the key of `known`, the bucket's present record, and return the change and the
-        head for them. The bucket has changed, or was deleted and created again, after the bytes had been stored for
-        `referred`. `back`: the head's row key. Raises as `Attempts.need_open` and `Rekeying.head`."""
+        """Store the bytes again for `known`, because the bucket has changed or was recreated since `referred`."""
         if head.kind != INLINE:
             self.replica.attempts.need_open(head.attempt)
         attempt = attempts.enter_context(self.replica.attempts.one())
-        old, new = _key(head, referred), KeyId.of(known)
+        old, new = _key_id(head, referred), KeyId.of(known)
         compress = self.rekeying.compresses(known, needs_key=head.needs_key)
         head, side = await self.rekeying.head(head, change.inline, old, new, attempt, back, compress=compress)
         return replace(change, head=head, inline=side), head
 
-    async def delete_plain(self, known: Bucket, key: bytes, conditions: Conditions | None) -> Done:
-        """Delete an object of a bucket that never kept versions. Raises as `Commit.run`, so GateRefused if it keeps
-        them now: the deletion must leave a delete marker then."""
+    async def delete_plain(self, known: Bucket, key: bytes, conditions: Conditions | None) -> CommitResult:
+        """Delete from an unversioned bucket. Raises GateRefused if it is versioned by now, and so needs a delete marker."""
         with contextlib.ExitStack() as attempts:
             commit = Commit(
                 self.replica, self.refer, self.garbage, self.events, key, HeadChange(None, None, conditions)
@@ -236,15 +214,12 @@ class Writes:
             return await commit.run(known, attempts)
 
     def _tidy(self, known: Bucket, key: bytes, head: Head) -> None:
-        """Start a background task that tidies a key after the write of `head`. It moves a delete marker into history,
-        or removes the null version that a new one has replaced. Does nothing for other heads, or while TIDYING_MOST
-        such tasks run. `upkeep` does what is left undone here."""
-        if not (head.is_marker or head.is_null) or self.tidying >= TIDYING_MOST:
+        """Run `History.tidy` in the background. Upkeep does what is skipped or fails here."""
+        if not (head.is_marker or head.is_null) or self.tidying >= MAX_TIDYING:
             return
         self.tidying += 1
 
         async def tidy() -> None:
-            """Run `History.tidy`; an AtollError is only logged."""
             try:
                 await self.history(known, key).tidy(head)
             except AtollError as error:
@@ -257,9 +232,8 @@ class Writes:
     # --- its chunks
 
     async def refer(self, head: Head, attempt: bytes, back: bytes) -> None:
-        """Add references with `attempt` and the back pointer `back` to all chunks of a head, including its manifests
-        and what they list. Bytes are sent only to owners that lack them. Raises as `Chunks.refer`; references already
-        added stay."""
+        """Add references to all of a head's chunks and manifests. Bytes are sent only to owners that lack them. After
+        an error, the references that were added stay."""
         for names, kind in named_in(head):
             for name in split_names(names) if kind else ():
                 listed = names_in_manifest(kind, await self.chunks.load(name))
@@ -267,13 +241,11 @@ class Writes:
             await self.chunks.refer_all(split_names(names), attempt, back)
 
     def abandon(self, attempt: bytes, back: bytes, named: Sequence[tuple[bytes, int]]) -> None:
-        """Report what was stored for this attempt to `garbage`, unless that is None: perhaps no head names it. `back`:
-        the head's row key. `named`: groups (concatenated chunk names, kind), as `layout.named_in` returns them."""
+        """Report an attempt's chunks as possible garbage. `named` has the form of `layout.named_in`."""
         for names, kind in named:
             if self.garbage is not None and names:
                 self.garbage.failed(attempt, back, names, kind)
 
 
-def _key(head: Head, stored_for: Bucket) -> KeyId:
-    """Return the key that the bytes of a head are encrypted with. `stored_for`: the bucket for which they were stored."""
+def _key_id(head: Head, stored_for: Bucket) -> KeyId:
     return KeyId(stored_for.id, head.key_number)

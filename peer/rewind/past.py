@@ -16,7 +16,7 @@ from peer.objects.heads import NEVER, NULL, Bucket, Destination, Head
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.pages import MAX_LIMIT, PageBuilder
 from peer.objects.versions.listing import VersionLister, VersionsPage
-from peer.objects.versions.past import UNKEPT, Lying, Name, Stop, Timeline, doubts
+from peer.objects.versions.past import UNKEPT, Located, Name, Stop, Timeline, doubts
 from peer.replication.replica import Replica
 
 PAGE_S: Final = 3.0
@@ -38,7 +38,7 @@ T = TypeVar("T")
 class Earlier(NamedTuple):
     """A page of a listing as of a time. Each object has its key and time of then."""
 
-    objects: list[tuple[bytes, int, Lying]]
+    objects: list[tuple[bytes, int, Located]]
     prefixes: list[bytes]
     missing: list[tuple[bytes, AtollError]]
     next: bytes | None
@@ -55,7 +55,7 @@ class Past:
         self.now_us = self._env.wall_us()
         self.at_us = at_us
         self.warnings: list[str] = []
-        self._followed: dict[Stop, Lying] = {}
+        self._followed: dict[Stop, Located] = {}
         if self.at_us > self.now_us + SKEW_S * SECOND_US:
             raise invalid_argument(
                 f"{time} is in the future; the cluster's time is {iso_time(self.now_us)[:19]}Z"
@@ -144,7 +144,7 @@ class Past:
 
     # --- through renames
 
-    async def state(self, line: Timeline) -> Lying | None:
+    async def state(self, line: Timeline) -> Located | None:
         """The version that a key had at the time; None if it was absent."""
         if line.is_cut:
             raise Invalid("it has got too many versions since then to look through", code="TooManyVersions")
@@ -152,16 +152,16 @@ class Past:
             self.warn(UNKEPT)
         if isinstance(line.then, Destination):
             return await self.follow(line.name, line.then)
-        return None if line.then is None else Lying(line.name, line.then)
+        return None if line.then is None else Located(line.name, line.then)
 
-    async def follow(self, name: Name, went: Destination) -> Lying:
+    async def follow(self, name: Name, went: Destination) -> Located:
         """Find the version that a rename has taken from `name`. Errors do not tell where it went."""
         stop = Stop(name, went.left)
         if stop not in self._followed:
             self._followed[stop] = await self._follow(name, went)
         return self._followed[stop]
 
-    async def _follow(self, name: Name, went: Destination) -> Lying:
+    async def _follow(self, name: Name, went: Destination) -> Located:
         try:
             for _ in range(RENAMES_MOST):
                 left, name = Stop(name, went.left), Name(went.bucket, went.key)
@@ -170,8 +170,8 @@ class Past:
                     break
                 if head.destination is not None:
                     went = head.destination
-                elif went.version != NULL or left in Lying(name, head).stops():
-                    return Lying(name, head)
+                elif went.version != NULL or left in Located(name, head).stops():
+                    return Located(name, head)
                 else:
                     break
             else:
@@ -222,7 +222,7 @@ class Past:
         permit, _ = await self.open(bucket, Does(prefix=prefix, delimiter=delimiter, limit=limit))
         page: PageBuilder[Timeline] = PageBuilder(self._env, prefix, delimiter, limit)
         goes_on = await self._fill(page, permit, prefix, after) if limit else None
-        found: dict[bytes, Lying | AtollError | None] = {}
+        found: dict[bytes, Located | AtollError | None] = {}
 
         async def look(line: Timeline) -> None:
             try:

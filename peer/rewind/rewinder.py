@@ -26,7 +26,7 @@ from peer.http.accesslog import ACCESS_LOG
 from peer.objects.conditions import Conditions, undecided
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import NEVER, Head
-from peer.objects.versions.past import Lying, Name, Stop, Timeline, is_same
+from peer.objects.versions.past import Located, Name, Stop, Timeline, is_same
 from peer.rewind.past import Past
 from peer.rewind.progress import KINDS, Kind, Progress
 
@@ -137,7 +137,7 @@ class Rewinder:
         try:
             went = head.destination
             return (
-                Lying(line.name, head) if went is None else await self._past.follow(line.name, went)
+                Located(line.name, head) if went is None else await self._past.follow(line.name, went)
             ).stops()
         except Invalid:  # reported if a key's past needs it
             return []
@@ -180,7 +180,7 @@ class Rewinder:
         for head in line.later:
             if head.origin is None or head.stored_us > line.at_us:
                 continue
-            home = await self._home(Lying(line.name, head))
+            home = await self._home(Located(line.name, head))
             if self._covers(home.name) or await self._outside(home.name):
                 change = await self._settle(home, key)
                 is_back = change is None or not change.error
@@ -192,7 +192,7 @@ class Rewinder:
                     f"{there!r}, which has been written since or cannot be restored; rewind that name first"
                 )
 
-    async def _home(self, renamed: Lying) -> Timeline:
+    async def _home(self, renamed: Located) -> Timeline:
         """The name that a file had at the time."""
         for stop in renamed.stops()[1:]:
             with contextlib.suppress(Denied, NotFound):
@@ -250,7 +250,7 @@ class Rewinder:
         if line.now is not None and self._progress.keeps(line.now, then):
             raise _kept()
 
-    async def _warn_if_it_stays(self, source: Lying) -> None:
+    async def _warn_if_it_stays(self, source: Located) -> None:
         """Warn if a renamed file keeps its new name, too. An earlier rewind writes as a client does, so judge by content."""
         if self._covers(source.name):
             return
@@ -268,13 +268,13 @@ class Rewinder:
             return is_same(line.now, then and then.head)
         return False
 
-    async def _other_name(self, line: Timeline, then: Lying | None, key: Name) -> Name | None:
+    async def _other_name(self, line: Timeline, then: Located | None, key: Name) -> Name | None:
         if then is not None and then.name != line.name:
             return then.name
         for head in reversed(line.later):
             if head.origin is not None:
                 with contextlib.suppress(Invalid):
-                    return (await self._home(Lying(line.name, head))).name
+                    return (await self._home(Located(line.name, head))).name
         return None if key == line.name or self._covers(line.name) else key
 
     async def _hide(self, line: Timeline, paired: Name | None) -> None:
@@ -285,7 +285,7 @@ class Rewinder:
             await permit.objects.rewinding.hide(*line.name, Conditions(judged=line.now), batch, paired)
             ACCESS_LOG.item(self._call, (*line.name, None), 204)
 
-    async def _restore(self, line: Timeline, then: Lying, paired: Name | None) -> None:
+    async def _restore(self, line: Timeline, then: Located, paired: Name | None) -> None:
         call, version = self._call, then.head.version
         source = await call.need(Action.GetObject, *then.name, version)
         if is_public_object(source.rights, then.name.bucket, then.head):
@@ -306,7 +306,7 @@ class Rewinder:
         ACCESS_LOG.item(call, (*line.name, None), 200)
 
 
-def _change(line: Timeline, then: Lying | None) -> Change:
+def _change(line: Timeline, then: Located | None) -> Change:
     """`then`: None also if the key's past was not found."""
     kind: Kind = "returns" if line.now is None else "changes"
     head: Head | None = then and then.head

@@ -42,7 +42,7 @@ from peer.metrics.page import Metrics
 from peer.moves.service import Mover
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
-from peer.objects.buckets import LIST_MOST
+from peer.objects.buckets import MAX_LISTED
 from peer.objects.damage_search import DamageSearch
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
@@ -412,7 +412,7 @@ class Assembly:
             budget=self._budget,
         )
         self.keys = self.running.keys = objects.keys
-        self.watch_keys = partial(objects.keys.watch, partial(objects.buckets.page, "", LIST_MOST))
+        self.watch_keys = partial(objects.keys.watch, partial(objects.buckets.page, "", MAX_LISTED))
         self.running.upload_turns = objects.uploads.queues.buffers
         self.keys.founding = meta.load(self.rows, join.FOUNDER_KEY) is not None
         self.upkeep = Upkeep(

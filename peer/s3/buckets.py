@@ -11,7 +11,7 @@ from peer.access.gate import need_to_open
 from peer.access.layers import opened_by_acl
 from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
-from peer.objects.buckets import LIST_MOST
+from peer.objects.buckets import MAX_LISTED
 from peer.objects.heads import ACL, Bucket
 from peer.objects.levels import need
 from peer.s3.answers import NO_CONTENT, owner, position_of, time_of, token_of, xml_answer
@@ -69,7 +69,7 @@ async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Buc
     found: list[Bucket] = []
     rest: str | None = after
     while rest is not None and (not most or len(found) < most):
-        page, rest = await call.objects.buckets.list(rest, LIST_MOST)
+        page, rest = await call.objects.buckets.list(rest, MAX_LISTED)
         matching = [bucket for bucket in page if bucket.name.startswith(prefix)]
         known = [bucket for bucket in matching if call.permit.shows(bucket.name)]
         found += known

@@ -25,7 +25,7 @@ from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
 from peer.objects import metadata
-from peer.objects.tags import MOST
+from peer.objects.tags import MAX_TAGS
 from peer.s3 import classes, customer
 from peer.s3.access import enter
 from peer.s3.answers import NO_CONTENT, object_url
@@ -163,7 +163,7 @@ def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
         if name == "acl":
             name = ACL_HEADER
         elif name == "tagging":
-            tags = tagging.tags_in(read(value.encode(), "Tagging"), MOST) if value else None
+            tags = tagging.tags_in(read(value.encode(), "Tagging"), MAX_TAGS) if value else None
             name, value = tagging.HEADER, urlencode(tags or {})
         elif name in SIGNING or (
             not name.startswith("x-amz-") and name not in HEADERS_IN_QUERY | {"expires"}

@@ -24,7 +24,7 @@ from peer.objects.classes import class_of
 from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.heads import Attributes, Found, envelope_in
 from peer.objects.multipart.completion import RequestedPart, UploadSeal
-from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
+from peer.objects.multipart.parts import MAX_PARTS, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
 from peer.objects.versions.locks import UNLOCKED, Lock
@@ -245,8 +245,8 @@ async def _digests(call: S3Call, found: Found, span: Span, checksum: Checksum | 
 
 
 def part_number(call: S3Call) -> int:
-    """Return the request's `partNumber`. Raises S3Error unless it is from 1 to PARTS_MOST."""
-    return call.number("partNumber", None, 1, PARTS_MOST)
+    """Return the request's `partNumber`. Raises S3Error unless it is from 1 to MAX_PARTS."""
+    return call.number("partNumber", None, 1, MAX_PARTS)
 
 
 def _span(call: S3Call, size: int) -> Span:
@@ -274,7 +274,7 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
     upload, key = call.query["uploadId"], customer.key_of(call)
     after, limit = call.number("part-number-marker", 0, 0, MOST), limit_of(call, "max-parts")
     page = await call.objects.multipart.parts(
-        call.bucket, call.key, upload, after=min(after, PARTS_MOST), limit=limit
+        call.bucket, call.key, upload, after=min(after, MAX_PARTS), limit=limit
     )
     if key is not None:
         check(envelope_in(page.upload.more), key)

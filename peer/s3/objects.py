@@ -17,7 +17,7 @@ from peer.objects.classes import STANDARD, class_of, labelled
 from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.fields import More
 from peer.objects.heads import NEVER, Attributes, Head
-from peer.objects.multipart.parts import PARTS_MOST
+from peer.objects.multipart.parts import MAX_PARTS
 from peer.objects.notifications import POST, PUT
 from peer.objects.store import DeleteMarker, ObjectPut
 from peer.objects.versions.locks import UNLOCKED, Default, no_locks
@@ -254,7 +254,7 @@ async def _part(call: S3Call, head: Head, key: CustomerKey | None) -> tuple[Span
     """Return the byte range of the part that `partNumber` selects, and headers about it. The number is the part's
     position in the object, from 1; an object that was not uploaded in parts has one part. Raises S3Error if there is no
     such part, or if the request also has a Range."""
-    number = call.number("partNumber", None, 1, PARTS_MOST)
+    number = call.number("partNumber", None, 1, MAX_PARTS)
     if "Range" in call.headers:
         raise S3Error("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")
     parts = await call.objects.multipart.parts_of(head)

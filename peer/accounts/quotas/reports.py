@@ -11,7 +11,7 @@ from peer.accounts.quotas.usage import NOTHING, Amount, Usage
 from peer.accounts.records import FOUNDERS, Limits, Tenant, limits_of
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
-from peer.objects.buckets import LIST_MOST, Buckets
+from peer.objects.buckets import MAX_LISTED, Buckets
 from peer.objects.callers import as_system
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, saved_label, user_label
@@ -122,7 +122,7 @@ class Reports:
         totals, complete = dict[bytes, Amount](), True
         after: str | None = ""
         while after is not None:
-            found, after = await self._buckets.list(after, LIST_MOST)
+            found, after = await self._buckets.list(after, MAX_LISTED)
             held, whole = await self._held(found)
             complete = complete and whole
             for bucket, amount in zip(found, held, strict=True):

@@ -12,7 +12,7 @@ from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import After
 from peer.base.shapes import about
-from peer.objects.buckets import LIST_MOST
+from peer.objects.buckets import MAX_LISTED
 
 
 class Used(Struct):
@@ -64,7 +64,7 @@ async def get_usage(
     *,
     all_: Annotated[bool, about("Of all tenants; for operators.")] = False,
     after: After = "",
-    limit: Annotated[int, Meta(ge=1, le=LIST_MOST), about("Most buckets of a page.")] = LIST_MOST,
+    limit: Annotated[int, Meta(ge=1, le=MAX_LISTED), about("Most buckets of a page.")] = MAX_LISTED,
 ) -> Usage:
     """What the own tenant, user and buckets hold, and their limits.
 

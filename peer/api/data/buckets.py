@@ -36,7 +36,7 @@ from peer.bucketsettings.table import (
 )
 from peer.errors import NotFound, Unavailable, UnknownArgument, invalid_argument
 from peer.objects import heads
-from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST, MAX_SHARDS
+from peer.objects.buckets import DEFAULT_SHARDS, MAX_LISTED, MAX_SHARDS
 from peer.objects.levels import need
 from peer.objects.versions.locks import Default
 
@@ -103,7 +103,7 @@ async def list_buckets(
     call: Call,
     *,
     after: Annotated[str, about("Go on after this name: `next` of the page before.")] = "",
-    limit: Annotated[int, Meta(ge=1, le=LIST_MOST, description="Most names of a page.")] = LIST_MOST,
+    limit: Annotated[int, Meta(ge=1, le=MAX_LISTED, description="Most names of a page.")] = MAX_LISTED,
     tenant: Annotated[str, about("For operators: the buckets of this tenant.")] | None = None,
     all_: Annotated[bool, about("For operators: the buckets of all tenants.")] = False,
 ) -> Buckets:

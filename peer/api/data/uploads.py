@@ -39,7 +39,7 @@ from peer.objects.heads import Attributes
 from peer.objects.metadata import split
 from peer.objects.multipart import parts
 from peer.objects.multipart.completion import RequestedPart
-from peer.objects.multipart.parts import PARTS_MOST
+from peer.objects.multipart.parts import MAX_PARTS
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.upload import Sealed
 
@@ -130,7 +130,7 @@ class WantedPart(Struct):
 
 
 class Completion(Struct):
-    parts: Annotated[list[WantedPart], Meta(min_length=1, max_length=PARTS_MOST)] | None = None
+    parts: Annotated[list[WantedPart], Meta(min_length=1, max_length=MAX_PARTS)] | None = None
     metadata: dict[str, str] | None = None
     """User metadata of the object, in place of what the upload was begun with."""
 
@@ -244,7 +244,7 @@ def _requested(part: WantedPart) -> RequestedPart:
 )  # fmt: skip
 async def put_part(
     call: Call, bucket: str, key: bytes, *, upload: UploadId,
-    part: Annotated[int, Meta(ge=1, le=PARTS_MOST, description="Its number; the object has the parts in this order.")],
+    part: Annotated[int, Meta(ge=1, le=MAX_PARTS, description="Its number; the object has the parts in this order.")],
 ) -> Reply[Part]:  # fmt: skip
     """Send a part.
 
@@ -267,7 +267,7 @@ async def put_part(
 @route(f"GET {_PATH}", "get_bucket", Action.ListMultipartUploadParts, by_handler=True)
 async def get_upload(
     call: Call, bucket: str, key: bytes, *, upload: UploadId,
-    after: Annotated[int, Meta(ge=0, le=PARTS_MOST, description="Continue after this number.")] = 0,
+    after: Annotated[int, Meta(ge=0, le=MAX_PARTS, description="Continue after this number.")] = 0,
     limit: Limit = MAX_LIMIT,
 ) -> Parts:  # fmt: skip
     """What an upload's object will be, and the parts that have arrived."""

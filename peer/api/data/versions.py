@@ -16,7 +16,7 @@ from peer.api.declare import route
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.objects import fields
-from peer.objects.heads import Destination, Former
+from peer.objects.heads import Destination, FormerName
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versions.listing import Listed
 
@@ -86,7 +86,7 @@ async def list_versions(
 async def _version(listed: Listed, sight: Sight) -> Version:
     head = listed.head
 
-    async def shown(names: Iterable[Former | Destination]) -> list[OtherName]:
+    async def shown(names: Iterable[FormerName | Destination]) -> list[OtherName]:
         return [
             OtherName(it.bucket, text_of(it.key), it.version)
             for it in names

@@ -7,7 +7,7 @@ REWRITE-1  A reference says which attempt needs a chunk, and an attempt is dead 
     chunks belong to an attempt of their own, which the head names as its `holder`. From then on the references to the plain
     chunks are garbage, even if this peer dies before it drops them.
 REWRITE-2  The new attempt does not tell in which row of history its version is. So the references of the new chunks point
-    back to that row, from which garbage collection also finds the head (`naming`).
+    back to that row, from which garbage collection also finds the head (`references`).
 """
 
 from __future__ import annotations
@@ -24,39 +24,34 @@ from peer.objects.versions.history import Row
 from peer.objects.writes import Writes
 
 
-class Rewriting:
-    """Encrypts versions that are stored as plain bytes; one for each peer."""
-
+class Backfill:
     def __init__(self, writes: Writes) -> None:
         self._writes = writes
 
     async def encrypt(self, known: Bucket, key: bytes, version: str) -> bool:
-        """Encrypt a version with its bucket's key, within the workers' limit of bytes a second, and return True. Return
-        False if the version is gone, is a delete marker, or was changed meanwhile. Also return False if it has the key
-        already; an outdated copy in history is then updated (`History.renew`). Raises as `Rekeying.head` and
-        `History.swap`."""
+        """Encrypt a version, at the workers' rate limit. Return False if it needs no encryption, or has changed."""
         writes = self._writes
         history = writes.history(known, key)
-        found = await history.find(version, want_side=True)
-        if found is None or found.head.is_marker:
+        stored = await history.find(version, want_side=True)
+        if stored is None or stored.head.is_marker:
             return False
-        old, new = KeyId(known.id, found.head.key_number), KeyId.of(known)
-        if old.is_as(new):
-            await history.renew(found.head)
+        old, new = KeyId(known.id, stored.head.key_number), KeyId.of(known)
+        if old.matches(new):
+            await history.renew(stored.head)
             return False
         with writes.replica.attempts.one() as attempt:
-            back = history.row if found.head.is_null else history.row_of(Row.of(found.head))
-            compress = is_packed(found.head.kind) or writes.rekeying.compresses(
-                known, needs_key=found.head.needs_key
+            back = history.row if stored.head.is_null else history.row_of(Row.of(stored.head))
+            compress = is_packed(stored.head.kind) or writes.rekeying.compresses(
+                known, needs_key=stored.head.needs_key
             )
             head, side = await writes.rekeying.head(
-                found.head, found.side, old, new, attempt, back, writes.replica.throttle.spend, compress=compress
+                stored.head, stored.side, old, new, attempt, back, writes.replica.throttle.spend, compress=compress
             )  # fmt: skip
             if head.kind != INLINE:
-                head = head._replace(attempt=found.head.attempt, more=fields.HOLDER.into(head.more, attempt))
+                head = head._replace(attempt=stored.head.attempt, more=fields.HOLDER.into(head.more, attempt))
             done = False
             try:
-                done = await history.swap(found.head, head, side)
+                done = await history.swap(stored.head, head, side)
             finally:
                 if not done and head.kind != INLINE:
                     writes.abandon(attempt, back, named_in(head))
@@ -64,10 +59,10 @@ class Rewriting:
 
 
 def is_plain(bucket: Bucket, head: Head) -> bool:
-    """Whether a version still has to be encrypted: its bucket has a key that it lacks. False for a delete marker."""
+    """Whether a version still has to be encrypted with its bucket's key."""
     return head.key_number != bucket.key_number != 0 and not head.is_marker
 
 
 def checked_mark(ring_tag: int, bucket_ids: Iterable[bytes]) -> str:
-    """What a peer reports once its shards of these buckets, under this ring, hold no plain version (UPKEEP-5)."""
+    """Return the digest that a peer reports once its shards of these buckets hold no plaintext version (UPKEEP-5)."""
     return blake3(b"%d " % ring_tag + b"".join(sorted(bucket_ids))).hexdigest(8)

@@ -1,4 +1,4 @@
-"""A bucket can refuse new objects under keys of clients (SSE-C). Those that it holds stay readable."""
+"""A bucket can refuse new SSE-C objects. Existing ones stay readable."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ BLOCKED: Final = "sse-c blocked"
 
 
 def refuse_if_blocked(bucket: Bucket) -> None:
-    """Raise Denied if the bucket takes no new objects under keys of clients."""
     if (bucket.more or {}).get(BLOCKED):
         raise Denied(
             f"bucket {bucket.name!r} blocks new objects that are encrypted with a key of the client (SSE-C); store this"

@@ -13,8 +13,8 @@ From TAGS_LEVEL on, chunks are **tagged** instead, so that a range needs only it
 
 That is STREAM (Hoang, Reyhanitabar, Rogaway and Vizár, 2015), laid out as in age. The length of P is associated data.
 
-K1 to K3 are derived from the bucket's key. The salt stands beside the chunk's name in the object's head. The chunk is named
-by the hash of its ciphertext, so owners, healing, scrub and garbage collection need no key.
+K1 to K3 are derived from the bucket's key. The salt is stored beside the chunk's name in the object's head. The chunk
+is named by the hash of its ciphertext, so owners, healing, scrub and garbage collection need no key.
 
 CRYPT-1  **A keystream is never used for two different texts.** Its key depends on the salt, and the salt on the text. Two
     texts of a bucket have the same salt only if 128 bits of a keyed hash collide: with 2^40 chunks, 4 EiB of them, the
@@ -56,10 +56,7 @@ _FIRST: Final = CTR(bytes(16))
 
 
 class BucketCipher:
-    """Encrypts and decrypts with one bucket's key."""
-
     def __init__(self, key: bytes) -> None:
-        """Derive K1 to K3, for salts and for the keys of texts, from the bucket's `key`."""
         assert len(key) == KEY_BYTES
         self._salts = blake3(key, derive_key_context=_SALTS).digest()
         self._texts = blake3(key, derive_key_context=_TEXTS).digest()
@@ -84,22 +81,21 @@ class BucketCipher:
         return self._keystream(salt).update(text), salt
 
     def opened(self, sealed: bytes, salt: bytes) -> bytes:
-        """Return the plain bytes of the ciphertext `sealed`. Raises Corrupt if the result does not match the salt."""
         text = self._keystream(salt).update(sealed)
         if self._salt_of(blake3(text).digest()) != salt:
             raise Corrupt("encrypted bytes cannot be decrypted with the key of their bucket")
         return text
 
-    def seal_blocks(self, room: memoryview, length: int, compressed: bool = False) -> tuple[bytes, bytes]:
-        """As `seal`, but with tags. The text has `length` bytes, and begins `room`, which has `tagged_bytes(length)`."""
-        text = room[:length]
+    def seal_blocks(self, buffer: memoryview, length: int, compressed: bool = False) -> tuple[bytes, bytes]:
+        """Like `seal`, with tags. `buffer` has `tagged_bytes(length)` bytes, and begins with the plaintext."""
+        text = buffer[:length]
         digest = blake3(text).digest()
         salt = self._salt_of(digest)
-        aead, about = self._aead(salt, compressed), length.to_bytes(4)
-        for at in reversed(range(0, length, BLOCK_BYTES)):  # each block moves up, over the one behind it
-            block = aead.encrypt(_nonce(at, length), text[at : at + BLOCK_BYTES], about)
-            place = tagged_bytes(at)
-            room[place : place + len(block)] = block
+        aead, aad = self._aead(salt, compressed), length.to_bytes(4)
+        for at in reversed(range(0, length, BLOCK_BYTES)):  # backwards, because the tags shift each block
+            block = aead.encrypt(_nonce(at, length), text[at : at + BLOCK_BYTES], aad)
+            offset = tagged_bytes(at)
+            buffer[offset : offset + len(block)] = block
         return digest, salt
 
     def open_blocks(
@@ -109,25 +105,23 @@ class BucketCipher:
         Raises Corrupt unless `sealed` is exactly these blocks (CRYPT-3)."""
         if not blocks or len(sealed) != tagged_bytes(len(blocks)):
             raise Corrupt("an encrypted chunk does not have the length that its object lists")
-        aead, about = self._aead(salt, compressed), length.to_bytes(4)
+        aead, aad = self._aead(salt, compressed), length.to_bytes(4)
         try:
             for at in range(0, len(blocks), BLOCK_BYTES):
-                place, nonce = tagged_bytes(at), _nonce(blocks.start + at, length)
-                block = aead.decrypt(nonce, sealed[place : place + _TAGGED_BLOCK_BYTES], about)
+                offset, nonce = tagged_bytes(at), _nonce(blocks.start + at, length)
+                block = aead.decrypt(nonce, sealed[offset : offset + _TAGGED_BLOCK_BYTES], aad)
                 sealed[at : at + len(block)] = block
         except InvalidTag:
             raise Corrupt("encrypted bytes cannot be decrypted with the key of their bucket") from None
 
     def _aead(self, salt: bytes, compressed: bool) -> AESGCM:
-        """What the salt does not fix goes into the key. As associated data it would give one nonce two tags."""
+        """`compressed` goes into the key, as the salt omits it. As associated data it would give one nonce two tags."""
         return AESGCM(blake3(salt + bytes((compressed,)), key=self._tagged).digest())
 
     def _salt_of(self, digest: bytes) -> bytes:
-        """Derive the salt by a keyed hash, so equal digests get equal salts."""
         return blake3(digest, key=self._salts).digest()[:SALT_BYTES]
 
     def _keystream(self, salt: bytes) -> CipherContext:
-        """A new AES-256 stream whose key is derived from the salt. It both encrypts and decrypts."""
         return Cipher(AES256(blake3(salt, key=self._texts).digest()), _FIRST).encryptor()
 
 
@@ -137,7 +131,7 @@ def tagged_bytes(length: int) -> int:
 
 
 def blocks_for(wanted: range, length: int) -> range:
-    """The plain bytes of the blocks that hold the `wanted` ones, in a text of `length` bytes."""
+    """Widen `wanted` to block boundaries, within a plaintext of `length` bytes."""
     first, end = wanted.start // BLOCK_BYTES, -(-wanted.stop // BLOCK_BYTES)
     return range(first * BLOCK_BYTES, min(length, end * BLOCK_BYTES))
 
@@ -149,5 +143,5 @@ def _nonce(offset: int, length: int) -> bytes:
 def apply(keystream: CipherContext, data: memoryview) -> None:
     """Encrypt or decrypt `data` in place."""
     for at in range(0, len(data), SLICE_BYTES):
-        some = data[at : at + SLICE_BYTES]
-        some[:] = keystream.update(some)
+        piece = data[at : at + SLICE_BYTES]
+        piece[:] = keystream.update(piece)

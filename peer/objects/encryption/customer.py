@@ -1,4 +1,4 @@
-"""Objects that are encrypted with a key of the client (SSE-C), which no peer stores.
+"""Objects that are encrypted with a customer-provided key (SSE-C), which no peer stores.
 
 The body is encrypted before it is cut into chunks, and keeps its length. So the layers below hold an ordinary object, whose
 ETag is that of the ciphertext. Each object, or each part of one, has an **envelope**:
@@ -46,7 +46,6 @@ class CustomerKey:
         self._key = key
 
     def derive(self, label: bytes, nonce: bytes = b"") -> bytes:
-        """Return a key of 32 bytes for one purpose."""
         return hmac.digest(self._key, label + nonce, "sha256")
 
     def envelope(self, sums: dict[str, str] | None = None, nonce: bytes = b"") -> bytes:
@@ -87,8 +86,7 @@ Access: TypeAlias = CustomerKey | AsStored | None
 
 
 def check(envelope: bytes, access: Access) -> None:
-    """Raise unless `access` fits an object or upload with this envelope, b"" if it has none (SSEC-3): KeyNeeded without a
-    key, and Invalid for a wrong or needless one."""
+    """Raise if the key is missing, wrong or needless for an object or upload with this envelope (SSEC-3)."""
     if access is None and envelope:
         raise KeyNeeded(
             "the object is encrypted with a key of its client (SSE-C), which Atoll does not keep; only an S3 request"

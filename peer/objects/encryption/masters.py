@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from peer.errors import AtollError, Corrupt, Unavailable, invalid_argument
 
 FINGERPRINT_BYTES: Final = 8
-KEYS_MOST: Final = 16
+MAX_KEYS: Final = 16
 FIRST_KEY_STEPS: Final = (
     "the cluster has no master key. An operator makes one as Atoll's user, outside the data directories, with `(set -C;"
     " umask 077; openssl rand -hex 32 > master.key)`, keeps a copy, because encrypted objects are lost without it, and"
@@ -38,15 +38,14 @@ _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")
 
 
 def masters_in(text: str, source: str) -> list[bytes]:
-    """Return the master keys in a text, in their order: 64 hex digits a line, and `#` begins a comment. Raises Invalid
-    for a malformed line, and unless there are 1 to KEYS_MOST keys. The error names `source` and never shows the text."""
+    """Parse master keys. Errors name `source`, and never show the text."""
     lines = [line.partition("#")[0].strip() for line in text.splitlines()]
-    found = [line for line in lines if line]
-    if not found or len(found) > KEYS_MOST or not all(map(_KEY.fullmatch, found)):
+    keys = [line for line in lines if line]
+    if not keys or len(keys) > MAX_KEYS or not all(map(_KEY.fullmatch, keys)):
         raise invalid_argument(
             f"{source} holds no master key: give 64 hex digits, as `openssl rand -hex 32` prints them, or a few such lines"
         )
-    return [bytes.fromhex(line) for line in found]
+    return [bytes.fromhex(line) for line in keys]
 
 
 def fingerprint_of(master: bytes) -> bytes:
@@ -59,37 +58,29 @@ Source = Callable[[], Awaitable[Sequence[bytes]]]
 
 
 class MissingMaster(Unavailable):
-    """This peer lacks the master key that opens a bucket's key."""
-
     code = "EncryptionKeyMissing"
 
 
 class Masters:
-    """The master keys of one peer; none if it was given none."""
-
     def __init__(
         self, keys: Sequence[bytes] = (), source: Source | None = None, *, every_s: float = math.inf, problem: str = ""
     ) -> None:  # fmt: skip
-        """`keys`: the master keys, the newest first. `source` reads the keys again, for masters that were added since
-        the start. `every_s`: how often that is done even if no master is missing. `problem`: why the keys could not be
-        read."""
+        """`source` reloads the keys, every `every_s` and when one is missing. `problem`: why they could not be read."""
         self._source = source
         self.every_s = every_s
         self.problem = problem
-        self._take(keys)
+        self._set_keys(keys)
 
-    def _take(self, keys: Sequence[bytes]) -> None:
-        """Replace all master keys by these."""
+    def _set_keys(self, keys: Sequence[bytes]) -> None:
         seals = {fingerprint_of(key): blake3(key, derive_key_context=_SEALS).digest() for key in keys}
-        self._seals = {print_: AESGCM(key) for print_, key in seals.items()}
+        self._seals = {fingerprint: AESGCM(key) for fingerprint, key in seals.items()}
 
     async def renew(self) -> None:
-        """Replace the keys by those that the source has now; do nothing without a source. If it raises AtollError, the
-        present keys stay, `problem` gets the reason, and the error is raised."""
+        """Reload the keys. On failure the present ones stay."""
         if self._source is None:
             return
         try:
-            self._take(await self._source())
+            self._set_keys(await self._source())
             self.problem = ""
         except AtollError as error:
             self.problem = str(error)
@@ -100,27 +91,24 @@ class Masters:
         """The fingerprints of all masters, that of the newest one first."""
         return list(self._seals)
 
-    def seal(self, master: bytes, key: bytes, about: bytes) -> bytes:
-        """Seal a bucket's key with the master of this fingerprint. `about` names what the key belongs to; the sealed
-        key opens only together with it. Raises MissingMaster."""
-        seals = self._seals.get(master)
-        if seals is None:
+    def seal(self, master: bytes, key: bytes, aad: bytes) -> bytes:
+        """Seal a bucket key with the master of this fingerprint. `open` needs the same associated data, `aad`."""
+        aead = self._seals.get(master)
+        if aead is None:
             raise missing_master(master)
         nonce = os.urandom(_NONCE_BYTES)
-        return _FORMAT + master + nonce + seals.encrypt(nonce, key, about)
+        return _FORMAT + master + nonce + aead.encrypt(nonce, key, aad)
 
-    def open(self, sealed: bytes, about: bytes) -> bytes:
-        """Open a sealed key. Raises MissingMaster, and Corrupt if it was changed, has an unknown format, or was sealed
-        for another `about`."""
+    def open(self, sealed: bytes, aad: bytes) -> bytes:
         if sealed[:1] != _FORMAT:
             raise Corrupt("a bucket's key has a format this version does not know; upgrade this peer")
-        opens = self._seals.get(sealed_by(sealed))
-        if opens is None:
+        aead = self._seals.get(sealed_by(sealed))
+        if aead is None:
             raise missing_master(sealed_by(sealed))
         start = 1 + FINGERPRINT_BYTES
         nonce, content = sealed[start : start + _NONCE_BYTES], sealed[start + _NONCE_BYTES :]
         try:
-            return opens.decrypt(nonce, content, about)
+            return aead.decrypt(nonce, content, aad)
         except (InvalidTag, ValueError):
             raise Corrupt("a bucket's key does not open: its copy is damaged") from None
 
@@ -131,7 +119,6 @@ def sealed_by(sealed: bytes) -> bytes:
 
 
 def missing_master(fingerprint: bytes = b"") -> MissingMaster:
-    """The error for a master key that this peer lacks. The message names its `fingerprint`, if one is given."""
     which = f" {fingerprint.hex()}" if fingerprint else ""
     return MissingMaster(
         f"this peer lacks the master key{which} for encrypted buckets; start it with --encryption-key-file, or ask"

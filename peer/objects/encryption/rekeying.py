@@ -13,17 +13,15 @@ from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
 from peer.objects.heads import INLINE, Head
 from peer.objects.layout import Lists, Pieces, StoredContent, is_packed, is_sized
 from peer.objects.upload import Uploads
-from peer.objects.versions.history import GarbageCan
+from peer.objects.versions.history import GarbageSink
 from peer.replication.chunks.rows import split_names
 
-Moved = Callable[[int], Awaitable[None]]
+OnProgress = Callable[[int], Awaitable[None]]
 """Awaited after each chunk, with its number of bytes."""
 
 
 class Rekeying:
-    """Encrypts stored bytes with another key; one for each peer."""
-
-    def __init__(self, uploads: Uploads, keys: BucketKeys, garbage: GarbageCan | None) -> None:
+    def __init__(self, uploads: Uploads, keys: BucketKeys, garbage: GarbageSink | None) -> None:
         self._uploads = uploads
         self._chunks = uploads.chunks
         self.keys = keys
@@ -31,21 +29,16 @@ class Rekeying:
         self._garbage = garbage
 
     async def inline(self, text: bytes, key: KeyId) -> tuple[bytes, bytes]:
-        """Encrypt the bytes of a small object. Return (ciphertext, salt), or (`text`, b"") for key number 0. Raises as
-        `BucketKeys.cipher`."""
+        """Return (ciphertext, salt), or (`text`, b"") for key number 0."""
         cipher = await self.keys.cipher(key)
         return (text, b"") if cipher is None else cipher.sealed(text)
 
     async def head(
         self, head: Head, side: bytes | None, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
-        moved: Moved | None = None, *, compress: bool,
+        progress: OnProgress | None = None, *, compress: bool,
     ) -> tuple[Head, bytes | None]:  # fmt: skip
-        """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
-        Return the new head, which is not committed, and its inline bytes, None if it has chunks.
-
-        The references of the new chunks get `attempt` and the back pointer `back`. The head names that attempt; an
-        inline head keeps its own. `moved` is awaited after each chunk, with its length. Raises as `add`; the new chunks
-        are then reported as possible garbage."""
+        """Re-encrypt an object. Return the uncommitted new head and its inline bytes, if any. The head gets `attempt`,
+        unless it is inline. After an error, the new chunks are reported as possible garbage."""
         if head.kind == INLINE:
             cipher = await self.keys.cipher(old)
             text = side or b"" if cipher is None else cipher.opened(side or b"", head.salt)
@@ -58,7 +51,7 @@ class Rekeying:
         )  # fmt: skip
         stored = False
         try:
-            await self.add(lists, head, old, new, attempt, back, moved, compress=compress)
+            await self.add(lists, head, old, new, attempt, back, progress, compress=compress)
             await self._chunks.refer_all(split_names(fields.PART_LISTS.of(head.more) or b""), attempt, back)
             kind, names = await lists.end()
             stored = True
@@ -72,11 +65,9 @@ class Rekeying:
 
     async def add(
         self, lists: Lists, source: StoredContent, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
-        moved: Moved | None = None, *, compress: bool,
+        progress: OnProgress | None = None, *, compress: bool,
     ) -> None:  # fmt: skip
-        """Store the chunks of an object or part again, with the key `new` instead of `old`, and add them to `lists`.
-        Their references get `attempt` and the back pointer `back`. `moved` is awaited after each chunk. Raises as
-        `BucketKeys.cipher`, `Uploads.get`, `Uploads.put` and `Lists.add`."""
+        """Re-encrypt the chunks of an object or part, and add them to `lists`."""
         opens, seals = await self.keys.cipher(old), await self.keys.cipher(new)
         pieces = Pieces(self._chunks.load, source, self._uploads.chunk_bytes)
         window = self._uploads.window(source.size, attempt, back)
@@ -84,7 +75,7 @@ class Rekeying:
             with await self._uploads.get(piece, opens) as lease:
                 chunk = await self._uploads.put(lease, seals, attempt, back, compress=compress, window=window)
             await lists.add(chunk.name, piece.length, chunk.salt, chunk.saved, chunk.tagged)
-            if moved is not None:
-                await moved(piece.length)
+            if progress is not None:
+                await progress(piece.length)
         if window is not None:
             await window.confirm()

@@ -98,39 +98,35 @@ from peer.replication.replica import Replica
 PASS_EVERY_S: Final = 3600.0
 ABANDONED_S: Final = 86_400
 RECHECK_S: Final = 60.0
-KEEP_EVERY_S: Final = 5.0
-"""How often the position is made durable."""
+SAVE_EVERY_S: Final = 5.0
 STARTING_S: Final = 30.0
-"""For so long after a start it is no failure if the buckets cannot be listed: the other peers may be starting, too."""
+"""Listing errors are tolerated for this long after a start, because the other peers may be starting, too."""
 ROWS_A_PAGE: Final = 500
 SHARDS_A_STEP: Final = 256
 BUCKETS_A_PAGE: Final = 100
 VERSIONS_A_PAGE: Final = 500
 PARTITIONS_A_STEP: Final = 64
 GATES_A_STEP: Final = 500
-"""A step begins no further partition after so many gates. Each closed one costs a scan of every table."""
+"""A step begins no further partition after this many gates. Each closed one costs a scan of every table."""
 AT_ONCE: Final = 8
 KEY_AGE_S: Final = 3600.0
-"""From this age on, a key without a bucket was left behind. A younger one may belong to a bucket that is being created."""
+"""A key without a bucket is an orphan from this age on. A younger one may belong to a bucket that is being created."""
 STRAYS_MOST: Final = 15_000
-"""How many rows of possibly deleted buckets are examined in one pass. Settings, keys and rows behind closed gates
-each have room for at least a third of them."""
-RENAMES_MOST: Final = 5000
+"""The limit on rows of possibly deleted buckets per pass. Settings, keys and gated rows each get at least a third."""
+MAX_RENAMES: Final = 5000
 CHANGED_MOST: Final = 50_000
 KEYS_A_STEP: Final = 100
 _WALK = b"upkeep/walk"
 
 
 class PassPosition(NamedTuple):
-    """The position of a pass, kept durably: the buckets up to the name `done`, and in the next one the rows before `row`."""
+    """The checkpoint of a pass: it has finished the buckets up to `done`, and the next one's rows before `row`."""
 
     done: str = ""
     row: bytes = b""
 
 
 class ExaminedBucket(NamedTuple):
-    """The bucket that is being examined, with its lifecycle rules."""
-
     bucket: Bucket
     rules: Lifecycle
 
@@ -158,8 +154,7 @@ class Changed(NamedTuple):
 
 
 class Upkeep(PassWorker):
-    """Does one peer's part of the work. `pass_every_s`: from the end of one pass to the beginning of the next; `day_s`: the
-    length of a day in lifecycle rules."""
+    """`pass_every_s`: the pause between passes. `day_s`: the length of a day in lifecycle rules."""
 
     name = "upkeep"
 
@@ -167,7 +162,6 @@ class Upkeep(PassWorker):
         self, replica: Replica, rows: RowStore, objects: Objects, *,
         pass_every_s: float = PASS_EVERY_S, day_s: float = DAY_S,
     ) -> None:  # fmt: skip
-        """Load the stored position, so that an interrupted pass goes on. `rows`: this peer's own copies of rows."""
         self._notes = meta.Notes(replica.env, rows)
         self._at = PassPosition(*self._notes.load(_WALK, ()))
         resumes = self._at != PassPosition()
@@ -181,7 +175,7 @@ class Upkeep(PassWorker):
         self._list_after: str | None = self._at.done
         """The name after which the next page of buckets begins; None once all are listed."""
         self._visit: ExaminedBucket | None = None
-        self._kept_s, self._kept_rows = self.env.now(), 0
+        self._saved_s, self._saved_rows = self.env.now(), 0
         self._visit_size = self._begun_size = (
             0  # in keys: the present visit, and all that this pass has begun
         )
@@ -194,7 +188,7 @@ class Upkeep(PassWorker):
         self._changed_keys = 0
         self._heads: list[bytes] | None = None  # what is left of a visit that examines only changed keys
         replica.acceptor.watchers.append(self._watch)
-        self._patient_until_s: float | None = None
+        self._grace_until_s: float | None = None
         self._listed: set[bytes] = set()  # the ids of the buckets that this pass has met
         self._mark: bytes | None = None  # of the present visit, unless it has begun in the middle
         self._mine: set[bytes] = set()  # the shards that the mark covers
@@ -208,23 +202,21 @@ class Upkeep(PassWorker):
         if resumes:
             self._recheck()
         self._partition = 1 << 16 if resumes else 0
-        """The next partition to search for rows of deleted buckets. A pass that a restart interrupted has no complete
-        listing of the buckets, so it does not search."""
+        """The next partition to search for strays. A resumed pass skips the search, as it lacks a full bucket listing."""
         self._strays: dict[bytes, int] = {}
-        """By row whose bucket may be deleted: the generation that its gate accepts."""
+        """Rows whose bucket may be deleted, each with the generation that its gate accepts."""
         self.detail |= dict.fromkeys(("rows", "expired", "tidied", "strays", "encrypted", "plain"), 0)
 
     def summary(self) -> tuple[Any, Any, Any]:
-        """What need not be read again (UPKEEP-4)."""
-        changed = {id: (one.tables, list(one.heads)) for id, one in self._changed.items()}
+        """Return the state that lets the next process skip unchanged rows (UPKEEP-4)."""
+        changed = {id: (item.tables, list(item.heads)) for id, item in self._changed.items()}
         return self._visited, self._no_strays, changed
 
     def resume(self, summary: tuple[Any, Any, Any]) -> None:
-        """Go on from the `summary` of the last process."""
         visited, self._no_strays, changed = summary
-        self._visited = {id: Visited(*one) for id, one in visited.items()}
+        self._visited = {id: Visited(*item) for id, item in visited.items()}
         self._changed = {id: Changed(tables, set(heads)) for id, (tables, heads) in changed.items()}
-        self._changed_keys = sum(len(one.heads) for one in self._changed.values())
+        self._changed_keys = sum(len(item.heads) for item in self._changed.values())
 
     def _watch(self, stored: Stored) -> None:
         self._note_changed(stored.key)
@@ -232,14 +224,13 @@ class Upkeep(PassWorker):
             self._recheck()
 
     def _recheck(self) -> None:
-        """Have a further pass look for plain versions soon (UPKEEP-5)."""
+        """Schedule another pass soon, to look for plaintext versions (UPKEEP-5)."""
         keys = self._objects.keys
         keys.checked, self._unsure = "", self._under_way
         if keys.masters.fingerprints:
             self._next_s = min(self._next_s, self.env.now() + RECHECK_S)
 
     def _note_changed(self, row: bytes) -> None:
-        """Have the next pass examine the key to which this row belongs."""
         changed = self._changed.get(_bucket_of(row))
         if changed is not None and row[0] in changed.tables:
             self._changed_keys -= len(changed.heads)
@@ -257,7 +248,7 @@ class Upkeep(PassWorker):
         """Begin a pass that reads everything."""
         self._visited.clear()
         self._no_strays.clear()
-        self._patient_until_s = self.env.now()
+        self._grace_until_s = self.env.now()
         super().start()
 
     def _begin_pass(self) -> None:
@@ -265,9 +256,7 @@ class Upkeep(PassWorker):
         self._begun_size, self._shown_s = 0, self.env.now()
 
     async def step(self) -> bool:
-        """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
-        buckets, then examines the rows of each bucket and does the jobs that they need. Does nothing while the ring
-        changes, or the time is not known."""
+        """A pass first collects strays, then examines each bucket. It waits until the clock can be trusted."""
         epoch = self._replica.epoch
         if epoch.previous is not None or not self._enter_pass():
             return False  # while owners change, a new one may lack rows
@@ -275,18 +264,18 @@ class Upkeep(PassWorker):
             await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))
             self._find_strays()
             return True
-        if self._patient_until_s is None:
-            self._patient_until_s = self.env.now() + STARTING_S
+        if self._grace_until_s is None:
+            self._grace_until_s = self.env.now() + STARTING_S
         try:
             visit = await self._next_visit()
         except Unavailable:
-            if self.env.now() >= self._patient_until_s:
+            if self.env.now() >= self._grace_until_s:
                 raise
             return False
         if visit is None:
             await self._end()
             return False
-        mark, self._mark = self._mark, None  # it stays so if this step raises
+        mark, self._mark = self._mark, None  # it stays None if this step raises
         jobs, row = await (
             self._examine(visit) if self._heads is None else self._examine_keys(visit, self._heads)
         )
@@ -298,14 +287,14 @@ class Upkeep(PassWorker):
             self._at, self._visit = PassPosition(visit.bucket.name), None
             if mark is not None:
                 self._visited[visit.bucket.id] = Visited(mark, self._due_us)
-        if self.env.now() >= self._kept_s + KEEP_EVERY_S and self.detail["rows"] != self._kept_rows:
-            await self._keep()
+        if self.env.now() >= self._saved_s + SAVE_EVERY_S and self.detail["rows"] != self._saved_rows:
+            await self._save_position()
         if self.env.now() >= self._shown_s + NOTE_EVERY_S:
             self._show_progress()
         return True
 
     def _show_progress(self) -> None:
-        """Buckets count by their objects, unless they are known to need little or nothing."""
+        """Estimate progress. Buckets are weighted by their objects, or by their changed keys if only those are due."""
         left: float = len(self._heads or ())
         if self._visit is not None and self._heads is None:
             present = self._at.row[PREFIX_BYTES - 2 : PREFIX_BYTES]
@@ -316,15 +305,13 @@ class Upkeep(PassWorker):
 
     def _expected_size(self, bucket: Bucket) -> int:
         last, changed = self._visited.get(bucket.id), self._changed.get(bucket.id)
-        rests = last is not None and last.due_us > self.env.clocks.cautious_us()
-        if changed is not None and (rests or OBJECT not in changed.tables):
+        not_due = last is not None and last.due_us > self.env.clocks.cautious_us()
+        if changed is not None and (not_due or OBJECT not in changed.tables):
             return 1 + len(changed.heads)
         return 1 + objects_here(self._replica.acceptor.sums, bucket_label(bucket.id))
 
     async def _end(self) -> None:
-        """End a pass: finish interrupted renames, delete the rows of deleted buckets that it found (`_strays`), and set
-        the time of the next pass."""
-        intents = islice(self._rows_of(renames_space(self._power)), RENAMES_MOST)
+        intents = islice(self._rows_of(renames_space(self._power)), MAX_RENAMES)
         renames = [partial(self._resume_rename, row[PREFIX_BYTES:]) for row, _ in intents]
         await self._replica.throttle.each(renames, self._do, AT_ONCE)
         strays = [partial(self._delete_stray, *stray) for stray in self._strays.items()]
@@ -338,30 +325,29 @@ class Upkeep(PassWorker):
         self.detail["plain"], self._plain = self._plain, 0
         self._partition, self._list_after = 0, ""
         self._strays.clear()
-        self._visited = {id: one for id, one in self._visited.items() if id in self._listed}
+        self._visited = {id: item for id, item in self._visited.items() if id in self._listed}
         for id in self._changed.keys() - self._listed:
             self._take_changed(id)
         self._listed.clear()
         self._at = PassPosition()
-        await self._keep()
+        await self._save_position()
 
-    async def _keep(self) -> None:
-        """Store the position of the pass durably. A failed commit raises no error."""
-        self._kept_s, self._kept_rows = self.env.now(), self.detail["rows"]
+    async def _save_position(self) -> None:
+        """Store the position durably. A failed commit is ignored."""
+        self._saved_s, self._saved_rows = self.env.now(), self.detail["rows"]
         await self._notes.keep_position(_WALK, self._at)
 
     # --- the buckets
 
     async def _next_visit(self) -> ExaminedBucket | None:
-        """Return the bucket to examine now; None at the end of the pass. Lists further buckets as needed, and takes
-        their rows out of `_strays` (UPKEEP-3). A bucket that `_open` does not open is skipped."""
+        """Return the bucket to examine; None at the end of the pass. Rows of listed buckets leave `_strays` (UPKEEP-3)."""
         while self._visit is None:
             if not self._buckets:
                 if self._list_after is None:
                     return None
-                found, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_A_PAGE)
-                self._buckets.extend(found)
-                ids = {bucket.id for bucket in found}
+                page, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_A_PAGE)
+                self._buckets.extend(page)
+                ids = {bucket.id for bucket in page}
                 self._listed |= ids
                 for row in [row for row in self._strays if _bucket_of(row) in ids]:
                     del self._strays[row]
@@ -373,10 +359,8 @@ class Upkeep(PassWorker):
         return self._visit
 
     async def _open(self, bucket: Bucket) -> None:
-        """Read a bucket's lifecycle rules and set `_visit`, unless it needs none (UPKEEP-4). If the bucket is being
-        deleted or its settings are changing, leave `_visit` unset. This peer then tries to finish that change, if it is
-        responsible for the bucket's record. Raises Corrupt if the rules cannot be decoded; the pass then skips the whole
-        bucket."""
+        """Set `_visit`, unless the bucket needs none (UPKEEP-4). A bucket with an unfinished deletion or change of
+        settings is skipped, and `find` finishes that. Undecodable rules also skip the whole bucket."""
         if bucket.state == DELETING or is_changing(bucket):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
                 await self._objects.buckets.find(bucket.name, fresh=True)
@@ -403,7 +387,6 @@ class Upkeep(PassWorker):
         self._visit, self._mark = visit, None if _bucket_of(self._at.row) == bucket.id else mark
 
     def _mark_of(self, bucket: Bucket, rules: bytes | None) -> bytes:
-        """`Visited.mark` as it is now."""
         mine = [row[-2:] for row in self._shards(bucket) if self._own.is_mine(row)]
         self._mine = set(mine)
         settings = [mine, self._replica.tag, bucket.versioning, bucket.key_number, rules, self._day_s]
@@ -412,30 +395,29 @@ class Upkeep(PassWorker):
     def _shards(self, bucket: Bucket) -> Iterator[bytes]:
         return (self._shard(bucket, GATE, shard) for shard in range(bucket.shards))
 
-    def _again(self, at_us: float = 0.0) -> None:
-        """Have the present bucket visited again from this time on, even if nothing changes."""
+    def _revisit(self, at_us: float = 0.0) -> None:
+        """Make the current bucket due again at this time, even if nothing changes."""
         self._due_us = min(self._due_us, at_us)
 
     def _failed(self, error: AtollError) -> None:
-        self._again()
+        self._revisit()
         super()._failed(error)
 
     # --- rows of a bucket
 
     async def _examine(self, visit: ExaminedBucket) -> tuple[list[Job], bytes]:
-        """Examine this peer's next rows of a bucket, in the shards for which it is responsible. Return the jobs that they
-        may need, and the row to go on with, b"" at the end."""
+        """Examine the next rows in this peer's shards. Return their jobs, and the next row or b"" at the end."""
         bucket, tables = visit.bucket, visit.tables
         jobs: list[Job] = []
         row = self._at.row if _bucket_of(self._at.row) == bucket.id else self._shard(bucket, tables[0], 0)
         for _ in range(SHARDS_A_STEP):
             if self._own.is_mine(row):
                 page = await self._page(bucket, row, prefix_end(row[:PREFIX_BYTES]))
-                passed = self._judge(visit, page, jobs)
+                skip_to = self._collect_jobs(visit, page, jobs)
                 if len(page) == ROWS_A_PAGE:
-                    return jobs, max(page[-1][0] + b"\0", passed)
+                    return jobs, max(page[-1][0] + b"\0", skip_to)
             elif row[PREFIX_BYTES - 2 : PREFIX_BYTES] in self._mine:
-                self._again()  # it was this peer's when the mark was taken
+                self._revisit()  # it was this peer's when the mark was taken
             shard = int.from_bytes(row[PREFIX_BYTES - 2 : PREFIX_BYTES], "big")
             after = [table for table in tables if table > row[0]]
             if not after and shard + 1 == bucket.shards:
@@ -454,14 +436,14 @@ class Upkeep(PassWorker):
                 start, end = (head, head + b"\0") if table == OBJECT else (start, prefix_end(start))
                 while start:
                     page = await self._page(visit.bucket, start, end)
-                    passed = self._judge(visit, page, jobs)
-                    start = max(page[-1][0] + b"\0", passed) if len(page) == ROWS_A_PAGE else b""
+                    skip_to = self._collect_jobs(visit, page, jobs)
+                    start = max(page[-1][0] + b"\0", skip_to) if len(page) == ROWS_A_PAGE else b""
             if self.detail["rows"] >= enough:
                 break
         return jobs, b""
 
     async def _page(self, bucket: Bucket, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
-        """The next rows. If they are cold, the history that `_is_untidy` compares with them is fetched, too."""
+        """Read the next rows. If they are cold, the history that `_is_untidy` compares with them is fetched, too."""
         scan = partial(self._rows.scan, "rows", start, end, ROWS_A_PAGE)
 
         def touch() -> None:
@@ -473,39 +455,37 @@ class Upkeep(PassWorker):
         return await read_rows(self.env, self._rows, scan, touch=touch)
 
     def _shard(self, bucket: Bucket, table: int, shard: int) -> bytes:
-        """Return the prefix of the rows in a shard."""
         return shard_prefix(table, bucket.id, shard, self._power)
 
-    def _judge(self, visit: ExaminedBucket, page: Sequence[tuple[bytes, bytes]], jobs: list[Job]) -> bytes:
-        """Append the jobs that these rows may need to `jobs`. Damaged rows are skipped, and so are those that cannot be
-        decoded, whose error goes to `_failed`. Return a row key below which the scan may skip all rows; b"" if no row
-        was judged."""
+    def _collect_jobs(
+        self, visit: ExaminedBucket, page: Sequence[tuple[bytes, bytes]], jobs: list[Job]
+    ) -> bytes:
+        """Append these rows' jobs to `jobs`, skipping damaged rows. Return a row key to which the scan may skip, or b""."""
         self.detail["rows"] += len(page)
-        now_us, passed, job = self.env.clocks.cautious_us(), b"", None
+        now_us, skip_to, job = self.env.clocks.cautious_us(), b"", None
         for row, stored in page:
-            if row >= passed and (payload := intact_payload(row, stored)) is not None:
+            if row >= skip_to and (payload := intact_payload(row, stored)) is not None:
                 try:
-                    found = read_row(row, payload)
-                    if isinstance(found, HeadRow | HistoryRow) and is_plain(visit.bucket, found.head):
+                    entry = read_row(row, payload)
+                    if isinstance(entry, HeadRow | HistoryRow) and is_plain(visit.bucket, entry.head):
                         self._recheck()
-                    passed, job = self._job_for(visit, found, now_us)
-                    if due_us := self._due_of(visit.rules, found, job is not None, now_us):
-                        self._again(due_us)
+                    skip_to, job = self._job_for(visit, entry, now_us)
+                    if due_us := self._due_of(visit.rules, entry, job is not None, now_us):
+                        self._revisit(due_us)
                     else:
                         self._note_changed(row)
                 except Corrupt as error:  # most likely written by a newer version
                     self._failed(error)
                     continue
                 jobs += [] if job is None else [job]
-        return passed
+        return skip_to
 
-    def _job_for(self, visit: ExaminedBucket, found: KeyRow, now_us: int) -> tuple[bytes, Job | None]:
-        """Return a row key below which the scan may skip all rows, and the first job that this row may need. One job
-        covers the expiry of all old versions of a key, or all parts of an upload."""
-        (bucket, rules), row, key = visit, found.row, found.key
-        match found:
+    def _job_for(self, visit: ExaminedBucket, entry: KeyRow, now_us: int) -> tuple[bytes, Job | None]:
+        """Return a row key to skip to, and the row's first job. One job covers a key's history, or an upload's parts."""
+        (bucket, rules), row, key = visit, entry.row, entry.key
+        match entry:
             case UnsettledRow():
-                return row, partial(self._tidy, bucket, key, found.mark)
+                return row, partial(self._tidy, bucket, key, entry.mark)
             case HeadRow(head=head):
                 if self._is_untidy(bucket, key, head):
                     return row, partial(self._tidy, bucket, key, head)
@@ -513,45 +493,44 @@ class Upkeep(PassWorker):
                     return row, partial(self._expire, bucket, key, head)
             case HistoryRow(head=head):
                 if rules.may_be_expired(key, head, now_us):
-                    return prefix_end(found.prefix), partial(self._expire_and_encrypt, visit, found)
-            case UploadRow() if rules.aborts(key, counter_of(found.upload), now_us):
-                return prefix_end(found.prefix), partial(self._abort, bucket, key, found.upload)
-            case UploadRow() if _abandoned_us(rules, found) <= now_us:
-                return prefix_end(found.prefix), partial(self._abort_if_idle, visit, found)
+                    return prefix_end(entry.prefix), partial(self._expire_and_encrypt, visit, entry)
+            case UploadRow() if rules.aborts(key, counter_of(entry.upload), now_us):
+                return prefix_end(entry.prefix), partial(self._abort, bucket, key, entry.upload)
+            case UploadRow() if _abandoned_us(rules, entry) <= now_us:
+                return prefix_end(entry.prefix), partial(self._abort_if_idle, visit, entry)
             case UploadRow() | PartRow():
-                end = partial(self._end_upload, bucket, key, found.upload)
-                return prefix_end(found.prefix), end if self._is_left(found) else None
+                end = partial(self._end_upload, bucket, key, entry.upload)
+                return prefix_end(entry.prefix), end if self._is_leftover(entry) else None
             case _:
-                assert_never(found)
+                assert_never(entry)
         return row, partial(self._encrypt, bucket, key, head) if is_plain(bucket, head) else None
 
     @staticmethod
-    def _due_of(rules: Lifecycle, found: KeyRow, has_job: bool, now_us: int) -> float:
-        """From when a row has to be judged again, even if it stays as it is; 0: in the next pass. The job of an old
-        version says that itself."""
-        match found:
+    def _due_of(rules: Lifecycle, entry: KeyRow, has_job: bool, now_us: int) -> float:
+        """Return when an unchanged row is due again; 0 means the next pass. `_expire_old` reschedules itself."""
+        match entry:
             case HistoryRow(head=head):
-                return rules.next_change_us(found.key, head, now_us)
+                return rules.next_change_us(entry.key, head, now_us)
             case _ if has_job:
                 return 0.0
             case HeadRow(head=head):
-                expiry = rules.expiry(found.key, head)
-                return min(expiry[0] if expiry else inf, rules.next_change_us(found.key, head, now_us))
-            case UploadRow() if found.record().state == COMPLETING:
+                expiry = rules.expiry(entry.key, head)
+                return min(expiry[0] if expiry else inf, rules.next_change_us(entry.key, head, now_us))
+            case UploadRow() if entry.record().state == COMPLETING:
                 return 0.0
             case UploadRow():
-                abortion = rules.abortion(found.key, counter_of(found.upload))
-                return min(abortion[0] if abortion else inf, _abandoned_us(rules, found))
+                abort = rules.upload_expiry(entry.key, counter_of(entry.upload))
+                return min(abort[0] if abort else inf, _abandoned_us(rules, entry))
         return inf
 
-    def _is_left(self, found: UploadRow | PartRow) -> bool:
+    def _is_leftover(self, entry: UploadRow | PartRow) -> bool:
         """Whether this peer's rows show a completion that was given up, or a part without its upload."""
-        if isinstance(found, PartRow):
-            return self._own.payload(found.upload_row) is None
-        record = found.record()
+        if isinstance(entry, PartRow):
+            return self._own.payload(entry.upload_row) is None
+        record = entry.record()
         return record.state == COMPLETING and is_stale(record, self.env)
 
-    # --- what is done
+    # --- jobs
 
     def _is_untidy(self, bucket: Bucket, key: bytes, head: Head) -> bool:
         """Whether this peer's rows show an unfinished change of the key's versions: a delete marker in the head, a
@@ -565,7 +544,6 @@ class Upkeep(PassWorker):
         return copy is not None and not (head.flags & KEPT and copy == copy_of(head))
 
     async def _tidy(self, bucket: Bucket, key: bytes, head: Head | Unsettled) -> None:
-        """Finish what was left undone with the versions of a key (`_is_untidy`). `head`: as this peer's copy has it."""
         history = self._objects.history(bucket, key)
         if isinstance(head, Unsettled):
             await history.settle()
@@ -573,70 +551,63 @@ class Upkeep(PassWorker):
             await history.tidy(head)
             if not head.is_marker and not head.flags & KEPT:
                 await history.note_copy(head)
-        self._did("tidied")
+        self._count_job("tidied")
 
     async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
-        """Delete an expired current version, as a client would: in a bucket with versions, by a delete marker. Raises
-        Conflict or NotFound if it is no longer `head` (UPKEEP-1)."""
+        """Delete the current version as a client would, if it still equals `head` (UPKEEP-1)."""
         await self._objects.delete(bucket.name, key, Conditions(judged=head))
-        self._did("expired")
+        self._count_job("expired")
 
     async def _encrypt(self, bucket: Bucket, key: bytes, head: Head) -> None:
-        """Encrypt a version that the bucket held before it was encrypted. If that raises, the version stays counted in
-        `_plain`."""
-        self._again()
+        """If encryption raises, the version stays counted in `_plain`."""
+        self._revisit()
         self._recheck()
         self._plain += 1
         self.detail["plain"] = max(self.detail["plain"], self._plain)
         if await self._objects.rewriting.encrypt(bucket, key, head.version):
-            self._did("encrypted")
+            self._count_job("encrypted")
             super().start()  # only the next pass can tell that nothing is left
         self._plain -= 1
 
     async def _abort(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
-        """Abort a multipart upload, and count it as expired."""
         await self._objects.multipart.abort(bucket.name, key, version_at(upload))
-        self._did("expired")
+        self._count_job("expired")
 
-    async def _abort_if_idle(self, visit: ExaminedBucket, found: UploadRow) -> None:
-        """UPKEEP-6. A completion that is under way refuses the abort."""
+    async def _abort_if_idle(self, visit: ExaminedBucket, entry: UploadRow) -> None:
+        """Apply UPKEEP-6. A running completion refuses the abort."""
         bucket, rules = visit
         since_us = self.env.clocks.cautious_us() - ABANDONED_S * SECOND_US
         after: int | None = 0
         while after is not None:
             page = await self._objects.multipart.parts(
-                bucket.name, found.key, version_at(found.upload), after=after, limit=ROWS_A_PAGE
+                bucket.name, entry.key, version_at(entry.upload), after=after, limit=ROWS_A_PAGE
             )
             if any(rules.corrected_us(part.modified_us) > since_us for part in page.parts):
                 return
             after = page.next
-        await self._abort(bucket, found.key, found.upload)
+        await self._abort(bucket, entry.key, entry.upload)
 
     async def _resume_rename(self, attempt: bytes) -> None:
         await self._objects.renames.resume(attempt)
-        self._did("tidied")
+        self._count_job("tidied")
 
     async def _end_upload(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
-        """Remove the rows of an upload if it turns out to be completed or aborted (`Multipart.tidy`)."""
         await self._objects.multipart.tidy(bucket, key, upload)
-        self._did("tidied")
+        self._count_job("tidied")
 
     async def _expire_and_encrypt(self, visit: ExaminedBucket, first: HistoryRow) -> None:
-        """Remove the expired old versions of a key. Then encrypt the plain ones that remain in the rows which the scan
-        skips: those from `first` on. A job that fails does not stop the others (`_do`)."""
+        """Expire a key's old versions. Also encrypt the remaining ones from `first` on, because the scan skips them."""
         await self._do(partial(self._expire_old, visit, first.key))
         if visit.bucket.key_number:
-            for found in starmap(read_row, self._own.live(first.prefix, first.row)):
-                if isinstance(found, HistoryRow) and is_plain(visit.bucket, found.head):
-                    await self._do(partial(self._encrypt, visit.bucket, found.key, found.head))
+            for entry in starmap(read_row, self._own.live(first.prefix, first.row)):
+                if isinstance(entry, HistoryRow) and is_plain(visit.bucket, entry.head):
+                    await self._do(partial(self._encrypt, visit.bucket, entry.key, entry.head))
 
     async def _expire_old(self, visit: ExaminedBucket, key: bytes) -> None:
-        """Remove the old versions of a key that have expired and are not locked (UPKEEP-2). Also remove an expired
-        delete marker that was the key's only version. The first error, such as a Conflict, is raised and leaves the
-        rest to the next pass."""
+        """Remove expired, unlocked old versions (UPKEEP-2) or a lone marker. An error leaves the rest to the next pass."""
         bucket, rules = visit
         now_us = self.env.clocks.cautious_us()
-        judge, after, more = VersionsOfKey(rules, key, now_us), "", True
+        versions, after, more = VersionsOfKey(rules, key, now_us), "", True
         while more:
             lister = VersionLister(
                 self._replica, bucket, self._objects.current, prefix=key, delimiter=b"", limit=VERSIONS_A_PAGE
@@ -644,50 +615,44 @@ class Upkeep(PassWorker):
             page = await lister.of_key(key, after)
             for version in page.entries:
                 lock = Lock.of(version.head.more)
-                self._again(rules.next_change_us(key, version.head, now_us))
-                if judge.expired(version.head) and not lock.refusal(self.env.clocks.cautious_us()):
+                self._revisit(rules.next_change_us(key, version.head, now_us))
+                if versions.expired(version.head) and not lock.refusal(self.env.clocks.cautious_us()):
                     await self._remove(bucket, key, Conditions(judged=version.head, old=True))
                 elif lock.until_us > now_us:
-                    self._again(lock.until_us)
+                    self._revisit(lock.until_us)
             after, more = ("", False) if page.next is None else (page.next[1], True)
-        if (marker := judge.useless()) is not None:
+        if (marker := versions.expired_marker()) is not None:
             await self._remove(bucket, key, Conditions(judged=marker))
 
     async def _remove(self, bucket: Bucket, key: bytes, expired: Conditions) -> None:
-        """Delete the version that `expired` has judged. Raises Conflict or NotFound if it has changed or was removed
-        since."""
         assert expired.judged is not None
         self._note_changed(bucket.objects(self._power).row_key(key))
         await self._objects.delete(bucket.name, key, expired, version=expired.judged.version)
-        self._did("expired")
+        self._count_job("expired")
 
-    def _did(self, what: str) -> None:
-        """Count a finished job under `detail[what]`."""
+    def _count_job(self, what: str) -> None:
         self.detail[what] += 1
         self.did()
 
     # --- rows of deleted buckets
 
     def _find_strays(self) -> None:
-        """Add rows that may belong to deleted buckets to `_strays`: those behind closed gates in the next
-        PARTITIONS_A_STEP partitions and, in the first call of a pass, settings and encryption keys. Only rows for which
-        this peer is responsible are added, up to STRAYS_MOST in all. Rows whose bucket exists are taken out again later
-        (UPKEEP-3)."""
+        """Collect rows that may belong to deleted buckets: settings, encryption keys, and rows behind closed gates."""
         partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
         self._partition, examined = partitions.stop, 0
         if not partitions.start:
-            self._note(self._settings(), STRAYS_MOST // 3)
-            self._note(self._keys(), 2 * STRAYS_MOST // 3)
+            self._add_strays(self._setting_rows(), STRAYS_MOST // 3)
+            self._add_strays(self._old_key_rows(), 2 * STRAYS_MOST // 3)
         for partition in partitions:
             if examined >= GATES_A_STEP:
                 self._partition = partition
                 return
-            place = bytes((GATE,)) + partition.to_bytes(2, "big")
-            if partition < 1 << self._replica.epoch.partition_power and self._own.is_mine(place):
+            prefix = bytes((GATE,)) + partition.to_bytes(2, "big")
+            if partition < 1 << self._replica.epoch.partition_power and self._own.is_mine(prefix):
                 mark, before = self._digests.mark([partition]), len(self._strays)
                 if mark is None or self._no_strays.get(partition) != mark:
-                    examined += len(gates := list(self._own.live(place)))
-                    self._note(self._behind_closed_gates(gates), STRAYS_MOST)
+                    examined += len(gates := list(self._own.live(prefix)))
+                    self._add_strays(self._behind_closed_gates(gates), STRAYS_MOST)
                     if mark is not None and len(self._strays) == before < STRAYS_MOST:
                         self._no_strays[partition] = mark
 
@@ -699,20 +664,16 @@ class Upkeep(PassWorker):
         for prefix in prefixes:
             next(self._own.live(prefix), None)
 
-    def _note(self, rows: Iterator[tuple[bytes, int]], most: int) -> None:
-        """Add pairs (row key, `gate` for its deletion) to `_strays`, until that has `most` entries in all."""
-        for row, passes in rows:
-            if len(self._strays) >= most:
+    def _add_strays(self, rows: Iterator[tuple[bytes, int]], limit: int) -> None:
+        for row, generation in rows:
+            if len(self._strays) >= limit:
                 return
-            self._strays[row] = passes
+            self._strays[row] = generation
 
-    def _settings(self) -> Iterator[tuple[bytes, int]]:
-        """Yield (row key, NO_GATE) for the settings of buckets for which this peer is responsible."""
+    def _setting_rows(self) -> Iterator[tuple[bytes, int]]:
         return ((row, NO_GATE) for row, _ in self._rows_of(settings_space(self._power)))
 
-    def _keys(self) -> Iterator[tuple[bytes, int]]:
-        """Yield (row key, NO_GATE) for the encryption keys for which this peer is responsible. Those younger than
-        KEY_AGE_S are left out: a bucket's key is made before the record of its name."""
+    def _old_key_rows(self) -> Iterator[tuple[bytes, int]]:
         for row, payload in self._rows_of(keys_space(self._power)):
             try:
                 made = made_us(row, payload)
@@ -723,8 +684,7 @@ class Upkeep(PassWorker):
                 yield row, NO_GATE
 
     def _rows_of(self, space: Space) -> Iterator[tuple[bytes, bytes]]:
-        """Yield (row key, payload) for the live rows in those shards of a space for which this peer is responsible. It
-        begins with a random shard, as there may be more rows than one pass examines."""
+        """Yield (row key, payload) from this peer's shards. Start at a random shard, as a pass may not get through all."""
         first = int(self.env.rng.random() * space.shards)
         for shard in range(first, first + space.shards):
             prefix = space.prefix(shard % space.shards)
@@ -732,28 +692,23 @@ class Upkeep(PassWorker):
                 yield from self._own.live(prefix)
 
     def _behind_closed_gates(self, gates: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int]]:
-        """Yield the rows behind closed gates in a partition, each with the number that passes its gate
-        (`gates.BEHIND`). `gates`: the partition's gate rows."""
+        """Yield the rows behind closed gates, each with the generation that passes its gate (`gates.BEHIND`)."""
         for gate, payload in gates:
-            passes = gate_passed(payload)
-            if passes < NO_GATE:  # it is closed
+            generation = gate_passed(payload)
+            if generation < NO_GATE:  # it is closed
                 for table in KEY_TABLES:
-                    yield from ((row, passes) for row, _ in self._own.live(bytes((table,)) + gate[1:]))
+                    yield from ((row, generation) for row, _ in self._own.live(bytes((table,)) + gate[1:]))
 
-    async def _delete_stray(self, row: bytes, passes: int) -> None:
-        """Delete a row of a deleted bucket. `passes`: the number that passes the bucket's closed gate (`gates.BEHIND`),
-        or NO_GATE for a setting or an encryption key."""
-        await self._replica.registers.change(row, judges.delete, gate=passes)
-        self._did("strays")
+    async def _delete_stray(self, row: bytes, generation: int) -> None:
+        await self._replica.registers.change(row, judges.delete, gate=generation)
+        self._count_job("strays")
 
     @property
     def _power(self) -> int:
-        """The ring has 2 ** `_power` partitions."""
         return self._replica.epoch.partition_power
 
 
 def _bucket_of(row: bytes) -> bytes:
-    """Return the id of the bucket that a row belongs to."""
     at = PREFIX_BYTES if row[:1] < bytes((GATE,)) else 3
     return row[at : at + BUCKET_ID_BYTES]
 

@@ -1,7 +1,7 @@
-"""Uploads in parts. Start at `uploads`.
+"""Multipart uploads. Start at `uploads`.
 
-uploads      uploads in parts: begins them, takes parts, lists and aborts them
-parts        the rows of uploads in parts
-part_copy    stores a range of an object as a part of an upload
-completion   makes the object of an upload, exactly once
+uploads      creates, lists and aborts uploads, and stores their parts
+parts        the rows of uploads and parts
+part_copy    stores a range of an object as a part
+completion   creates the object of an upload, exactly once
 """

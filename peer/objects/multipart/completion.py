@@ -1,8 +1,8 @@
-"""The completion of an upload in parts. It makes the object exactly once, even if peers die or several peers complete it.
+"""Completes a multipart upload. This creates the object exactly once, even if peers die or several peers complete it.
 
-The **moment** at which it takes effect is the change of the object's head. The id of that operation is computed from the
-upload's id and from `tried`, a ballot that the upload's row holds from the beginning of the completion on. If several peers
-complete one upload at once, one has its head accepted, and the others find the operation done (REG-4).
+It takes effect when the object's head changes. The id of that operation is computed from the upload's id and from
+`tried`, a ballot that the upload's row holds from the beginning of the completion on. If several peers complete one
+upload at once, one has its head accepted, and the others find the operation done (REG-4).
 
 COMPLETE-1  The upload's row says `COMPLETING`, with `tried`, before the head is proposed. `tried` changes only if that
     operation was not done and never will be. Either the peer that began it has seen it fail, and no other peer had joined;
@@ -59,24 +59,20 @@ from peer.replication.replica import Replica
 RENEW_S: Final = 20.0
 STALE_S: Final = 60.0
 PAGE: Final = 1000
-HISTORY_MOST: Final = 100
-"""How many old versions are searched for the object that an upload made."""
+MAX_SEARCHED: Final = 100
 
 
 class RequestedPart(NamedTuple):
-    """A part that the client wants in the object. `sums`: checksums that it must have."""
-
     number: int
     etag: str
     sums: dict[str, str] | None = None
 
 
 UploadSeal = Callable[[UploadRecord, Sequence[Part]], Sealed]
-"""Called with the upload's record and its parts before the head is committed. Returns the object's ETag and checksums. If
-it raises, nothing is committed."""
+"""Returns the object's ETag and checksums before the head is committed. If it raises, nothing is committed."""
 
 
-class _Seen(NamedTuple):
+class _Snapshot(NamedTuple):
     """What a completion reads before it changes anything. `follows`: the newest operation of the object's head."""
 
     known: Bucket
@@ -86,20 +82,17 @@ class _Seen(NamedTuple):
 
 
 def is_stale(record: UploadRecord, env: Env) -> bool:
-    """Whether no peer has renewed the upload's row for STALE_S, so that its completion counts as abandoned. A time far
-    in the future counts, too: it was set by a wrong clock, and would otherwise block the upload until that time."""
+    """Whether a completion is abandoned. A far-future renewal counts too, or a wrong clock would block the upload."""
     return abs(env.wall_us() - counter_of(record.renewed)) > STALE_S * 1e6
 
 
 def _operation(upload: bytes, tried: bytes, what: bytes = b"") -> bytes:
-    """Return the id of the operation that completes an upload. `tried`: the ballot at which that completion began. With
-    `what`, such as b"cancel", return the id of that operation on the completion instead."""
+    """Return a completion's operation id, or with `what` the id of an operation on it, such as b"cancel"."""
     return blake3(upload + tried + what).digest()[:8]
 
 
 class Completion:
-    """One request to complete an upload. `upload`: its id as bytes. `least_bytes`: the least size of every part except
-    the last. `own`: replaces the user's metadata that the upload was begun with; None keeps it."""
+    """One request to complete an upload. See `Multipart.complete` for the arguments."""
 
     def __init__(
         self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
@@ -113,9 +106,9 @@ class Completion:
         self._key = key
         self._upload = upload
         self._conditions = conditions
-        self._least_bytes = least_bytes
+        self._min_bytes = least_bytes
         self._seal = seal
-        self._own = own
+        self._user_metadata = own
         self._customer = customer
         self._record: UploadRecord
         self._claiming: asyncio.Task[None]
@@ -124,24 +117,20 @@ class Completion:
         self._renewed_s = 0.0
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
-        """Complete the upload with these parts, None for all. Return the object's head, even if an earlier request made
-        it. If the upload's row is gone, `wanted` is ignored, and the head is the one that `made_by` finds. The caller
-        removes the upload's rows afterwards.
-
-        Raises as `Multipart.complete`, and what `seal` raises. After an AtollError other than UnknownOutcome, it tries
-        to reopen the upload for parts, if this request began the completion and no other joined."""
-        seen = await self._writes.in_bucket(self._bucket, self._look)
-        if seen is None:
-            return await self._writes.in_bucket(self._bucket, self._made)
+        """Return the object's head, even if an earlier request created it; `wanted` is ignored if the upload is gone.
+        The caller removes the upload's rows afterwards."""
+        state = await self._writes.in_bucket(self._bucket, self._look)
+        if state is None:
+            return await self._writes.in_bucket(self._bucket, self._find_result)
         if self._customer is not None:
-            check(envelope_in(seen.record.more), self._customer)
+            check(envelope_in(state.record.more), self._customer)
         try:
-            chosen = self._chosen(seen.parts, wanted)
-            async with self._claimed(seen):
-                return await self._make(seen.known, chosen)
+            chosen = self._select_parts(state.parts, wanted)
+            async with self._claimed(state):
+                return await self._make(state.known, chosen)
         except Cancelled:
             if not await self._writes.in_bucket(self._bucket, self._reopen_cancelled):
-                return await self._writes.in_bucket(self._bucket, self._made)
+                return await self._writes.in_bucket(self._bucket, self._find_result)
             raise Unavailable("another peer took the completion over; try again") from None
         except UnknownOutcome:
             raise
@@ -152,41 +141,39 @@ class Completion:
                 if not isinstance(
                     error, Unavailable
                 ):  # another request may have made it, and removed the parts
-                    return await self._writes.in_bucket(self._bucket, self._made)
+                    return await self._writes.in_bucket(self._bucket, self._find_result)
             raise
 
-    async def _made(self, known: Bucket) -> Head:
-        """Return the object that another request has made of the upload. Raises NotFound if there is none."""
+    async def _find_result(self, known: Bucket) -> Head:
+        """Return the object that another request has created from the upload."""
         made = await made_by(self._writes, known, self._key, self._upload)
         if made is None:
             raise no_such_upload()
         return made
 
     def _rows(self, known: Bucket) -> UploadRows:
-        """Return the accessor of this upload's row and parts in the bucket `known`."""
         return UploadRows(self._replica, known, self._key, self._upload, self._writes.garbage)
 
     # --- the upload's row
 
-    async def _look(self, known: Bucket) -> _Seen | None:
-        """Read the upload's row, its parts and the object's head at the same time. None if the upload is gone."""
+    async def _look(self, known: Bucket) -> _Snapshot | None:
         rows = self._rows(known)
         follows = self._env.spawn(_newest_operation(self._replica, rows), "completion")
-        parts = self._env.spawn(self._stored(rows), "completion")
+        parts = self._env.spawn(self._read_parts(rows), "completion")
         try:
             record = await rows.read()
-            return None if record is None else _Seen(known, record, await follows, await parts)
+            return None if record is None else _Snapshot(known, record, await follows, await parts)
         finally:
             follows.cancel()
             parts.cancel()
             await asyncio.gather(follows, parts, return_exceptions=True)
 
     @contextlib.asynccontextmanager
-    async def _claimed(self, seen: _Seen) -> AsyncIterator[None]:
+    async def _claimed(self, state: _Snapshot) -> AsyncIterator[None]:
         """Claim the upload while the `with` block runs, which must await `_claiming` before it proposes the head
         (COMPLETE-1). If the block fails, the claim is waited for, so that it can be undone."""
-        self._record, self._renewed_s = seen.record, self._env.now()
-        claim = self._writes.in_bucket(self._bucket, lambda known: self._claim(known, seen))
+        self._record, self._renewed_s = state.record, self._env.now()
+        claim = self._writes.in_bucket(self._bucket, lambda known: self._claim(known, state))
         self._claiming = self._env.spawn(claim, "completion")
         try:
             yield
@@ -196,15 +183,15 @@ class Completion:
         finally:
             self._claiming.cancel()
 
-    async def _claim(self, known: Bucket, seen: _Seen) -> None:
+    async def _claim(self, known: Bucket, state: _Snapshot) -> None:
         """Begin the completion, or join one that has begun (COMPLETE-1). Raises Cancelled if the upload is gone."""
         rows = self._rows(known)
-        record: UploadRecord | None = seen.record
+        record: UploadRecord | None = state.record
         while record is not None:
             now = self._replica.registers.clock.next()
             begins = record.state == OPEN
             if begins:
-                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=seen.follows)
+                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=state.follows)
             else:
                 claimed = record._replace(renewed=now)
             if await rows.swap(record, claimed):
@@ -214,14 +201,12 @@ class Completion:
         raise Cancelled()
 
     async def _renew(self) -> None:
-        """If this request has not renewed the upload's row for RENEW_S, renew it. Raises Cancelled if it then finds
-        that the row is gone, or no longer belongs to this completion."""
+        """Renew the upload's row if that is due. Raises Cancelled if it no longer belongs to this completion."""
         if self._env.now() < self._renewed_s + RENEW_S:
             return
         await self._claiming
 
         async def renew(known: Bucket) -> None:
-            """Renew the row, or raise Cancelled. Clear `_alone` if another request has joined the completion."""
             rows = self._rows(known)
             while True:
                 record = await rows.read()
@@ -236,13 +221,11 @@ class Completion:
         await self._writes.in_bucket(self._bucket, renew)
 
     async def _reopen(self, known: Bucket) -> None:
-        """Set the upload's row back to OPEN, so that it takes parts again, unless another request has joined the
-        completion. Call it only if the completion has certainly failed (COMPLETE-1)."""
+        """Reopen the upload, unless another request has joined. The completion must certainly have failed (COMPLETE-1)."""
         await self._rows(known).swap(self._record, self._record._replace(state=OPEN))
 
     async def _reopen_cancelled(self, known: Bucket) -> bool:
-        """Set the upload's row back to OPEN, if it still belongs to this cancelled completion (COMPLETE-1). The peer
-        that cancelled it may have died before it removed the upload. Return False if the upload is gone."""
+        """Reopen the upload, as the cancelling peer may have died before removing it (COMPLETE-1). False if it is gone."""
         rows = self._rows(known)
         record = await rows.read()
         if record is not None and (record.state, record.tried) == (COMPLETING, self._record.tried):
@@ -252,25 +235,22 @@ class Completion:
     # --- the parts
 
     @staticmethod
-    async def _stored(rows: UploadRows) -> dict[int, PartRecord]:
-        there: dict[int, PartRecord] = {}
+    async def _read_parts(rows: UploadRows) -> dict[int, PartRecord]:
+        stored: dict[int, PartRecord] = {}
         after, more = 0, True
         while more:
             page, more = await rows.parts(after, PAGE)
-            there.update(page)
+            stored.update(page)
             after = page[-1][0] if page else after
-        return there
+        return stored
 
-    def _chosen(
-        self, there: dict[int, PartRecord], wanted: Sequence[RequestedPart] | None
+    def _select_parts(
+        self, stored: dict[int, PartRecord], wanted: Sequence[RequestedPart] | None
     ) -> list[tuple[int, PartRecord]]:
-        """Return (number, record) of the parts that the object will have; all stored parts if `wanted` is None. Raises
-        Invalid if there are none, or if they are missing, have other ETags or checksums, are too small or in the wrong
-        order."""
         chosen = (
-            list(there.items())
+            list(stored.items())
             if wanted is None
-            else [(one.number, _matching(one, there, self._customer)) for one in wanted]
+            else [(item.number, _find_part(item, stored, self._customer)) for item in wanted]
         )
         if not chosen:
             raise Invalid("an object is made of one part at least; send one", code="InvalidPart")
@@ -278,13 +258,13 @@ class Completion:
         if any(after <= before for before, after in pairwise(numbers)):
             raise Invalid("list the parts in the order of their numbers, each once", code="InvalidPartOrder")
         for number, part in chosen[:-1]:
-            if part.size < self._least_bytes:
+            if part.size < self._min_bytes:
                 raise Invalid(
-                    f"part {number} has {part.size:,} bytes; every part but the last has {self._least_bytes:,} or more",
+                    f"part {number} has {part.size:,} bytes; every part but the last has {self._min_bytes:,} or more",
                     code="EntityTooSmall",
                 ).with_details(
                     ProposedSize=part.size,
-                    MinSizeAllowed=self._least_bytes,
+                    MinSizeAllowed=self._min_bytes,
                     PartNumber=number,
                     ETag=part.etag,
                 )
@@ -293,10 +273,8 @@ class Completion:
     # --- the object
 
     async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> Head:
-        """Add references to the chunks of the parts, commit the head, and return it. If another request has completed
-        the upload, return the head that it made, or, if that is gone, the one prepared here without its `upload`.
-        Raises Invalid if the object would be too large, Denied (QuotaExceeded), Cancelled, and what `seal` and the
-        commit raise."""
+        """Build and commit the head. If another request was first, return its head or, if that is gone, the one built
+        here without its `upload`."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record).opened(self._customer) for number, record in chosen]
         sealed = Sealed() if self._seal is None else self._seal(self._record, parts)
@@ -307,7 +285,7 @@ class Completion:
             raise too_large(self._uploads.largest)
         packed = self._compresses(known) or any(is_packed(record.kind) for _, record in chosen)
         if sized and not packed:
-            _check_count(sum(-(-part.size // chunk_bytes) for part in parts), chunk_bytes)
+            _check_chunk_count(sum(-(-part.size // chunk_bytes) for part in parts), chunk_bytes)
         back = self._rows(known).head_row
         allowance = await writes.allowance(known, self._record.payer)
         with allowance, contextlib.ExitStack() as attempts:
@@ -328,7 +306,7 @@ class Completion:
                     sealed = Sealed(sealed.etag, envelope=self._customer.envelope(sealed.sums))
                 more = sealed.into(fields.carried(record.more, By.COMPLETION))
                 more = stored_by(record.payer, fields.merged(more, listed))
-                metadata = with_own(record.metadata, self._own)
+                metadata = with_own(record.metadata, self._user_metadata)
                 head = Head(
                     size, sealed.etag or etag_of_parts([part.etag for part in parts]), await self._env.clocks.stamp_us(),
                     record.content_type, metadata, attempt, kind, names, tags=record.tags, upload=self._upload,
@@ -356,8 +334,7 @@ class Completion:
     async def _refer(
         self, known: Bucket, parts: Sequence[PartRecord], lists: Lists, attempt: bytes, back: bytes
     ) -> None:
-        """Add references to the chunks of the parts, and add the chunks to `lists`. Parts that came before the bucket
-        was encrypted are stored again. The upload's row is renewed meanwhile. Raises as `_add`."""
+        """Reference the parts' chunks and add them to `lists`. Parts that predate encryption are stored again."""
         names: list[bytes] = []
         for part in parts:
             if part.key_number != known.key_number:
@@ -378,12 +355,10 @@ class Completion:
                 await lists.add(piece.name, piece.length, piece.salt, piece.saved, piece.tagged)
                 names.append(piece.name)
                 if len(names) >= REFERRED_AT_ONCE:
-                    await self._add(names, attempt, back)
-        await self._add(names, attempt, back)
+                    await self._flush_references(names, attempt, back)
+        await self._flush_references(names, attempt, back)
 
-    async def _add(self, names: list[bytes], attempt: bytes, back: bytes) -> None:
-        """Add references to these chunks, clear the list, and renew the upload's row if that is due. Raises Invalid
-        (InvalidPart) if a chunk is gone, and as `_renew`."""
+    async def _flush_references(self, names: list[bytes], attempt: bytes, back: bytes) -> None:
         try:
             await self._writes.chunks.refer_all(names, attempt, back)
         except Corrupt as error:
@@ -395,8 +370,7 @@ class Completion:
         await self._renew()
 
     async def _listed(self, parts: Sequence[Part], attempt: bytes, back: bytes) -> More | None:
-        """Return the optional field of the head with the list of parts. A long list is stored in chunks, which the
-        field names."""
+        """Return the optional field with the list of parts. A long list is stored in chunks."""
         listed = encode_parts(parts)
         if len(listed) <= LIST_IN_HEAD:
             return fields.PARTS.into(None, listed)
@@ -406,27 +380,25 @@ class Completion:
         return fields.PART_LISTS.into(None, b"".join(names))
 
 
-def _check_count(chunks: int, chunk_bytes: int) -> None:
-    """Raise Invalid (EntityTooLarge) if an object of the kind PIECE_MANIFESTS cannot list so many chunks."""
-    most = MANIFESTS_IN_HEAD * in_manifest(PIECE_MANIFESTS, chunk_bytes)
-    if chunks > most:
+def _check_chunk_count(chunks: int, chunk_bytes: int) -> None:
+    limit = MANIFESTS_IN_HEAD * in_manifest(PIECE_MANIFESTS, chunk_bytes)
+    if chunks > limit:
         raise Invalid(
-            f"these parts have {chunks:,} chunks together, and an object at most {most:,}; send parts whose sizes are"
+            f"these parts have {chunks:,} chunks together, and an object at most {limit:,}; send parts whose sizes are"
             f" multiples of {chunk_bytes:,} bytes",
             code="EntityTooLarge",
         )
 
 
-def _matching(wanted: RequestedPart, there: dict[int, PartRecord], key: CustomerKey | None) -> PartRecord:
-    """Return the stored part. Raises Invalid (InvalidPart) if it is missing, or not the one that the client means."""
-    part = there.get(wanted.number)
+def _find_part(wanted: RequestedPart, stored: dict[int, PartRecord], key: CustomerKey | None) -> PartRecord:
+    part = stored.get(wanted.number)
     if part is None:
         raise Invalid(f"there is no part {wanted.number}; send it first", code="InvalidPart").with_details(
             PartNumber=wanted.number, ETag=wanted.etag[:80]
         )
-    seen = Part.of(wanted.number, part).opened(key)
-    hidden = seen.envelope and key is None  # then the ETag alone tells which bytes are meant
-    if part.etag != wanted.etag or not (hidden or (wanted.sums or {}).items() <= (seen.sums or {}).items()):
+    opened = Part.of(wanted.number, part).opened(key)
+    hidden = opened.envelope and key is None  # then the ETag alone tells which bytes are meant
+    if part.etag != wanted.etag or not (hidden or (wanted.sums or {}).items() <= (opened.sums or {}).items()):
         raise Invalid(
             f"part {wanted.number} has the ETag {part.etag} or other checksums than the request says; list the parts again",
             code="InvalidPart",
@@ -438,28 +410,23 @@ def _matching(wanted: RequestedPart, there: dict[int, PartRecord], key: Customer
 
 
 async def _newest_operation(replica: Replica, rows: UploadRows) -> bytes:
-    """Return the newest operation in the history of the head of the upload's key; b"" for none."""
     newest = b""
 
-    def look(current: Current) -> type[Keep]:
-        """Note the id of the newest operation in `newest`, and keep the value."""
+    def judge(current: Current) -> type[Keep]:
         nonlocal newest
         newest = current.newest
         return Keep
 
-    await replica.registers.change(rows.head_row, look, gate=rows.known.generation)
+    await replica.registers.change(rows.head_row, judge, gate=rows.known.generation)
     return newest
 
 
 async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:
-    """Make sure that a completion cannot happen any more (COMPLETE-2). Return True if it is too late: the completion
-    has happened. Return False if it is cancelled, and also if it happened so long ago that the head's register no
-    longer remembers the operation."""
+    """Prevent a completion (COMPLETE-2). Return True if it has already happened, as far as the register remembers."""
     completed = _operation(rows.upload, record.tried)
     happened = False
 
     def judge(current: Current) -> Assign | type[Keep]:
-        """Note in `happened` whether the completion is done. If not, store the value again, which cancels it."""
         nonlocal happened
         happened = bool(current.names(completed))
         return Keep if happened else Assign(current.payload, current.side)
@@ -472,12 +439,11 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
 
 
 async def made_by(writes: Writes, known: Bucket, key: bytes, upload: bytes) -> Head | None:
-    """Return the version that an upload made, if it is the current one or in the key's first HISTORY_MOST rows of
-    history; None otherwise."""
+    """Return the version that an upload created, if it is current or among the first MAX_SEARCHED history rows."""
     versions = writes.history(known, key)
     current = await versions.current()
     if current is not None and current.head.upload == upload:
         return current.head
     if known.versioning == NEVER:
         return None
-    return next((head for head in await versions.recent(HISTORY_MOST) if head.upload == upload), None)
+    return next((head for head in await versions.recent(MAX_SEARCHED) if head.upload == upload), None)

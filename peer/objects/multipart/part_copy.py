@@ -1,6 +1,6 @@
-"""Stores a range of an object as a part of an upload. Chunks that lie completely in the range get new references. Of chunks
-that the range cuts, the bytes are stored again, and so are all bytes if the part has another key than the object.
-Compressed chunks are read for the part's ETag, which their names do not tell."""
+"""UploadPartCopy: stores a range of an object as a part. Whole chunks are only referenced. Partial chunks are stored
+again, as is everything if the encryption key differs. Compressed chunks are read, because the ETag needs their
+plaintext hash."""
 
 from __future__ import annotations
 
@@ -26,15 +26,14 @@ class PartKey(NamedTuple):
     compress: bool
 
 
-class Excerpt:
+class PartCopy:
     """Bytes [start, stop) of an object, to be stored as a part. Used like `peer.objects.upload.Upload`."""
 
     def __init__(
         self, uploads: Uploads, source: Found, start: int, stop: int, attempt: bytes, back: bytes,
         opens: BucketCipher | None, seals: PartKey,
     ) -> None:  # fmt: skip
-        """`attempt` and `back` become the references of the chunks. `opens` decrypts the source; None if it is not
-        encrypted. `seals` encrypts the part."""
+        """`opens` decrypts the source, and `seals` encrypts the part."""
         self._uploads = uploads
         self._chunks: Chunks = uploads.chunks
         self._source = source
@@ -42,37 +41,32 @@ class Excerpt:
         self._attempt, self._back = attempt, back
         chunk_bytes = uploads.chunk_bytes
         kind = source.head.kind
-        self._opens, self._seals, self._compress = opens, seals.cipher, seals.compress
-        self._same_key = KeyId(source.bucket_id, source.head.key_number).is_as(seals.key)
+        self._source_cipher, self._cipher, self._compress = opens, seals.cipher, seals.compress
+        self._same_key = KeyId(source.bucket_id, source.head.key_number).matches(seals.key)
         self._sized = is_sized(kind) or (kind != INLINE and start % chunk_bytes != 0)
-        self._sized = self._sized or self._seals is not None
+        self._sized = self._sized or self._cipher is not None
         packed = seals.compress or is_packed(kind)
-        self._lists = Lists(self._store, chunk_bytes, sized=self._sized, packed=packed)
+        self._lists = Lists(self._store_manifest, chunk_bytes, sized=self._sized, packed=packed)
         self._window = uploads.window(stop - start, attempt, back)
         self._names: list[bytes] = []  # of chunks that still need references
 
-    async def _store(self, data: bytes) -> bytes:
-        """Store bytes as one chunk, without encrypting them, and return its name."""
+    async def _store_manifest(self, data: bytes) -> bytes:
         return await self._uploads.store(data, self._attempt, self._back)
 
-    async def _store_text(self, data: bytes) -> StoredChunk:
-        """Store some of the object's bytes as a chunk, encrypted if the part is."""
+    async def _store_data(self, data: bytes) -> StoredChunk:
         with await self._uploads.queues.take_buffer() as lease:
             lease.fill(data)
             return await self._uploads.put(
-                lease, self._seals, self._attempt, self._back, compress=self._compress, window=self._window
+                lease, self._cipher, self._attempt, self._back, compress=self._compress, window=self._window
             )
 
     async def run(self) -> Stored:
-        """Store the range. All chunks have their references when this returns. Raises as `Chunks.get`,
-        `Chunks.refer_all`, `Chunks.put` and `Lists.add`, and Corrupt if the source's chunks do not fit its head or
-        cannot be decrypted."""
         etag = EtagOfDigests()
         if self._source.head.kind == INLINE:
             data = (self._source.inline or b"")[self._start : self._stop]
             pieces = None
             if data:
-                await self._add(await self._store_text(data), len(data), etag)
+                await self._add(await self._store_data(data), len(data), etag)
         else:
             pieces = Pieces(self._chunks.load, self._source.head, self._uploads.chunk_bytes, self._start)
         at = self._start
@@ -81,12 +75,12 @@ class Excerpt:
             if piece is None:
                 raise Corrupt("an object's head names fewer chunks than its size needs")
             stop = min(piece.stop, self._stop)
-            self._sized |= piece.start % self._uploads.chunk_bytes != 0  # a packed kind does not tell
+            self._sized |= piece.start % self._uploads.chunk_bytes != 0  # a packed kind may be uneven
             await self._add(await self._part_of(piece, at, stop), stop - at, etag)
             at = stop
         if self._window is not None:
             await self._window.confirm()
-        await self._refer()
+        await self._flush_references()
         kind, names = await self._lists.end()
         value = etag.value()
         if self._sized:
@@ -95,34 +89,28 @@ class Excerpt:
         return Stored(kind, names, self._stop - self._start, value, None)
 
     async def _add(self, chunk: StoredChunk, length: int, etag: EtagOfDigests) -> None:
-        """Append a stored chunk to the part's lists and to `etag`."""
-        etag.add(chunk.digest if self._seals is None else chunk.name)
+        etag.add(chunk.digest if self._cipher is None else chunk.name)
         await self._lists.add(chunk.name, length, chunk.salt, chunk.saved, chunk.tagged)
 
     async def _part_of(self, piece: Piece, start: int, stop: int) -> StoredChunk:
-        """Return a chunk with the object's bytes [start, stop), which lie in `piece`. That is the piece itself if the
-        range is all of it and the encryption key stays the same; its reference is queued for `_refer`. Otherwise a new
-        chunk is stored."""
+        """Return a chunk with the object's bytes [start, stop): `piece` itself if possible, else a new one."""
         if self._same_key and (start, stop) == (piece.start, piece.stop):
             self._names.append(piece.name)
             if len(self._names) >= REFERRED_AT_ONCE:
-                await self._refer()
-            digest = await self._digest(piece) if piece.saved and self._seals is None else piece.name
+                await self._flush_references()
+            digest = await self._digest(piece) if piece.saved and self._cipher is None else piece.name
             return StoredChunk(piece.name, digest, piece.salt, piece.saved, piece.tagged)
-        with await self._uploads.get(piece, self._opens) as lease:
+        with await self._uploads.get(piece, self._source_cipher) as lease:
             data = bytes(lease.data[start - piece.start : stop - piece.start])
-        return await self._store_text(data)
+        return await self._store_data(data)
 
     async def _digest(self, piece: Piece) -> bytes:
         with await self._uploads.get(piece, None) as lease:
             return (await self._uploads.work(lease.length, partial(blake3, lease.data))).digest()
 
-    async def _refer(self) -> None:
-        """Add references to the reused chunks that `_part_of` has queued, and empty the queue."""
+    async def _flush_references(self) -> None:
         await self._chunks.refer_all(self._names, self._attempt, self._back)
         self._names.clear()
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what was stored or reused so far, as `Lists.names`, for garbage collection in case no part will name
-        it."""
         return self._lists.names()

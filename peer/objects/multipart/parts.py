@@ -1,4 +1,4 @@
-"""The rows of uploads in parts that are not finished, and what a finished object stores about its parts.
+"""The rows of unfinished multipart uploads, and what a finished object stores about its parts.
 
 Both kinds of rows lie in the shard of the object's key:
 
@@ -26,14 +26,14 @@ from peer.objects.encryption.customer import CustomerKey
 from peer.objects.fields import More
 from peer.objects.heads import Bucket, Head, envelope_in, fields_in, place_in
 from peer.objects.layout import names_in_head
-from peer.objects.versions.history import GarbageCan
+from peer.objects.versions.history import GarbageSink
 from peer.replication.keys import escaped, prefix_end
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign
 from peer.replication.replica import Replica
 
 OPEN, COMPLETING = 1, 2
-PARTS_MOST = 10_000
+MAX_PARTS = 10_000
 KEY_NUMBER, PARTS = fields.KEY_NUMBER.name, fields.PARTS.name  # released names
 DROPPED_AT_ONCE = 16
 LIST_IN_HEAD = 512
@@ -43,11 +43,9 @@ _pack = msgpack.Packer().pack
 
 
 class UploadRecord(NamedTuple):
-    """An upload in parts that is not finished."""
-
     state: int
     renewed: bytes
-    """The ballot that was issued when a peer last reported that it works at the completion."""
+    """The ballot of the last heartbeat from a peer that is completing the upload."""
     tried: bytes
     """The ballot that was issued when the present completion began. The id of its operation is computed from it."""
     follows: bytes
@@ -61,23 +59,19 @@ class UploadRecord(NamedTuple):
 
     @property
     def payer(self) -> bytes:
-        """The user for whom it counts: `user`, who has begun it, unless a share has allowed that (PEOPLE-6)."""
+        """The user whose quota is charged: `user`, unless a share authorized the upload (PEOPLE-6)."""
         payer = fields.USER.of(self.more)
         return self.user if payer is None else payer
 
     def encode(self) -> bytes:
-        """Return the payload of the upload's row."""
         return bytes(_pack((1, *self)))
 
     @staticmethod
     def decode(payload: bytes) -> UploadRecord:
-        """Decode the row of an upload. Raises Corrupt."""
         return UploadRecord(*fields_in(payload, (11,), "the record of an upload"))
 
 
 class PartRecord(NamedTuple):
-    """One part of an unfinished upload."""
-
     size: int
     etag: str
     modified_us: int
@@ -88,22 +82,18 @@ class PartRecord(NamedTuple):
 
     @property
     def key_number(self) -> int:
-        """The number of the key that its bytes are encrypted with; 0 if they are plain."""
         return fields.KEY_NUMBER.of(self.more) or 0
 
     def encode(self) -> bytes:
-        """Return the payload of the part's row."""
         return bytes(_pack((1, *self)))
 
     @staticmethod
     def decode(payload: bytes) -> PartRecord:
-        """Decode the row of a part. Raises Corrupt."""
         return PartRecord(*fields_in(payload, (8,), "the record of a part"))
 
 
 class Part(NamedTuple):
-    """A part, as clients see it. `sums`: its checksums, such as "crc32": base64. A part that is encrypted with a
-    key of the client has them in its `envelope`."""
+    """A part as clients see it. `sums` maps algorithms to base64 checksums; with SSE-C they are in `envelope` instead."""
 
     number: int
     size: int
@@ -114,7 +104,6 @@ class Part(NamedTuple):
 
     @staticmethod
     def of(number: int, record: PartRecord) -> Part:
-        """Return what clients see of the stored part with this number."""
         sums = fields.SUMS.of(record.more)
         return Part(number, record.size, record.etag, record.modified_us, sums, envelope_in(record.more))
 
@@ -124,7 +113,7 @@ class Part(NamedTuple):
 
 
 def upload_in(upload: str) -> bytes:
-    """Return the 20 bytes of an upload id that clients see. Raises NotFound (NoSuchUpload) if it is malformed."""
+    """Decode an upload id."""
     place = place_in(upload)
     if place is None:
         raise no_such_upload()
@@ -132,7 +121,6 @@ def upload_in(upload: str) -> bytes:
 
 
 def no_such_upload() -> NotFound:
-    """The error (NoSuchUpload) for an upload that is finished, aborted or unknown."""
     return NotFound(
         "there is no such upload: it was finished or aborted, or never begun; check its id and the key",
         code="NoSuchUpload",
@@ -140,12 +128,9 @@ def no_such_upload() -> NotFound:
 
 
 class UploadRows:
-    """The rows of one upload, for one request. `known`: the bucket as the coordinator knows it."""
-
     def __init__(
-        self, replica: Replica, known: Bucket, key: bytes, upload: bytes, garbage: GarbageCan | None
+        self, replica: Replica, known: Bucket, key: bytes, upload: bytes, garbage: GarbageSink | None
     ) -> None:
-        """`upload`: the 20 bytes of the upload's id. `garbage` is told of the chunks of replaced and removed parts."""
         self.known = known
         self.key = key
         self.upload = upload
@@ -161,7 +146,6 @@ class UploadRows:
     # --- the upload
 
     async def read(self) -> UploadRecord | None:
-        """Return the upload's record; None if it was never begun, or was removed after a completion or an abort."""
         payload = (await self._registers.read(self._row, gate=self.known.generation)).payload
         return None if payload is None else UploadRecord.decode(payload)
 
@@ -170,12 +154,10 @@ class UploadRows:
         await self._registers.change(self._row, lambda _: Assign(record.encode()), gate=self.known.generation)
 
     async def swap(self, old: UploadRecord, new: UploadRecord | None) -> bool:
-        """Replace the record, or remove it, if it is still `old`. Return whether that was done."""
         judge = judges.replace(old.encode(), None if new is None else new.encode())
         return (await self._registers.change(self._row, judge, gate=self.known.generation)).done
 
     async def remove(self) -> None:
-        """Remove the record, whatever it says."""
         await self._registers.change(self._row, judges.delete, gate=self.known.generation)
 
     # --- its parts
@@ -185,46 +167,43 @@ class UploadRows:
         return self._parts.row_key(self.key, self.upload + number.to_bytes(2, "big"))
 
     async def put_part(self, number: int, record: PartRecord | None) -> None:
-        """Store the record of a part, in the place of an earlier one; None removes it. The chunks of the earlier one,
-        if it is known, are reported as garbage. Raises Unavailable if the attempt of `record` is no longer open."""
+        """Store or replace a part's record; None removes it. A replaced part's chunks become garbage."""
         wanted = Assign(None if record is None else record.encode())
         judge = self._attempts.while_open(b"" if record is None else record.attempt, lambda _: wanted)
-        stands = await self._registers.change(self.part_row(number), judge, gate=self.known.generation)
-        if stands.replaced is not None and self._garbage is not None:
-            old = PartRecord.decode(stands.replaced)
+        result = await self._registers.change(self.part_row(number), judge, gate=self.known.generation)
+        if result.replaced is not None and self._garbage is not None:
+            old = PartRecord.decode(result.replaced)
             self._garbage.replaced(old.attempt, *names_in_head(old))
 
     async def parts(self, after: int, limit: int) -> tuple[list[tuple[int, PartRecord]], bool]:
         """Return at most `limit` parts with numbers above `after`, in order; and whether there are more."""
         prefix = escaped(self.key) + self.upload
         start, end = prefix + (after + 1).to_bytes(2, "big"), prefix_end(prefix)
-        found: list[tuple[int, PartRecord]] = []
+        parts: list[tuple[int, PartRecord]] = []
         shard, gate = self._parts.shard_of(self.key), self.known.generation
-        while len(found) <= limit:
-            page = await self._scans.page(self._parts, start, end, limit + 1 - len(found), gate, shard=shard)
-            found += [
+        while len(parts) <= limit:
+            page = await self._scans.page(self._parts, start, end, limit + 1 - len(parts), gate, shard=shard)
+            parts += [
                 (int.from_bytes(column[-2:], "big"), PartRecord.decode(payload))
                 for column, payload in page.entries
             ]
             if page.bound is None:
                 break
             start = page.bound + b"\0"
-        return found[:limit], len(found) > limit
+        return parts[:limit], len(parts) > limit
 
     async def drop_parts(self) -> None:
-        """Remove the rows of all parts of the upload, and report their chunks as garbage (`put_part`)."""
         after, more = 0, True
         while more:
-            found, more = await self.parts(after, DROPPED_AT_ONCE)
-            await asyncio.gather(*[self.put_part(number, None) for number, _ in found])
-            after = found[-1][0] if found else after
+            parts, more = await self.parts(after, DROPPED_AT_ONCE)
+            await asyncio.gather(*[self.put_part(number, None) for number, _ in parts])
+            after = parts[-1][0] if parts else after
 
 
 # --- what a finished object stores about its parts
 
 
 def encode_parts(parts: Sequence[Part]) -> bytes:
-    """Encode the list of an object's parts: number, size, and the checksums or the envelope of each."""
     return bytes(_pack([(part.number, part.size, part.envelope or part.sums) for part in parts]))
 
 
@@ -246,6 +225,5 @@ def decode_parts(listed: bytes, head: Head) -> list[Part]:
 
 
 def list_in(head: Head) -> tuple[bytes, bytes]:
-    """Return (encoded list, b"") if the head holds the list of its parts, (b"", chunk names) if chunks hold it, and
-    (b"", b"") for an object that was stored whole."""
+    """Return (the encoded list of parts, the names of the chunks that hold it). At most one is non-empty."""
     return fields.PARTS.of(head.more) or b"", fields.PART_LISTS.of(head.more) or b""

@@ -1,4 +1,4 @@
-"""Uploads in parts: a client sends an object's bytes in up to 10,000 parts, in any order, through any peers.
+"""Multipart uploads: a client sends an object's bytes in up to 10,000 parts, in any order, through any peers.
 
     create      writes the upload's row
     put_part    stores a part's bytes, then its row; a part that is sent again replaces the earlier one
@@ -30,11 +30,11 @@ from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.metadata import redirects
 from peer.objects.multipart.completion import Completion, RequestedPart, UploadSeal, cancel, is_stale, made_by
-from peer.objects.multipart.part_copy import Excerpt, PartKey
+from peer.objects.multipart.part_copy import PartCopy, PartKey
 from peer.objects.multipart.parts import (
     COMPLETING,
+    MAX_PARTS,
     OPEN,
-    PARTS_MOST,
     Part,
     PartRecord,
     UploadRecord,
@@ -66,26 +66,21 @@ from ring.levels import CONTENT_LEVEL, PARTS_LEVEL
 
 log = logging.getLogger(__name__)
 
-DROPPING_MOST = 16
+MAX_DROPPING = 16
 """How many ended uploads have their parts removed at the same time. The parts of others are left to upkeep."""
 
 T = TypeVar("T")
 
 
-class Storing(Protocol):
-    """Stores bytes as chunks: an `Upload` or an `Excerpt`."""
+class PartWriter(Protocol):
+    """Stores bytes as chunks: an `Upload` or a `PartCopy`."""
 
-    async def run(self) -> Stored:
-        """Store all bytes durably, and return where they are."""
+    async def run(self) -> Stored: ...
 
-    def names(self) -> list[tuple[bytes, int]]:
-        """What was stored so far, as `Lists.names`, for garbage collection in case no part will name it."""
+    def names(self) -> list[tuple[bytes, int]]: ...
 
 
-class PartPlace(NamedTuple):
-    """Where the bytes of a part go: attempt and back pointer for its references, its key and cipher, the allowance,
-    and whether they are compressed."""
-
+class PartTarget(NamedTuple):
     attempt: bytes
     back: bytes
     key: KeyId
@@ -96,16 +91,13 @@ class PartPlace(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PartsPage:
-    """Some parts of an upload, in order. `next`: the `after` of the next page, None at the end."""
-
     parts: list[Part]
     next: int | None
     upload: UploadRecord
 
 
 class UnfinishedUpload(NamedTuple):
-    """An upload that is not finished. `metadata`: as it was begun with; given only in a listing of one user's uploads.
-    `more`: the optional fields of its record."""
+    """An entry in a listing of uploads. `metadata` is set only when one user's uploads are listed."""
 
     key: bytes
     id: str
@@ -116,8 +108,7 @@ class UnfinishedUpload(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UploadsPage:
-    """Some uploads of a bucket, by key, then from the oldest to the newest. `next` is the (key, upload id) after which the
-    next page begins, None at the end. Common prefixes count against the limit."""
+    """A page of uploads, ordered by key and then oldest first. `next` is None at the end."""
 
     uploads: list[UnfinishedUpload]
     prefixes: list[bytes]
@@ -125,8 +116,6 @@ class UploadsPage:
 
 
 class Multipart:
-    """Coordinates uploads in parts; one for each peer."""
-
     def __init__(self, writes: Writes, uploads: Uploads) -> None:
         self._writes = writes
         self._uploads = uploads
@@ -135,21 +124,18 @@ class Multipart:
         self._keys = writes.rekeying.keys
         self._dropping = 0
 
-    async def _at(
+    async def _in_upload(
         self, bucket: str, key: bytes, upload: bytes, act: Callable[[UploadRows], Awaitable[T]]
     ) -> T:
-        """Call `act` with the rows of an upload, and return its result. The call is repeated if this peer's record of
-        the bucket was outdated. Raises as `Writes.in_bucket`, and Invalid for a malformed key."""
+        """Like `Writes.in_bucket`, but `act` gets the rows of an upload."""
         check_key(key)
 
         async def in_bucket(known: Bucket) -> T:
-            """Call `act` with the upload's rows under this record of the bucket."""
             return await act(self._rows(known, key, upload))
 
         return await self._writes.in_bucket(bucket, in_bucket)
 
     def _rows(self, known: Bucket, key: bytes, upload: bytes) -> UploadRows:
-        """Return the accessor of an upload's row and parts in the bucket `known`. Nothing is read."""
         return UploadRows(self._replica, known, key, upload, self._writes.garbage)
 
     # --- begin, and send parts
@@ -164,14 +150,13 @@ class Multipart:
     async def create(
         self, bucket: str, key: bytes, attributes: Attributes, customer: CustomerKey | None = None
     ) -> str:
-        """Begin an upload, and return its id. `customer`: the key that each part must bring. Raises Invalid for a
-        malformed key, NotFound, Unavailable, and 501 at format level 1."""
+        """Begin an upload, and return its id. `customer`: the SSE-C key that each part must use."""
         metadata, tags, more = attributes.metadata or None, attributes.tags or None, attributes.more or None
         need(self._replica.epoch, CONTENT_LEVEL if redirects(metadata) else PARTS_LEVEL)
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             more = fields.CUSTOMER.into(more, customer.envelope())
-        await self._env.clocks.confirm()  # the id is its date
+        await self._env.clocks.confirm()  # the id contains the creation time
         upload = self._replica.registers.clock.next()
         if callers.payer() != callers.user():
             more = fields.merged(more, {fields.USER.name: callers.payer()})  # also the root key's, b""
@@ -179,46 +164,39 @@ class Multipart:
         record = UploadRecord(
             OPEN, upload, b"", b"", attributes.content_type, metadata, tags, callers.user(), more=more
         )
-        await self._at(bucket, key, upload, lambda rows: rows.create(record))
+        await self._in_upload(bucket, key, upload, lambda rows: rows.create(record))
         return version_at(upload)
 
     async def put_part(
         self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None,
         hash_chunk: HashChunk | None = None, found: UploadRecord | None = None, customer: CustomerKey | None = None,
     ) -> Part:  # fmt: skip
-        """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`:
-        the body's length, None if it is unknown. `hash_chunk` is called with the plain bytes of each chunk. `seal` is
-        called when the body has ended; it returns an ETag and checksums, or refuses the part. `found`: what `find` has
-        just returned, which saves reading it again. Raises as `Objects.write`, Invalid unless `number` is from 1 to
-        PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being completed when this call begins.
-        `customer`: the key that the upload was begun with; raises as `customer.check`."""
-        hidden = None if customer is None else CustomerBody(body, customer, self._uploads.work)
+        """Store or replace a part, durably on a majority. `found`: a fresh result of `find`, which saves a read."""
+        encrypted = None if customer is None else CustomerBody(body, customer, self._uploads.work)
         if size is not None and size > self._uploads.largest:
             raise too_large(self._uploads.largest)
 
-        def begin(place: PartPlace) -> Upload:
-            """Return the Upload that will store the body as chunks, however small it is."""
-            source = metered(hidden or body, size, place.allowance)
+        def begin(target: PartTarget) -> Upload:
+            source = metered(encrypted or body, size, target.allowance)
             return Upload(
                 self._uploads,
                 source,
-                place.attempt,
-                place.back,
+                target.attempt,
+                target.back,
                 inline=False,
-                cipher=place.cipher,
+                cipher=target.cipher,
                 hash_chunk=hash_chunk,
-                compress=place.compress,
+                compress=target.compress,
                 size=size,
             )
 
         def finish(stored: Stored) -> Sealed:
-            """Return what `seal` adds to the part. Raises Invalid if the body did not have the announced `size`."""
             if size is not None and stored.size != size:
                 raise incomplete(stored.size, size)
             sealed = Sealed() if seal is None else seal()
-            return sealed if hidden is None else hidden.hide(sealed, f"{upload} {number}")
+            return sealed if encrypted is None else encrypted.hide(sealed, f"{upload} {number}")
 
-        return await self._take(bucket, key, upload, number, size or 0, begin, finish, found, customer)
+        return await self._store_part(bucket, key, upload, number, size or 0, begin, finish, found, customer)
 
     async def copy_part(
         self,
@@ -232,12 +210,7 @@ class Multipart:
         sums: dict[str, str] | None = None,
         etag: str | None = None,
     ) -> Part:
-        """Store bytes [start, stop) of an object as a part. As a rule only the chunks that the range cuts are stored
-        again (`excerpt`). Raises as `put_part`, Invalid (InvalidRange) for a range outside the object, and Unavailable
-        or Corrupt if the source's bytes are gone.
-
-        `sums`: the checksums of these bytes, to be stored with the part. `etag`: their MD5 in hex, if it is known.
-        """
+        """Store bytes [start, stop) of an object as a part. `sums` and `etag`: their checksums and hex MD5, if known."""
         check(source.head.envelope, None)  # its ciphertext is of no use under another nonce
         if not 0 <= start <= stop <= source.head.size:
             raise Invalid(
@@ -248,57 +221,55 @@ class Multipart:
 
         opens = await self._keys.cipher(KeyId(source.bucket_id, source.head.key_number))
 
-        def begin(place: PartPlace) -> Excerpt:
-            """Return the Excerpt that will store the range, encrypted as the target bucket demands."""
-            seals = PartKey(place.key, place.cipher, place.compress)
-            return Excerpt(self._uploads, source, start, stop, place.attempt, place.back, opens, seals)
+        def begin(target: PartTarget) -> PartCopy:
+            seals = PartKey(target.key, target.cipher, target.compress)
+            return PartCopy(self._uploads, source, start, stop, target.attempt, target.back, opens, seals)
 
-        return await self._take(
+        return await self._store_part(
             bucket, key, upload, number, stop - start, begin, lambda _: Sealed(etag, sums)
         )
 
-    async def _take(
-        self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartPlace], Storing],
+    async def _store_part(
+        self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartTarget], PartWriter],
         finish: Callable[[Stored], Sealed], found: UploadRecord | None = None, customer: CustomerKey | None = None,
     ) -> Part:  # fmt: skip
-        """Store a part and return it. `begin` returns what stores the bytes. `finish` then returns their ETag and
-        checksums, or raises to refuse the part. `size`: the number of bytes to reserve in the quotas; 0 if it is not
-        known. Raises Invalid unless `number` is from 1 to PARTS_MOST, and as `_taking_parts`."""
+        """`size`: the quota to reserve, 0 if unknown. `finish` returns the ETag and checksums, or raises to refuse."""
         place = upload_in(upload)
-        if not 1 <= number <= PARTS_MOST:
-            raise invalid_argument(f"parts have numbers from 1 to {PARTS_MOST:,}, not {number}")
-        known, user = await self._at(
-            bucket, key, place, lambda rows: self._taking_parts(rows, found, customer)
+        if not 1 <= number <= MAX_PARTS:
+            raise invalid_argument(f"parts have numbers from 1 to {MAX_PARTS:,}, not {number}")
+        known, user = await self._in_upload(
+            bucket, key, place, lambda rows: self._check_open(rows, found, customer)
         )
-        encrypted = KeyId.of(known)
-        cipher = await self._keys.cipher(encrypted)
+        key_id = KeyId.of(known)
+        cipher = await self._keys.cipher(key_id)
         allowance = await self._writes.allowance(known, user)
         with allowance, self._replica.attempts.one() as attempt:
             await allowance.need(size)
             back = self._rows(known, key, place).part_row(number)
             compress = self._uploads.compresses(known, needs_key=customer is not None)
-            one = begin(PartPlace(attempt, back, encrypted, cipher, allowance, compress))
-            kept = False
+            writer = begin(PartTarget(attempt, back, key_id, cipher, allowance, compress))
+            committed = False
             try:
-                stored = await one.run()
+                stored = await writer.run()
                 sealed = finish(stored)
-                more = fields.KEY_NUMBER.into(sealed.into(None), encrypted.number)
+                more = fields.KEY_NUMBER.into(sealed.into(None), key_id.number)
                 record = PartRecord(
                     stored.size, sealed.etag or stored.etag, self._env.wall_us(), attempt, stored.kind, stored.names,
                     stored_by(user, more),
                 )  # fmt: skip
-                await self._at(bucket, key, place, lambda rows: self._keep(rows, known, number, record))
-                kept = True
+                await self._in_upload(
+                    bucket, key, place, lambda rows: self._commit_part(rows, known, number, record)
+                )
+                committed = True
             finally:
-                if not kept:
-                    self._writes.abandon(attempt, back, one.names())
+                if not committed:
+                    self._writes.abandon(attempt, back, writer.names())
         return Part.of(number, record).opened(customer)
 
-    async def _taking_parts(
+    async def _check_open(
         self, rows: UploadRows, found: UploadRecord | None, customer: CustomerKey | None
     ) -> tuple[Bucket, bytes]:
-        """Return the bucket, and the user for whom the upload counts, if the upload accepts parts now. Raises NotFound if it
-        is gone, and Conflict while it is being completed, unless that completion is abandoned (`is_stale`)."""
+        """Raise unless the upload accepts parts. Return its bucket and payer."""
         record = found or await rows.read()
         if record is None:
             raise no_such_upload()
@@ -308,9 +279,8 @@ class Multipart:
         return rows.known, record.payer
 
     @staticmethod
-    async def _keep(rows: UploadRows, stored_for: Bucket, number: int, record: PartRecord) -> None:
-        """Write a part's row (UPLOAD-1). `stored_for`: the bucket for which its bytes were stored. Raises NotFound, and
-        leaves no row, if that bucket or the upload is gone."""
+    async def _commit_part(rows: UploadRows, stored_for: Bucket, number: int, record: PartRecord) -> None:
+        """Write a part's row, and remove it again if the upload is gone (UPLOAD-1)."""
         if rows.known.id != stored_for.id:
             raise no_such_upload()  # the bucket was deleted and created again meanwhile
         await rows.put_part(number, record)
@@ -319,8 +289,7 @@ class Multipart:
             raise no_such_upload()
 
     async def find(self, bucket: str, key: bytes, upload: str) -> UploadRecord:
-        """Return the record of an unfinished upload. Raises NotFound (NoSuchUpload), Unavailable."""
-        record = await self._at(bucket, key, upload_in(upload), UploadRows.read)
+        record = await self._in_upload(bucket, key, upload_in(upload), UploadRows.read)
         if record is None:
             raise no_such_upload()
         return record
@@ -328,34 +297,27 @@ class Multipart:
     async def parts(
         self, bucket: str, key: bytes, upload: str, *, after: int = 0, limit: int = MAX_LIMIT
     ) -> PartsPage:
-        """Return up to `limit` stored parts with numbers above `after`. Raises NotFound (NoSuchUpload), Unavailable."""
-
         async def read(rows: UploadRows) -> PartsPage:
-            """Read the upload's record and one page of its parts. Raises NotFound if the upload is gone."""
             record = await rows.read()
             if record is None:
                 raise no_such_upload()
-            found, more = await rows.parts(after, limit)
-            parts = [Part.of(number, part) for number, part in found]
+            records, more = await rows.parts(after, limit)
+            parts = [Part.of(number, part) for number, part in records]
             return PartsPage(parts, parts[-1].number if more and parts else None, record)
 
-        return await self._at(bucket, key, upload_in(upload), read)
+        return await self._in_upload(bucket, key, upload_in(upload), read)
 
     async def uploads(
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"", after_upload: str = "",
         limit: int = MAX_LIMIT, user: bytes | None = None, shows: Callable[[bytes], bool] | None = None,
     ) -> UploadsPage:  # fmt: skip
-        """Return a page of a bucket's unfinished uploads; `limit` is capped at MAX_LIMIT. It begins after the upload
-        `after_upload` of `after_key`, or after all uploads of that key if `after_upload` is "". With `user`, it has
-        only those that this user has begun. Keys that `shows` refuses appear neither in the page nor in its `next`. So
-        the page never ends at such a key, and may take longer than `pages.LONGEST_S`. Raises NotFound, Invalid,
-        Unavailable."""
+        """Return a page of unfinished uploads, optionally only those of `user`. Keys that `shows` rejects do not even
+        appear in `next`, so a page may take longer than `pages.LONGEST_S`."""
 
         async def page(known: Bucket) -> UploadsPage:
-            """Fill one page of uploads under this record of the bucket."""
-            filling: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
-            await self._fill(filling, known, after_key, after_upload, user, shows)
-            return UploadsPage(filling.entries, filling.prefixes, filling.next)
+            builder: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
+            await self._fill(builder, known, after_key, after_upload, user, shows)
+            return UploadsPage(builder.entries, builder.prefixes, builder.next)
 
         return await self._writes.in_bucket(bucket, page)
 
@@ -368,20 +330,18 @@ class Multipart:
         user: bytes | None,
         shows: Callable[[bytes], bool] | None,
     ) -> None:
-        """Add uploads to the page until it is full, its time is up, or there are no more. Begin after the upload
-        `after_upload` of `after_key`. Skip keys that `shows` refuses and, with `user`, the uploads of others."""
         space = known.uploads(self._writes.power)
         first = page.begin(after_key)
         start = None if first is None else first_column(first)
         if after_upload and page.lists(after_key):
             start = escaped(after_key) + _place_of(after_upload) + b"\0"
         hidden = 0  # each read asks for this many more rows, so that few reads pass many hidden keys
-        view = page.view(markers=True, folders=user is None and shows is None)  # a witness must be shown
+        view = page.view(markers=True, folders=user is None and shows is None)  # witnesses may be hidden
         while start is not None:
-            found = await self._replica.scans.page(
+            scan = await self._replica.scans.page(
                 space, start, first_column(page.end), page.left + 1 + hidden, known.generation, view=view
             )
-            for column, payload in found.entries:
+            for column, payload in scan.entries:
                 key, upload = unescaped(column)
                 if shows and not shows(key):
                     hidden += 1
@@ -391,59 +351,56 @@ class Multipart:
                         return
                     continue
                 record = UploadRecord.decode(payload)
-                one = UnfinishedUpload(key, version_at(upload), counter_of(upload), more=record.more)
+                entry = UnfinishedUpload(key, version_at(upload), counter_of(upload), more=record.more)
                 if user is not None:
                     if record.user != user:
                         continue
-                    one = one._replace(metadata=record.metadata)
-                if not page.add(key, one, one.id):
+                    entry = entry._replace(metadata=record.metadata)
+                if not page.add(key, entry, entry.id):
                     return
-            if found.bound is None:
+            if scan.bound is None:
                 return
-            key, upload = unescaped(found.bound)
+            key, upload = unescaped(scan.bound)
             if key < page.behind:
                 start = first_column(page.behind)
             elif (not shows or shows(key)) and page.late_at((key, version_at(upload))):
                 return
             else:
-                start = found.bound + b"\0"
+                start = scan.bound + b"\0"
 
     async def parts_of(self, head: Head) -> list[Part]:
-        """Return the parts that a finished object was made of, without ETags; none if it was stored whole. Raises
-        Corrupt, and as `Chunks.load`."""
+        """Return a finished object's parts, without ETags; none if it was stored whole."""
         listed, lists = list_in(head)
         for name in split_names(lists):
             listed += await self._writes.chunks.load(name)
         return decode_parts(listed, head) if listed else []
 
-    # --- end
+    # --- complete and abort
 
     async def complete(
         self, bucket: str, key: bytes, upload: str, wanted: Sequence[RequestedPart] | None, *,
         conditions: Conditions | None = None, least_bytes: int = 0, seal: UploadSeal | None = None,
         own: dict[str, str] | None = None, customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
-        """Make the object of these parts, or of all if `wanted` is None. Return its head. If a completion is repeated,
-        through any peer, it returns that head while `made_by` still finds the version. `least_bytes`: the least size of
-        every part except the last. `seal` returns the ETag and checksums.
-        `own`: replaces the user's metadata that the upload was begun with. `customer`: its key, without which the
-        checksums of its parts are neither compared nor shown to `seal`.
+        """Create the object from these parts, or from all. A retry returns the same head while `made_by` finds it.
 
-        Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
-        Conflict, and as `Objects.write`; the upload and its parts stay then. After UnknownOutcome the object may exist,
-        and the upload refuses parts and an abort for up to `completion.STALE_S`."""
+        `least_bytes`: the minimum size of every part but the last. `own` replaces the upload's user metadata. Without
+        the SSE-C key `customer`, the parts' checksums are neither compared nor shown to `seal`.
+
+        After an error the upload stays. After UnknownOutcome the object may exist, and the upload refuses parts and
+        aborts for up to `completion.STALE_S`.
+        """
         place = upload_in(upload)
-        one = Completion(
+        completion = Completion(
             self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own, customer
         )
-        head = await one.run(wanted)
+        head = await completion.run(wanted)
         with contextlib.suppress(AtollError):  # the object is there: upkeep removes what is left
-            await self._at(bucket, key, place, self._end)
+            await self._in_upload(bucket, key, place, self._end)
         return head
 
     async def _end(self, rows: UploadRows) -> None:
-        """Remove the row of a completed upload, then start to remove its parts in the background. What fails is left to
-        upkeep."""
+        """Remove a completed upload's rows. Failures are left to upkeep."""
         try:
             await rows.remove()
         except AtollError as error:
@@ -452,13 +409,9 @@ class Multipart:
         self._drop_parts(rows)
 
     async def abort(self, bucket: str, key: bytes, upload: str) -> None:
-        """Remove an upload; its parts are removed in the background. An abandoned completion is cancelled first
-        (COMPLETE-2). Raises NotFound (NoSuchUpload) if the upload is unknown or finished, Conflict while it is being
-        completed, Unavailable."""
+        """Remove an upload, and its parts in the background. An abandoned completion is cancelled first (COMPLETE-2)."""
 
         async def remove(rows: UploadRows) -> None:
-            """Cancel an abandoned completion, then remove the upload. Raises NotFound also if the completion had
-            happened."""
             while True:
                 record = await rows.read()
                 if record is None:
@@ -472,12 +425,10 @@ class Multipart:
                 if await rows.swap(record, None):
                     return self._drop_parts(rows)
 
-        await self._at(bucket, key, upload_in(upload), remove)
+        await self._in_upload(bucket, key, upload_in(upload), remove)
 
     async def tidy(self, known: Bucket, key: bytes, upload: bytes) -> None:
-        """Finish what a dead peer left undone with an upload; for upkeep. If the upload is gone, remove its parts. If
-        its completion is abandoned (`is_stale`) and `made_by` finds the object, remove the upload. Raises Unavailable,
-        GateRefused."""
+        """Clean up after a dead peer: remove orphaned parts, or an upload whose object was already created."""
         rows = self._rows(known, key, upload)
         record = await rows.read()
         if record is None:
@@ -488,14 +439,11 @@ class Multipart:
         return None
 
     def _drop_parts(self, rows: UploadRows) -> None:
-        """Remove an upload's parts in the background, unless DROPPING_MOST such tasks run. `upkeep` removes what is
-        left."""
-        if self._dropping >= DROPPING_MOST:
+        if self._dropping >= MAX_DROPPING:
             return
         self._dropping += 1
 
         async def drop() -> None:
-            """Remove the parts, and count this task as ended. An AtollError is only logged."""
             try:
                 await rows.drop_parts()
             except AtollError as error:
@@ -507,12 +455,10 @@ class Multipart:
 
 
 def begun_us(upload: str) -> int:
-    """Return when the upload with this id was begun, in microseconds since 1970. Raises NotFound if it is malformed."""
     return counter_of(upload_in(upload))
 
 
 def _place_of(upload: str) -> bytes:
-    """Return the place of an upload id. Raises Invalid if it is malformed."""
     place = place_in(upload)
     if place is None:
         raise invalid_argument(f"{upload[:80]!r} is not an upload id")
@@ -520,7 +466,6 @@ def _place_of(upload: str) -> bytes:
 
 
 def _being_completed() -> Conflict:
-    """The error for a change of an upload that is being completed."""
     return try_again(
         "the upload is being completed; wait for the answer of that request, or a minute if it has none"
     )

@@ -1,4 +1,4 @@
-"""Puts a version from a backup back, at the place that it had: so it keeps its id, and its order among the others.
+"""Restores a version from a backup at its original place, so that it keeps its id and its order among the others.
 
 That place is old, and may be of another cluster. VERSION-1 and VERSION-3 are there to keep the head above all rows of
 history, and to keep out of history what was never stored. These rules do the same:
@@ -14,7 +14,7 @@ RESTORE-3  The old attempt only names the version; garbage collection may know i
 RESTORE-4  In a bucket with versions nothing is replaced. If the key has another null version, the restored one gets the id
     of its place. No lock becomes weaker, and a delete marker hides no newer object.
 RESTORE-5  A version that is there, but damaged, is **mended**: its bytes are stored again under a new holder, as in
-    `rewriting`. All else stays, so no lock stands in the way.
+    `backfill`. All else stays, so no lock stands in the way.
 """
 
 from __future__ import annotations
@@ -65,16 +65,16 @@ from peer.objects.upload import (
 )
 from peer.objects.versions.history import (
     NULL_COLUMN,
-    STANDS,
     TRIES,
+    UNCHANGED,
     History,
     Row,
-    Say,
+    Verdict,
     Version,
     column_of,
     contended,
     decoded,
-    tell_replaced,
+    report_replaced,
 )
 from peer.objects.versions.locks import COMPLIANCE, UNLOCKED, Default, Lock
 from peer.objects.writes import Writes
@@ -84,18 +84,17 @@ from ring.levels import CONTENT_LEVEL, RESTORE_LEVEL
 
 LEVEL: Final = RESTORE_LEVEL  # released name
 FRESH_US: Final = 7 * DAY_US
-"""For so long a restored version is not read again, so that an interrupted restore goes on quickly."""
+"""A restored version is not read back again for this long, so that an interrupted restore resumes quickly."""
 MENDED: Final = "a damaged object is mended"
-AHEAD_MOST_US: Final = 1000 * 365 * DAY_US
-"""How far a place may lie in the future. Later puts get higher ones (RESTORE-1), which must be restorable, too; so the bound
-moves with the clock."""
-_OF_BYTES: Final = (fields.HOLDER, fields.PARTS, fields.PART_LISTS)
+MAX_AHEAD_US: Final = 1000 * 365 * DAY_US
+"""How far in the future a place may be. It is relative to now, as later puts get higher places that must restore, too."""
+_STORAGE_FIELDS: Final = (fields.HOLDER, fields.PARTS, fields.PART_LISTS)
 """The optional fields of a head that change when its bytes are stored again."""
 
 
 class Saved(NamedTuple):
-    """A version as a backup has it. `head` does not say where its bytes are. `encrypted`: its bucket was. `elsewhere`:
-    it had another bucket or key."""
+    """A version from a backup; `head` names no chunks. `encrypted`: its bucket was encrypted. `elsewhere`: it had
+    another bucket or key."""
 
     head: Head
     parts: list[Part]
@@ -104,7 +103,7 @@ class Saved(NamedTuple):
 
 
 class Content(NamedTuple):
-    """The bytes of a version, and their BLAKE3 in hex; "" if only the sender can check them, before it sends the last."""
+    """A version's bytes and their hex BLAKE3. Without a hash, the sender must verify them before it sends the end."""
 
     body: Body
     hash: str
@@ -119,17 +118,15 @@ class Result:
     is_refused: bool = False
     wants_content: bool = False
     replaces: bool = False
-    """Whether a newer object, or newer tags or a newer ACL, give way."""
+    """Whether the restore supersedes a newer object, newer tags or a newer ACL."""
     why: str = ""
     is_older: bool = False
     """Whether it is due, and would replace an object that was stored after it."""
 
 
-class _Look(NamedTuple):
-    """What a key holds, as far as it concerns one saved version."""
-
+class _KeyState(NamedTuple):
     reading: Current
-    """Of the head, before all else."""
+    """The head's register, which is read first."""
     head: Head | None
     top: Head | None
     """The head, or if that is empty, the newest row of history."""
@@ -145,7 +142,7 @@ class _Difference(NamedTuple):
     shown: Head | None
     """The object that readers get now."""
     is_top: bool
-    """The saved version belongs into the head, not into history."""
+    """The saved version belongs in the head, not in history."""
     is_hidden: bool
     """It is to be the current object, but a newer version hides it."""
     is_stranded: bool
@@ -155,13 +152,11 @@ class _Difference(NamedTuple):
 
 
 def destination_of(bucket: Bucket) -> str:
-    """Differs once the bucket has another tenant, or its name another bucket."""
+    """Return a token that changes if the bucket is transferred to another tenant, or recreated."""
     return f"{bucket.id.hex()}-{bucket.tenant.hex()}"
 
 
 class Restoring:
-    """One for each peer."""
-
     def __init__(self, writes: Writes, uploads: Uploads, copies: Copies, damage: Damage) -> None:
         self.damage = damage
         self.writes = writes
@@ -172,33 +167,33 @@ class Restoring:
         self, bucket: str, key: bytes, saved: Saved, content: Content | None, *, current: bool, dry: bool = False,
         read: bool = True, only_mend: bool = False, destination: str = "",
     ) -> Result:  # fmt: skip
-        """Restore a version unless it is there. `current`: also make it the key's object, if need be as a new version.
-        It may be repeated. It sends no event, adds no default retention and obeys no quota. `content` is read only if
-        it is needed; unless it has its size and hash, Invalid is raised and nothing has changed.
+        """Restore a version, idempotently, without events, default retention or quotas.
 
-        A version that is there is mended if it is listed as damaged or, with `read`, cannot be read. `only_mend`: mend it
-        in any case, and do nothing else."""
+        `current`: also make it current, if need be as a new version. `content` is read only if needed; a wrong size or
+        hash raises Invalid and changes nothing. An existing version is mended if it is listed as damaged or, with
+        `read`, is unreadable. `only_mend`: always mend it, and do nothing else.
+        """
         check_key(key)
         need(self.writes.replica.epoch, RESTORE_LEVEL)
-        if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + AHEAD_MOST_US:
+        if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + MAX_AHEAD_US:
             raise Invalid(
                 "this version cannot be restored: its id lies too far in the future", code="InvalidArgument"
             )
         with contextlib.ExitStack() as attempts:
-            one = _Restore(self, key, saved, content, attempts, current=current, dry=dry, read=read)
+            restore = _Restore(self, key, saved, content, attempts, current=current, dry=dry, read=read)
 
             async def act(known: Bucket) -> Result:
                 if destination not in ("", destination_of(known)):  # the cached record may be the older one
                     known = await self.writes.buckets.find(bucket, fresh=True)
                     if destination != destination_of(known):
                         raise destination_changed(bucket)
-                return await (one.mend if only_mend else one.run)(known)
+                return await (restore.mend if only_mend else restore.run)(known)
 
             return await self.writes.in_bucket(bucket, act)
 
 
 class _Restore:
-    """The restore of one version, over all records of its bucket that it meets."""
+    """The restore of one version. Its state survives retries with a fresh bucket record."""
 
     def __init__(
         self, restoring: Restoring, key: bytes, saved: Saved, content: Content | None, attempts: contextlib.ExitStack, *,
@@ -213,67 +208,66 @@ class _Restore:
         self._result = Result()
         self._began, self._holder = False, b""
         self._stored: tuple[tuple[KeyId, bytes], Version] | None = None
-        """The key and the row for which the bytes were stored, and the version that names them, until it is written."""
+        """The uncommitted version, with the encryption key and the row for which its bytes were stored."""
         self._accepted = False
 
     async def run(self, known: Bucket) -> Result:
         """Look at the key and make the next change, until none is left."""
-        versions = _Versions(self._replica, known, self._key, self._writes.garbage)
+        versions = _RestoreHistory(self._replica, known, self._key, self._writes.garbage)
         result, saved, above = self._result, self._saved.head, NONE
         for _ in range(TRIES):
-            look = await versions.look(saved, above)  # first, as the owners refuse an outdated `known`
-            if why := self._refusal(known, look):
+            state = await versions.look(saved, above)  # first, as the owners refuse an outdated `known`
+            if why := self._refusal(known, state):
                 return replace(result, is_refused=True, why=why)
-            wanted = self._wanted(known, look)
-            difference = self._compare(known, look, wanted)
+            wanted = self._wanted(known, state)
+            difference = self._compare(known, state, wanted)
             shown, is_top, is_hidden, is_stranded, has_other_attributes = difference
-            self._note_conflicts(known, look, difference)
-            if look.same is not None and (damaged := await self._damaged(known, look.same, shown)):
+            self._note_conflicts(known, state, difference)
+            if state.same is not None and (damaged := await self._damaged(known, state.same, shown)):
                 mended = await self._mend(known, versions, damaged)
                 if mended.is_due or mended.is_refused:
                     return mended
                 continue
-            if look.same is not None and not (is_hidden or is_stranded or has_other_attributes):
+            if state.same is not None and not (is_hidden or is_stranded or has_other_attributes):
                 return result
-            wants = look.same is None and saved.size > 0 and self._stored is None
+            wants = state.same is None and saved.size > 0 and self._stored is None
             if self._dry or (wants and self._content is None):
                 is_older = result.replaces and shown is not None and shown.place > saved.place
                 return replace(result, is_due=True, wants_content=wants, is_older=is_older)
-            if look.same is None:
-                version = await self._store(known, versions, wanted, read_back=bool(look.reading.ballot))
+            if state.same is None:
+                version = await self._store(known, versions, wanted, read_back=bool(state.reading.ballot))
                 above = await (versions.push if is_top else versions.insert)(
-                    look, version, self._note_accepted
+                    state, version, self._note_accepted
                 )
                 if is_top and self._stored is None:
                     return result
             elif is_stranded:
-                above = await versions.settle_anew(look)
+                above = await versions.settle_anew(state)
                 result.wrote = True
             elif has_other_attributes:
-                await versions.describe(look.same.version, partial(self._as_saved, wanted))
+                await versions.describe(state.same.version, partial(self._as_saved, wanted))
                 result.wrote = True
-            elif await self._make_current(known, versions, look.same, shown):
+            elif await self._make_current(known, versions, state.same, shown):
                 return replace(result, wrote=True, why="a restored object is current again as a new version")
         raise contended()
 
-    def _compare(self, known: Bucket, look: _Look, wanted: Head) -> _Difference:
-        saved, same = self._saved.head, look.same
-        shown = None if look.head is None or look.head.is_marker else look.head
-        is_top = look.top is None or look.top.place <= saved.place or known.versioning == NEVER
+    def _compare(self, known: Bucket, state: _KeyState, wanted: Head) -> _Difference:
+        saved, same = self._saved.head, state.same
+        shown = None if state.head is None or state.head.is_marker else state.head
+        is_top = state.top is None or state.top.place <= saved.place or known.versioning == NEVER
         return _Difference(
             shown,
             is_top,
-            is_hidden=self._current and not saved.is_marker and not is_top and not _looks_like(shown, saved),
-            is_stranded=same is not None and is_top and not _is_current(look),
+            is_hidden=self._current and not saved.is_marker and not is_top and not _equivalent(shown, saved),
+            is_stranded=same is not None and is_top and not _is_current(state),
             has_other_attributes=same is not None and self._as_saved(wanted, same) != same,
         )
 
-    def _note_conflicts(self, known: Bucket, look: _Look, difference: _Difference) -> None:
-        """Record in the result what the restore replaces, or leaves in place."""
+    def _note_conflicts(self, known: Bucket, state: _KeyState, difference: _Difference) -> None:
         result, saved = self._result, self._saved.head
-        result.replaces |= look.same is not None and not _looks_like(look.same, saved)
+        result.replaces |= state.same is not None and not _equivalent(state.same, saved)
         if difference.shown is not None:
-            result.replaces |= difference.is_hidden or (known.versioning == NEVER and not look.same)
+            result.replaces |= difference.is_hidden or (known.versioning == NEVER and not state.same)
             if self._current and saved.is_marker and not difference.is_top:
                 result.why = "the key was deleted at that time; the object that was stored since stays"
 
@@ -281,17 +275,17 @@ class _Restore:
         """Store the bytes of the saved version again, if the key has it."""
         versions, saved = self._writes.history(known, self._key), self._saved.head
         for version in (version_at(saved.place), NULL):
-            found = await versions.find(version)
-            if found is not None and found.head.place == saved.place:
-                if (found.head.etag, found.head.size) != (saved.etag, saved.size) or not saved.size:
+            stored = await versions.find(version)
+            if stored is not None and stored.head.place == saved.place:
+                if (stored.head.etag, stored.head.size) != (saved.etag, saved.size) or not saved.size:
                     return Result(is_refused=True, why="the backup has other bytes under this version's id")
-                return await self._mend(known, versions, found.head)
+                return await self._mend(known, versions, stored.head)
         return Result(why="a damaged object was replaced or deleted meanwhile")
 
     async def _damaged(self, known: Bucket, same: Head, shown: Head | None) -> Head | None:
-        """The saved version if it is damaged, or else a newer one that stands for it as the key's object."""
-        stands_for_it = self._current and shown is not None and _looks_like(shown, self._saved.head)
-        for head in (same, shown) if stands_for_it and shown and shown.place != same.place else (same,):
+        """Return the saved version if it is damaged, or else a damaged copy of it that is current."""
+        is_copy = self._current and shown is not None and _equivalent(shown, self._saved.head)
+        for head in (same, shown) if is_copy and shown and shown.place != same.place else (same,):
             is_fresh = self._replica.env.wall_us() < (fields.RESTORED.of(head.more) or 0) + FRESH_US
             read = self._read and not is_fresh
             if head.holder != self._holder and await self._damage.fails(known, self._key, head, read=read):
@@ -299,7 +293,7 @@ class _Restore:
         return None
 
     async def _mend(self, known: Bucket, versions: History, same: Head) -> Result:
-        """RESTORE-5."""
+        """Store a damaged version's bytes again (RESTORE-5)."""
         if known.key_number and await self._damage.is_lost(await self._keys.chunk_of(KeyId.of(known))):
             why = "the key of this encrypted bucket is lost; restore the bucket with --into another one"
             return Result(is_refused=True, why=why)
@@ -307,24 +301,24 @@ class _Restore:
             return replace(self._result, is_due=True, wants_content=True, why="it is damaged")
         new, side = await self._store(known, versions, same, read_back=True)
         for _ in range(TRIES):
-            # Also if the outcome is unknown; the walk of garbage collection decides then.
+            # This stays set if the outcome is unknown; the garbage collector's walk decides then.
             self._accepted = True
             if await versions.swap(same, _with_bytes_of(new, same), side):
                 await self._damage.forget(known.name, self._key, same.place, same.holder)
                 self._result.wrote, self._result.why, self._stored = True, MENDED, None
                 return self._result
             self._accepted = False
-            found = await versions.find(same.version)  # its tags or its lock have changed
-            if found is None or found.head.holder != same.holder:
+            stored = await versions.find(same.version)  # its tags or its lock have changed
+            if stored is None or stored.head.holder != same.holder:
                 return self._result
-            same = found.head
+            same = stored.head
         raise contended()
 
     def _note_accepted(self) -> None:
         self._accepted, self._stored, self._result.wrote = True, None, True
 
-    def _refusal(self, known: Bucket, look: _Look) -> str:
-        saved, same = self._saved.head, look.same
+    def _refusal(self, known: Bucket, state: _KeyState) -> str:
+        saved, same = self._saved.head, state.same
         if same is not None:
             if (same.etag, same.size, same.is_marker) != (saved.etag, saved.size, saved.is_marker):
                 return "the key has another version with this id"
@@ -347,16 +341,16 @@ class _Restore:
             return "it is locked, and this bucket has no object lock; enable that first"
         return ""
 
-    def _wanted(self, known: Bucket, look: _Look) -> Head:
-        """The saved head, as this bucket and key can hold it."""
+    def _wanted(self, known: Bucket, state: _KeyState) -> Head:
+        """Adapt the saved head's null flag and lock to this bucket and key."""
         head = self._saved.head
         return head._replace(
-            flags=head.flags & ~NULL_VERSION | (NULL_VERSION if look.null else 0),
+            flags=head.flags & ~NULL_VERSION | (NULL_VERSION if state.null else 0),
             more=UNLOCKED.into(head.more) if Default.of(known) is None else head.more,
         )
 
     def _as_saved(self, wanted: Head, head: Head) -> Head:
-        """Return a version that is there with the tags and ACL of `wanted`, and the stronger of their locks."""
+        """Return `head` with the tags and ACL of `wanted`, and the stronger of their locks."""
         if head.place != wanted.place or head.is_marker:
             return head
         more = fields.ACL.into(fields.without(head.more, fields.ACL), fields.ACL.of(wanted.more))
@@ -364,8 +358,7 @@ class _Restore:
         return head._replace(tags=wanted.tags, more=lock.into(more))
 
     async def _store(self, known: Bucket, versions: History, head: Head, *, read_back: bool) -> Version:
-        """Store the bytes, once, and return the version that names them. `read_back`: equal chunks may be on the disks,
-        and damaged."""
+        """Store the bytes at most once. `read_back` verifies them, because damaged equal chunks may be on the disks."""
         purpose = (KeyId.of(known), versions.row_of(Row.of(head)))
         if self._stored is not None and self._stored[0] == purpose:
             return self._stored[1]
@@ -377,7 +370,7 @@ class _Restore:
         if read_back or self._saved.elsewhere:
             self._uploads = VerifiedUploads(self._uploads)
         holder = self._holder = self._attempts.enter_context(self._replica.attempts.one())
-        more = fields.HOLDER.into(fields.without(head.more, *_OF_BYTES), holder)
+        more = fields.HOLDER.into(fields.without(head.more, *_STORAGE_FIELDS), holder)
         more = fields.RESTORED.into(more, self._replica.env.wall_us())
         head = head._replace(kind=INLINE, names=b"", salt=b"", more=more)
         version = Version(head, None) if head.is_marker else await self._upload(known, head, purpose[1])
@@ -387,7 +380,7 @@ class _Restore:
     async def _upload(self, known: Bucket, head: Head, back: bytes) -> Version:
         uploads, parts = self._uploads, self._saved.parts
         cipher = await self._writes.rekeying.keys.cipher(KeyId.of(known))
-        body = _Checked(self._content, head.size)
+        body = _VerifiedBody(self._content, head.size)
         head = head._replace(key_number=known.key_number)
         if head.size <= uploads.inline_max and not parts:
             data = await read_all(body, head.size + 1)
@@ -418,10 +411,10 @@ class _Restore:
 
     async def _make_current(self, known: Bucket, versions: History, same: Head, shown: Head | None) -> bool:
         """Copy an old version over the object `shown`. Return False if either has changed."""
-        found = await versions.find(same.version, want_side=True)
-        if found is None or found.head.place != same.place:
+        stored = await versions.find(same.version, want_side=True)
+        if stored is None or stored.head.place != same.place:
             return False
-        head, side = found
+        head, side = stored
         if head.kind == INLINE and (
             cipher := await self._writes.rekeying.keys.cipher(KeyId(known.id, head.key_number))
         ):
@@ -441,11 +434,10 @@ class _Restore:
         return True
 
 
-class _Versions(History):
-    """The changes of a key's versions that only a restore makes. They return the ballot above which the head must be
-    read next, or NONE."""
+class _RestoreHistory(History):
+    """Changes that only a restore makes. Each returns the ballot above which the head must be read again, or NONE."""
 
-    async def look(self, saved: Head, above: bytes) -> _Look:
+    async def look(self, saved: Head, above: bytes) -> _KeyState:
         """Finish an interrupted removal, and read what a restore of `saved` must know."""
         for _ in range(TRIES):
             try:
@@ -458,82 +450,82 @@ class _Versions(History):
         else:
             raise contended()
         if head is not None and head.place == saved.place:
-            return _Look(reading, head, head, head, head.is_null)
+            return _KeyState(reading, head, head, head, head.is_null)
         if self._known.versioning == NEVER:
-            return _Look(reading, head, head, None, True)
+            return _KeyState(reading, head, head, None, True)
         top = head or await self.newest()
         if top is None or (top.place < saved.place and not saved.is_null and head is None):
-            return _Look(reading, head, top, None, saved.is_null)
+            return _KeyState(reading, head, top, None, saved.is_null)
         same = await self._row(column_of(saved.place, False))
         null = head if head is not None and head.is_null else None
         if same is None and null is None and (saved.is_null or top.place >= saved.place):
             null = await self._row(NULL_COLUMN)
         if same is None and null is not None and null.place == saved.place:
             same = null
-        return _Look(reading, head, top, same, same.is_null if same else saved.is_null and null is None)
+        return _KeyState(reading, head, top, same, same.is_null if same else saved.is_null and null is None)
 
     async def _row(self, column: bytes) -> Head | None:
         read = await self._registers.read(self.row_of(Row(column)), gate=self._known.generation)
         return None if read.payload is None else Head.decode(read.payload)
 
-    async def push(self, look: _Look, version: Version, accepted: Callable[[], None]) -> bytes:
+    async def push(self, state: _KeyState, version: Version, accepted: Callable[[], None]) -> bytes:
         """Write a version into the head (RESTORE-1)."""
-        if above := await self._keep_head(look):
+        if above := await self._keep_head(state):
             return above
-        head, reading = version.head, look.reading
+        head, reading = version.head, state.reading
 
         def judge(current: Current) -> Any:
             is_same = current.ballot == reading.ballot and (current.ballot or current.floor < reading.under)
             return Assign(head.encode(), version.side) if is_same else Keep
 
-        stands = await self._registers.change(
+        result = await self._registers.change(
             self.row, self._replica.attempts.while_open(head.holder, judge), gate=self._known.generation,
             above=head.place,
         )  # fmt: skip
-        if stands.done:
+        if result.done:
             accepted()
-            if self._known.versioning == NEVER and stands.replaced is not None:
-                tell_replaced(self._garbage, Head.decode(stands.replaced))
+            if self._known.versioning == NEVER and result.replaced is not None:
+                report_replaced(self._garbage, Head.decode(result.replaced))
             elif head.is_marker:
                 with contextlib.suppress(AtollError):  # upkeep does it then
                     await self.tidy(head)
         return NONE
 
-    async def insert(self, look: _Look, version: Version, accepted: Callable[[], None]) -> bytes:
+    async def insert(self, state: _KeyState, version: Version, accepted: Callable[[], None]) -> bytes:
         """Write a version into its row of history (RESTORE-2)."""
 
-        def judge(row: Current) -> Say:
-            return Assign(version.head.encode(), version.side) if row.payload is None else STANDS
+        def judge(row: Current) -> Verdict:
+            return Assign(version.head.encode(), version.side) if row.payload is None else UNCHANGED
 
-        said, _ = await self._alter(Row.of(version.head), look.reading, judge, attempt=version.head.holder)
-        if isinstance(said, Assign):
+        verdict, _ = await self._alter(
+            Row.of(version.head), state.reading, judge, attempt=version.head.holder
+        )
+        if isinstance(verdict, Assign):
             accepted()
-        return said if isinstance(said, bytes) else NONE
+        return verdict if isinstance(verdict, bytes) else NONE
 
-    async def settle_anew(self, look: _Look) -> bytes:
+    async def settle_anew(self, state: _KeyState) -> bytes:
         """Make the newest row of history current, as the removal of a version that never existed does (RESTORE-2)."""
-        if above := await self._keep_head(look):
+        if above := await self._keep_head(state):
             return above
-        token = self._registers.clock.next(look.top.place if look.top else NONE)
-        if await self._replace(look.reading.payload, Assign(Unsettled(token, token, False).encode())):
+        token = self._registers.clock.next(state.top.place if state.top else NONE)
+        if await self._replace(state.reading.payload, Assign(Unsettled(token, token, False).encode())):
             await self.settle()
         return NONE
 
-    async def _keep_head(self, look: _Look) -> bytes:
-        if look.head is None or look.head.flags & KEPT or self._known.versioning == NEVER:
+    async def _keep_head(self, state: _KeyState) -> bytes:
+        if state.head is None or state.head.flags & KEPT or self._known.versioning == NEVER:
             return NONE
-        if look.head.kind == INLINE and look.head.size and look.reading.side is None:
+        if state.head.kind == INLINE and state.head.size and state.reading.side is None:
             raise Lost("the current version of this key is damaged; mend it with --damaged, or remove it")
-        return await self.keep(look.reading)  # VERSION-2
+        return await self.keep(state.reading)  # VERSION-2
 
 
-class _Checked:
-    """A body that raises at its end unless it had its size and its hash."""
-
+class _VerifiedBody:
     def __init__(self, content: Content | None, size: int) -> None:
         self._content = content
         self._size = size
-        self._got = 0
+        self._received = 0
         self._hash = blake3()
         self._unread = b""
 
@@ -545,40 +537,40 @@ class _Checked:
             piece, self._unread = self._unread, b""
             return piece
         piece = await self._content.body.read(few=few)
-        self._got += len(piece)
+        self._received += len(piece)
         self._hash.update(piece)
-        if self._got > self._size:
+        if self._received > self._size:
             raise Invalid(
                 f"the content has more than {self._size} bytes; nothing was stored", code="BadDigest"
             )
-        if not piece and self._got < self._size:
-            raise incomplete(self._got, self._size)
+        if not piece and self._received < self._size:
+            raise incomplete(self._received, self._size)
         if not piece and self._content.hash not in ("", self._hash.hexdigest()):
             raise Invalid("the content does not have its hash; nothing was stored", code="BadDigest")
         return piece
 
-    def holds_buffer(self, yes: bool) -> None:
+    def holds_buffer(self, held: bool) -> None:
         if self._content is not None:
-            self._content.body.holds_buffer(yes)
+            self._content.body.holds_buffer(held)
 
 
 def _with_bytes_of(stored: Head, head: Head) -> Head:
-    more = fields.without(head.more, *_OF_BYTES)
-    for field in _OF_BYTES:
+    more = fields.without(head.more, *_STORAGE_FIELDS)
+    for field in _STORAGE_FIELDS:
         more = field.into(more, field.of(stored.more))
     return head._replace(
         kind=stored.kind, names=stored.names, salt=stored.salt, key_number=stored.key_number, more=more
     )
 
 
-def _is_current(look: _Look) -> bool:
-    """Whether the head is as it must be if `look.same` is the newest version."""
-    assert look.same is not None
-    return look.same.is_marker if look.head is None else look.head.place == look.same.place
+def _is_current(state: _KeyState) -> bool:
+    """Whether the head is as it must be if `state.same` is the newest version."""
+    assert state.same is not None
+    return state.same.is_marker if state.head is None else state.head.place == state.same.place
 
 
-def _looks_like(head: Head | None, saved: Head) -> bool:
-    """Whether readers get the same from both."""
+def _equivalent(head: Head | None, saved: Head) -> bool:
+    """Whether both have the same content, properties and ACL."""
     if head is None or head.described != saved.described:
         return False
     return fields.ACL.of(head.more) == fields.ACL.of(saved.more)

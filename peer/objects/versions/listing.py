@@ -29,8 +29,7 @@ _place = attrgetter("place")
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """A version of a key. `latest`: whether it is the one that a read of the key finds, or the delete marker that hides
-    it."""
+    """A listed version. `latest` is S3's IsLatest."""
 
     key: bytes
     head: Head
@@ -39,9 +38,7 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class VersionsPage:
-    """One page. `next` is the (key, version) after which the next page begins, None at the end. Its version is an id
-    even for a null version, and "" after a whole key or a common prefix. Prefixes count against the limit. A page whose
-    time (`pages.LONGEST_S`) ran out may be short or empty."""
+    """One page. The version in `next` is an id even for a null version, and "" after a whole key or a common prefix."""
 
     entries: list[Listed]
     prefixes: list[bytes]
@@ -49,8 +46,6 @@ class VersionsPage:
 
 
 class VersionLister:
-    """Fills one page with versions of objects in the bucket `known`."""
-
     def __init__(
         self,
         replica: Replica,
@@ -61,8 +56,6 @@ class VersionLister:
         delimiter: bytes,
         limit: int,
     ) -> None:
-        """`current(known, key)` returns the version in a key's head, after finishing an interrupted removal. `limit` is
-        capped at `pages.MAX_LIMIT`."""
         self._env = replica.env
         self._scans = replica.scans
         self._known = known
@@ -72,12 +65,8 @@ class VersionLister:
         self._page: PageBuilder[Listed] = PageBuilder(replica.env, prefix, delimiter, limit)
 
     async def run(self, after_key: bytes, after_version: str) -> VersionsPage:
-        """Return a page that begins after the version `after_version` of `after_key`, or after all versions of that key
-        if `after_version` is "". Raises Invalid for a malformed id, Corrupt, and as `Scans.page`.
-
-        After "null", if the null version is gone, the page begins with that key's newest version. `after_version` is
-        ignored if the key lacks the listing's prefix or falls under a common prefix.
-        """
+        """Return the page after this version of `after_key`, or after the whole key if `after_version` is "". If it is
+        "null" and the null version is gone, the key is listed from its newest version."""
         page = self._page
         start = page.begin(after_key)
         if after_version and page.lists(after_key):
@@ -88,27 +77,25 @@ class VersionLister:
         return VersionsPage(page.entries, page.prefixes, page.next)
 
     async def of_key(self, key: bytes, after_version: str) -> VersionsPage:
-        """Return a page of this key's versions alone: those older than `after_version`, or from the newest on if that
-        is "" or names a null version that is gone. The lister's prefix must be the key. Raises as `run`."""
+        """Like `run`, for the versions of one key; "" starts at the newest. The lister's prefix must be the key."""
         await self._list_key(key, await self._current(self._known, key), after_version)
         return VersionsPage(self._page.entries, self._page.prefixes, self._page.next)
 
     async def _list_from(self, start: bytes) -> bytes | None:
-        """Add the versions of the next keys, from `start` on, to the page. Return the key to go on with, None if the
-        page ends."""
+        """List the next keys from `start` on. Return where to continue; None if the page ends."""
         page, known = self._page, self._known
-        found = await self._scan(self._heads, start, page.end)
-        settled = await settle_heads(self._env, found.entries, known, self._current)
-        witnesses = {key for key, payload in found.entries if payload == FOLDER}
+        scan = await self._scan(self._heads, start, page.end)
+        settled = await settle_heads(self._env, scan.entries, known, self._current)
+        witnesses = {key for key, payload in scan.entries if payload == FOLDER}
         heads = {
             key: settled[key] if key in settled else Head.decode(payload)
-            for key, payload in found.entries
+            for key, payload in scan.entries
             if payload != FOLDER
         }
         rows: dict[bytes, list[Head]] = {}
         cut: bytes | None = None  # the first key that lacks some of its rows
         if known.versioning != NEVER:
-            end = page.end if found.bound is None else found.bound + b"\0"
+            end = page.end if scan.bound is None else scan.bound + b"\0"
             old = await self._scan(self._history, first_column(start), first_column(end))
             cut = None if old.bound is None else unescaped(old.bound)[0]
             for column, payload in old.entries:
@@ -127,14 +114,13 @@ class VersionLister:
             if page.next is not None:
                 return None
         if cut is None:
-            return None if found.bound is None else page.resume(found.bound)
+            return None if scan.bound is None else page.resume(scan.bound)
         if cut >= page.behind:
             await self._list_key(cut, heads.get(cut))
         return page.resume(cut)
 
     async def _list_key(self, key: bytes, head: Head | None, after: str = "") -> None:
-        """List the versions of one key until the page is full or its time is up, reading only the key's shard. With
-        `after`, list those that follow that version. `head`: the current version."""
+        """List one key's versions after the version `after`, reading only its shard."""
         page, prefix, shard = self._page, escaped(key), self._history.shard_of(key)
         end = prefix_end(prefix)
         few = after or not page.lists(key)  # one version is enough for a common prefix
@@ -142,15 +128,15 @@ class VersionLister:
             key, head, 2 if few else page.left + 2, need_latest=bool(after)
         )
         # The head and the null version are merged in by place: the null version's row always comes first.
-        apart = [version for version in rows if version is head or version.is_null]
-        rows = [version for version in rows if version not in apart]
-        below = _place_behind(after, apart) if after else None
+        unmerged = [version for version in rows if version is head or version.is_null]
+        rows = [version for version in rows if version not in unmerged]
+        below = _cursor_place(after, unmerged) if after else None
         if below is not None and column is not None:
             rows, column = [], prefix + column_of(below, False)
         while True:
             read_to = NONE if column is None else column_of(unescaped(column)[1], False)
-            rows += [version for version in apart if version.place > read_to]
-            apart = [version for version in apart if version.place <= read_to]
+            rows += [version for version in unmerged if version.place > read_to]
+            unmerged = [version for version in unmerged if version.place <= read_to]
             if below is not None:
                 rows = [version for version in rows if version.place < below]
             rows.sort(key=_place, reverse=True)
@@ -165,8 +151,7 @@ class VersionLister:
     async def _newest(
         self, key: bytes, head: Head | None, limit: int, *, need_latest: bool
     ) -> tuple[list[Head], Head | None, bytes | None]:
-        """Read a key's first `limit` rows. Return its newest versions, the latest one if that is known by now, and the
-        last column that was covered, as `_rows` does. With `need_latest`, read on until the latest is known."""
+        """Return a key's newest versions, the latest if known (always with `need_latest`), and the `_rows` cursor."""
         prefix, shard = escaped(key), self._history.shard_of(key)
         end = prefix_end(prefix)
         rows, column = await self._rows(prefix, end, limit, shard)
@@ -182,8 +167,7 @@ class VersionLister:
         return versions, versions[0] if versions and not is_unsure else None, column
 
     def _add(self, key: bytes, versions: list[Head], latest: Head | None) -> bool:
-        """Add versions of a key, or its common prefix, to the page. Return False if one did not fit. `latest`: the
-        version to mark as the key's latest."""
+        """Return False if the page is full."""
         return all(
             self._page.add(key, Listed(key, version, version is latest), version_at(version.place))
             for version in versions
@@ -199,21 +183,16 @@ class VersionLister:
     async def _rows(
         self, start: bytes, end: bytes, limit: int, shard: int
     ) -> tuple[list[tuple[bytes, Head]], bytes | None]:
-        """Read up to `limit` rows of history with columns in [start, end), of one shard. Return
-        them as (key, version), and the last column that was covered; None if the whole range was."""
+        """Return (key, version) pairs from one shard's history, and the last column covered or None at the end."""
         generation = self._known.generation
-        found = await self._scans.page(self._history, start, end, limit, generation, shard=shard)
-        return [
-            (unescaped(column)[0], Head.decode(payload)) for column, payload in found.entries
-        ], found.bound
+        scan = await self._scans.page(self._history, start, end, limit, generation, shard=shard)
+        return [(unescaped(column)[0], Head.decode(payload)) for column, payload in scan.entries], scan.bound
 
 
-def _place_behind(after: str, apart: list[Head]) -> bytes | None:
-    """Return the place of the version id `after`. For "null" that is the place of the null version in `apart`, which
-    holds the key's head and null version. Return None if the null version is gone: the key is then listed from its
-    beginning. Raises Invalid for a malformed id."""
+def _cursor_place(after: str, unmerged: list[Head]) -> bytes | None:
+    """Return the place of the version id `after`; None for "null" if `unmerged` has no null version."""
     if after == NULL:
-        return next((version.place for version in apart if version.is_null), None)
+        return next((version.place for version in unmerged if version.is_null), None)
     place = place_in(after)
     if place is None:
         raise invalid_argument(f"{after[:80]!r} is not a version id")
@@ -221,8 +200,7 @@ def _place_behind(after: str, apart: list[Head]) -> bytes | None:
 
 
 def newest_first(head: Head | None, rows: Iterable[Head]) -> list[Head]:
-    """Merge a key's head with its rows of history, which were read afterwards. The newest version comes first. Rows
-    that are not older than the head are left out, and so is a null version if the head is one."""
+    """Merge a head with history rows that were read after it, leaving out those that are newer or that it supersedes."""
     if head is None:
         return sorted(rows, key=_place, reverse=True)
     older = [row for row in rows if row.place < head.place and not (row.is_null and head.is_null)]

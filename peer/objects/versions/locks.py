@@ -23,13 +23,11 @@ from ring.levels import LOCKS_LEVEL
 
 LEVEL: Final = LOCKS_LEVEL  # released name
 LOCK: Final = "lock"
-"""The optional field of a bucket with the default of its locks."""
+"""The optional field of a bucket with its default retention."""
 GOVERNANCE: Final = "governance"
-"""The mode of a retention that privileged users can end early."""
 COMPLIANCE: Final = "compliance"
-"""The mode of a retention that cannot be ended early."""
 MODES: Final = (GOVERNANCE, COMPLIANCE)
-DAYS_MOST: Final = 36_500
+MAX_DAYS: Final = 36_500
 
 
 class Lock(NamedTuple):
@@ -41,17 +39,14 @@ class Lock(NamedTuple):
 
     @staticmethod
     def of(more: More | None) -> Lock:
-        """Return the lock in the optional fields of a head, or of an upload; UNLOCKED if they have none."""
         return Lock(*stored) if (stored := fields.LOCK.of(more)) else UNLOCKED
 
     def into(self, more: More | None) -> More | None:
-        """Return the optional fields with this lock in place of theirs."""
         others = fields.LOCK.into(more, None)
         return others if self == UNLOCKED else fields.LOCK.into(others, self)
 
     def refusal(self, now_us: int, *, bypass: bool = False) -> Denied | None:
-        """Return why the version cannot be removed at this cautious time (CLOCK-2); None if it can. `bypass`: the user
-        may end retention in governance mode."""
+        """Return the error if the lock forbids removal. `now_us` must be the cautious time (CLOCK-2)."""
         if self.held:
             return Denied("the version has a legal hold; remove that first", code=LOCKED)
         if self.mode and self.until_us > now_us and not (bypass and self.mode == GOVERNANCE):
@@ -60,9 +55,7 @@ class Lock(NamedTuple):
         return None
 
     def change_refusal(self, wanted: Lock, now_us: int, *, bypass: bool) -> Denied | None:
-        """Return why the retention cannot be changed to `wanted`; None if it can. A running retention may only be kept
-        or extended in the same mode. `bypass` allows any change of one in governance mode. A legal hold prevents no
-        change."""
+        """Return the error if the retention would be shortened or change its mode. A legal hold prevents no change."""
         stricter = wanted.until_us >= self.until_us and wanted.mode == self.mode
         return None if stricter else self._replace(held=False).refusal(now_us, bypass=bypass)
 
@@ -81,37 +74,34 @@ class Default(NamedTuple):
     @staticmethod
     def of(bucket: Bucket) -> Default | None:
         """Return the default of a bucket; None if the bucket has no locks."""
-        kept = (bucket.more or {}).get(LOCK)
-        return None if kept is None else Default(*kept)
+        stored = (bucket.more or {}).get(LOCK)
+        return None if stored is None else Default(*stored)
 
     def check(self) -> Default:
-        """Return this default. Raises Invalid unless it is a valid retention, or none."""
         if self == Default():
             return self
         if self.mode not in MODES:
             raise invalid_argument(f"the mode is {' or '.join(MODES)}, not {self.mode[:80]!r}")
         if (self.days > 0) == (self.years > 0) or min(self.days, self.years) < 0:
             raise invalid_argument("give either days or years, 1 or more")
-        if self.total_days > DAYS_MOST:
-            raise invalid_argument(f"retention may last {DAYS_MOST:,} days at most")
+        if self.total_days > MAX_DAYS:
+            raise invalid_argument(f"retention may last {MAX_DAYS:,} days at most")
         return self
 
     @property
     def total_days(self) -> int:
-        """The period for comparison with DAYS_MOST, in which a year counts as 365 days. `end_us` says when it ends."""
+        """The period for comparison with MAX_DAYS, in which a year counts as 365 days. `end_us` says when it ends."""
         return self.days + 365 * self.years
 
     def end_us(self, start_us: int) -> int:
-        """When a retention ends that begins then. Years are those of the calendar in UTC; a missing 29 February becomes 1
-        March."""
+        """Return when the retention ends. Years are calendar years in UTC; a missing 29 February becomes 1 March."""
         start = datetime.fromtimestamp(start_us // SECOND_US, UTC).date()
         end = date(start.year + self.years, start.month, 1) + timedelta(days=start.day - 1 + self.days)
         return start_us + (end - start).days * DAY_US
 
 
-def locked_as_due(bucket: Bucket, head: Head) -> Head:
-    """Return a new version's head with the bucket's default retention added, unless the writer named a retention
-    (LOCK-3). Raises Invalid if the writer asked for a lock and the bucket has no locks."""
+def with_default_retention(bucket: Bucket, head: Head) -> Head:
+    """Add the bucket's default retention, unless the writer gave one (LOCK-3)."""
     default, lock = Default.of(bucket), Lock.of(head.more)
     if default is None:
         if lock != UNLOCKED:
@@ -124,5 +114,4 @@ def locked_as_due(bucket: Bucket, head: Head) -> Head:
 
 
 def no_locks() -> Invalid:
-    """The error for a bucket on which object lock is not enabled."""
     return Invalid("the bucket has no object lock; enable it first", code="NoObjectLock")

@@ -16,7 +16,7 @@ from peer.objects.writes import Writes
 
 
 class Rewinding:
-    """One for each peer. `paired`: see `fields.PAIRED`."""
+    """See `fields.PAIRED` for the `paired` arguments."""
 
     def __init__(self, writes: Writes, copies: Copies) -> None:
         self._writes = writes
@@ -25,7 +25,7 @@ class Rewinding:
     async def restore(
         self, source: Found, bucket: str, key: bytes, conditions: Conditions, paired: tuple[str, bytes] | None
     ) -> None:
-        """Make a copy of a version current. Raises as `Copies.copy`."""
+        """Make a copy of a version current."""
 
         async def last(change: HeadChange) -> HeadChange:
             head = change.head
@@ -41,7 +41,7 @@ class Rewinding:
     async def hide(
         self, bucket: str, key: bytes, conditions: Conditions, batch: str, paired: tuple[str, bytes] | None
     ) -> None:
-        """Add a delete marker, in a bucket that has versions. Raises as `Objects.delete`."""
+        """Add a delete marker. The bucket must be versioned."""
         change = HeadChange(None, None, conditions, batch=batch, paired=paired, with_id=True)
         with contextlib.ExitStack() as attempts:
             await self._writes.commit(bucket, key, change, attempts)

@@ -83,7 +83,7 @@ def abortion(call: S3Call, upload: str) -> dict[str, str]:
     """The headers that say when an unfinished upload of the request's key expires, and by which rule; {} in the same
     cases as `expiration`."""
     rules = _rules_shown(call)
-    due = _rules(rules).abortion(call.key, begun_us(upload)) if rules else None
+    due = _rules(rules).upload_expiry(call.key, begun_us(upload)) if rules else None
     if due is None:
         return {}
     return {"x-amz-abort-date": http_time(due[0]), "x-amz-abort-rule-id": quote(due[1], safe=_UNQUOTED)}

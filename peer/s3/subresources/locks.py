@@ -16,7 +16,7 @@ from peer.bucketsettings.table import Retention
 from peer.errors import Denied, Invalid
 from peer.objects import fields
 from peer.objects.heads import Head
-from peer.objects.versions.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, UNLOCKED, Default, Lock, no_locks
+from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, MAX_DAYS, UNLOCKED, Default, Lock, no_locks
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
@@ -80,7 +80,7 @@ def _default(rule: Node) -> Default:
         default = Default(mode, int(days or 0), int(years or 0))
     except ValueError:
         raise malformed("Days and Years are whole numbers") from None
-    if not 0 < default.total_days <= DAYS_MOST:
+    if not 0 < default.total_days <= MAX_DAYS:
         raise S3Error("InvalidRetentionPeriod")
     return default
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from peer.bucketsettings.table import TAGS_MOST, BucketTags
 from peer.errors import Invalid
 from peer.http.urls import parse_query
-from peer.objects.tags import MOST as MOST_OF_OBJECT
+from peer.objects.tags import MAX_TAGS as MOST_OF_OBJECT
 from peer.objects.tags import NAME_CHARACTERS as KEY_CHARACTERS
 from peer.objects.tags import VALUE_CHARACTERS
 from peer.s3.answers import NO_CONTENT, xml_answer

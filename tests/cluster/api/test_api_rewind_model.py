@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.objects.renames import FORMER_MOST
+from peer.objects.renames import MAX_FORMER_NAMES
 from tests.support.api.rewinds import Drive, now, told
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
@@ -84,7 +84,7 @@ class Story:
         for key in (*KEYS, "swap"):
             if key in stuck:
                 homes = [old for old, etag in then.items() if any(one[2:] == (key, etag) for one in since)]
-                is_long = max(Counter(one[3] for one in since).values()) > FORMER_MOST
+                is_long = max(Counter(one[3] for one in since).values()) > MAX_FORMER_NAMES
                 assert is_long or any(not covers(scope, old) and after.get(old) != then[old] for old in homes)
                 assert after.get(key) == before.get(key)
             elif covers(scope, key) or key in changes:

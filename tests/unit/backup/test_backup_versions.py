@@ -31,7 +31,7 @@ from peer.objects.notifications import RULES, Rule, stored
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.objects.upload import Sealed
-from peer.objects.versions.from_backup import Content, Result, _Versions
+from peer.objects.versions.from_backup import Content, Result, _RestoreHistory
 from peer.objects.versions.history import History, Row
 from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
 from peer.replication.chunks.rows import split_names
@@ -552,7 +552,7 @@ def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
         *before, _ = await it.backup()
         await it.a.delete("bucket", KEY, version=middle.version)
         await it.a.retag("bucket", KEY, {"so that": "the head is newer than the tombstone"})
-        insert = _Versions.insert
+        insert = _RestoreHistory.insert
 
         async def late(*arguments: Any) -> bytes:
             await it.a.delete("bucket", KEY, version=newest.version)
@@ -562,7 +562,7 @@ def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
                 raise ConnectionError
             return above
 
-        monkeypatch.setattr(_Versions, "insert", late)
+        monkeypatch.setattr(_RestoreHistory, "insert", late)
         with contextlib.suppress(ConnectionError):
             await it.restore_one(before[-1])
         if dies:
@@ -576,7 +576,7 @@ def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
 
 def just_before(monkeypatch: pytest.MonkeyPatch, method: str, act: Callable[[], Awaitable[object]]) -> None:
     """Run `act` once, between a restore's reading of the key and its next call of this method of History."""
-    owner = _Versions if method in vars(_Versions) else History
+    owner = _RestoreHistory if method in vars(_RestoreHistory) else History
     real = getattr(owner, method)
 
     async def late(*arguments: Any) -> Any:
@@ -659,14 +659,14 @@ def test_a_row_that_a_slower_restore_has_filled_is_not_overwritten(monkeypatch: 
         await it.store(large("older"))
         await it.store(b"newer")
         await it.store(b"newest")
-        before, look = await it.backup(), _Versions.look
+        before, look = await it.backup(), _RestoreHistory.look
         heads = (await it.a.versions("bucket")).entries
 
         async def too_early(*arguments: Any) -> Any:
-            monkeypatch.setattr(_Versions, "look", look)
+            monkeypatch.setattr(_RestoreHistory, "look", look)
             return (await look(*arguments))._replace(same=None)
 
-        monkeypatch.setattr(_Versions, "look", too_early)
+        monkeypatch.setattr(_RestoreHistory, "look", too_early)
         assert not (await it.restore_one(before[0])).wrote
         assert (await it.a.versions("bucket")).entries == heads
 

@@ -277,7 +277,7 @@ def test_a_bucket_that_is_encrypted_during_a_pass_does_not_wait_an_hour(restarte
             worker = Upkeep(one.peer.replica, one.peer.rows, objects)
             while worker._at.done != "other":
                 assert await worker.step()
-            await worker._keep()
+            await worker._save_position()
             workers.append(Upkeep(one.peer.replica, one.peer.rows, objects) if restarted else worker)
         await it.b.buckets.encrypt("bucket")
         for worker in workers:

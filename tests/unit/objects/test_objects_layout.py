@@ -31,9 +31,9 @@ from peer.objects.layout import (
     PIECES_IN_HEAD,
     RECENT_BYTES,
     Lists,
+    ManifestCache,
     Piece,
     Pieces,
-    RecentManifests,
     in_manifest,
     is_packed,
     largest,
@@ -253,7 +253,7 @@ def test_recent_manifests_are_loaded_once_and_the_least_used_gives_way() -> None
         return name * (RECENT_BYTES // 2)
 
     async def use() -> None:
-        recent = RecentManifests(load)
+        recent = ManifestCache(load)
         await asyncio.gather(recent.load(b"a"), recent.load(b"a"))
         for name in (b"b", b"a", b"c", b"a", b"b"):
             assert (await recent.load(name))[:1] == name

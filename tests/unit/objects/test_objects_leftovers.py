@@ -167,7 +167,7 @@ def test_replacing_a_part_during_completion_never_leaves_an_object_without_chunk
 
         async def late(names: list[bytes], attempt: bytes, back: bytes) -> None:
             it.a.chunks.refer_all = refer  # type: ignore[method-assign]
-            it.b.multipart._taking_parts = _taking  # type: ignore[method-assign]
+            it.b.multipart._check_open = _taking  # type: ignore[method-assign]
             await it.put(1, b"newer", it.b)
             if gone:
                 chunk = names[0]

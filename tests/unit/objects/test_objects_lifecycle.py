@@ -46,7 +46,7 @@ def old(lifecycle: Lifecycle, versions: list[Head], now_us: int) -> list[int]:
     """The indexes of the versions that have expired. `versions` begins with the newest one."""
     judge = VersionsOfKey(lifecycle, b"a/key", now_us)
     found = [number for number, one in enumerate(versions) if judge.expired(one)]
-    return found + [versions.index(one) for one in [judge.useless()] if one is not None]
+    return found + [versions.index(one) for one in [judge.expired_marker()] if one is not None]
 
 
 # --- reading

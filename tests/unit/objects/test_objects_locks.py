@@ -14,7 +14,7 @@ from peer.base.times import DAY_US
 from peer.bucketsettings import table
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
-from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
+from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, with_default_retention
 from tests.support.objects.tended import Cluster
 from tests.support.objects.versioned import KEY, Versioned, simulate
 from tests.support.objects.world import configure
@@ -131,5 +131,5 @@ def test_a_default_retention_counts_calendar_years(start: str, days: int, years:
         )
 
     bucket: Any = SimpleNamespace(more={LOCK: list(Default(GOVERNANCE, days, years).check())})
-    head = locked_as_due(bucket, Head(0, "", us(start), "", None, b"", INLINE, b""))
+    head = with_default_retention(bucket, Head(0, "", us(start), "", None, b"", INLINE, b""))
     assert Lock.of(head.more).until_us == us(end)

@@ -332,7 +332,7 @@ async def _claims_and_dies(it: Uploading) -> Callable[[], Awaitable[Head]]:
     assert seen is not None
     async with dead._claimed(seen):
         await dead._claiming
-    return lambda: dead._make(known, dead._chosen(seen.parts, None))
+    return lambda: dead._make(known, dead._select_parts(seen.parts, None))
 
 
 def test_a_completion_waits_for_its_claim(monkeypatch: pytest.MonkeyPatch) -> None:

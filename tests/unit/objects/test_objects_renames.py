@@ -15,9 +15,9 @@ from peer.base.times import DAY_US
 from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
-from peer.objects.heads import ENABLED, NEVER, SUSPENDED, Destination, Former, Head, Origin
+from peer.objects.heads import ENABLED, NEVER, SUSPENDED, Destination, FormerName, Head, Origin
 from peer.objects.notifications import RULES, Rule, stored
-from peer.objects.renames import FORMER_MOST, LEASE_S, Intent, renames_space
+from peer.objects.renames import LEASE_S, MAX_FORMER_NAMES, Intent, renames_space
 from peer.objects.store import Objects
 from peer.objects.versions.locks import COMPLIANCE, LOCK, Default, Lock
 from peer.replication.messages import NO_GATE
@@ -536,7 +536,7 @@ def test_former_names_are_bounded_and_those_with_older_versions_stay_longest() -
     async def scenario(it: Renaming) -> None:
         await it.store(b"0", "older")
         await it.store(b"0", "file")
-        for number in range(FORMER_MOST + 2):
+        for number in range(MAX_FORMER_NAMES + 2):
             origin = (await it.rename(b"%d" % number, b"%d" % (number + 1))).head.origin
         assert origin is not None and b"".join(one.key for one in origin.former) == b"98765430"
         names = [b"10", *(letter * 1024 for letter in (b"w", b"x", b"y", b"z"))]
@@ -567,7 +567,7 @@ def test_the_stored_forms_stay_readable() -> None:
         )
     )
     assert (
-        head.origin == Origin(9, 4, b"id", b"attempt", [Former("from", b"a", "v", True)])
+        head.origin == Origin(9, 4, b"id", b"attempt", [FormerName("from", b"a", "v", True)])
         and head.stored_us == 4
     )
     blind = head._replace(modified_us=10)  # as a peer of 0.10.0 copies it

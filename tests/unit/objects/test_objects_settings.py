@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from peer.errors import Invalid, NotFound
-from peer.objects.settings import MOST_BYTES, Settings
+from peer.objects.settings import MAX_BYTES, Settings
 from tests.support.objects.world import objects_of
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import World, error_of
@@ -20,7 +20,7 @@ def test_a_changed_setting_is_visible_at_once_through_another_gateway() -> None:
         for name in ("photos", "films"):
             await a.buckets.create(name, 2)
         assert await b.settings.get("photos", "lifecycle") is None
-        for content in (b"rules", b"x" * MOST_BYTES, b""):
+        for content in (b"rules", b"x" * MAX_BYTES, b""):
             await a.settings.set("photos", "lifecycle", content)
             assert await b.settings.get("photos", "lifecycle") == content
         await b.settings.set("photos", "policy", b"all")
@@ -50,14 +50,14 @@ def test_a_bucket_made_anew_has_no_settings() -> None:
 
 
 def test_a_setting_is_refused_if_it_is_too_large_or_the_format_level_too_low() -> None:
-    """Goal: a setting above MOST_BYTES raises Invalid. In a ring below the needed format level, a change is refused with
+    """Goal: a setting above MAX_BYTES raises Invalid. In a ring below the needed format level, a change is refused with
     501. Both leave the old value."""
 
     async def scenario(world: World, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)
         await a.buckets.create("photos", 2)
         await a.settings.set("photos", "cors", b"old")
-        assert isinstance(await error_of(a.settings.set("photos", "cors", b"x" * (MOST_BYTES + 1))), Invalid)
+        assert isinstance(await error_of(a.settings.set("photos", "cors", b"x" * (MAX_BYTES + 1))), Invalid)
         epochs = world.peers[0].replica.epochs
         assert epochs.current is not None
         epochs.current = replace(epochs.current, format_level=1)

@@ -461,7 +461,7 @@ def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
         one = cluster.upkeep[0]
         while one._at.done < "bucket-3":
             await one.step()
-        await one._keep()
+        await one._save_position()
         again = cluster.make(0)
         assert again._at == one._at
         await again.step()

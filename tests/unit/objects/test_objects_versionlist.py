@@ -15,7 +15,7 @@ from peer.objects.listing import list_objects
 from peer.objects.store import Objects
 from peer.objects.versions.history import column_of
 from peer.objects.versions.listing import Listed
-from peer.objects.writes import TIDYING_MOST
+from peer.objects.writes import MAX_TIDYING
 from peer.replication.messages import SCAN
 from peer.replication.registers import scan
 from peer.replication.registers.coordinator import Assign
@@ -293,7 +293,7 @@ def test_a_key_whose_head_is_a_delete_marker_is_not_listed_as_an_object() -> Non
         a, b, _ = await versioned(*stores)
         for key in (b"dir/1", b"dir/2", b"key", b"stays"):
             await put(a, key, b"x")
-        a._writes.tidying = TIDYING_MOST
+        a._writes.tidying = MAX_TIDYING
         for key in (b"dir/1", b"dir/2", b"key"):
             assert (await a.delete("bucket", key)).marker
         listing = await list_objects(

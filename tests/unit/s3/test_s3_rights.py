@@ -58,7 +58,7 @@ def test_a_get_names_the_version_although_the_cached_bucket_is_outdated() -> Non
         assert port.ask("PUT", "/box?versioning", body=enabled).status == 200
         version = port.ask("PUT", "/box/key", body=b"some bytes").headers["x-amz-version-id"]
         for method in ("GET", "HEAD"):
-            port.objects.buckets._keep(outdated)
+            port.objects.buckets._cache_record(outdated)
             assert port.ask(method, "/box/key").headers.get("x-amz-version-id") == version
 
 
@@ -73,7 +73,7 @@ def test_a_put_can_lock_its_object_although_the_cached_bucket_is_outdated() -> N
         assert port.ask("PUT", "/box?versioning", body=enabled).status == 200
         assert port.ask("PUT", "/box?object-lock", body=locks).status == 200
         for method, target in (("PUT", "/box/key"), ("POST", "/box/key?uploads")):
-            port.objects.buckets._keep(outdated)
+            port.objects.buckets._cache_record(outdated)
             assert port.ask(method, target, {"x-amz-object-lock-legal-hold": "ON"}).status == 200
 
 

@@ -275,7 +275,7 @@ def test_the_generation_of_a_gate_only_rises() -> None:
         bucket, _ = await buckets_of(a).create("photos", 2)
         await write(a, bucket)
         decides = buckets_of(a)
-        decides._surely_holds = no_look  # type: ignore[method-assign]
+        decides._has_versions = no_look  # type: ignore[method-assign]
         # Closes the gates in generation 2, keeps the bucket, and opens them in 3.
         await error_of(decides.delete("photos"))
         stays = await buckets_of(b).find("photos", fresh=True)

@@ -386,14 +386,14 @@ OBJECT_CONTROLS = by_name(
     ),
     _versioned(
         "row_unclaimed", "a version becomes current after its removal", current_after_removal,
-        Replaced(history, "_judge_claim", lambda *_: history.STANDS),
+        Replaced(history, "_judge_claim", lambda *_: history.UNCHANGED),
     ),
     _versioned(
         "unkept", "a version that is replaced is lost", clocks_apart, Replaced(commit, "_needs_keeping", lambda *_: False)
     ),
     _versioned(
         "row_left", "a version that was removed is still the newest one", marker_removed,
-        Replaced(history, "_judge_gone", lambda *_: history.STANDS),
+        Replaced(history, "_judge_gone", lambda *_: history.UNCHANGED),
     ),
     _versioned(
         "any_token", "a version becomes current again while another peer removes it", token_of_another,
