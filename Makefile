@@ -55,7 +55,7 @@ mutants: $(DEV)
 test-slow: compiled
 	$(call tests,$(VENV),slow,$(ONLY))
 
-# The rest and the slow tests of the rooms that differ from SINCE.
+# The rest and the slow tests of the packages that differ from SINCE.
 SINCE ?= $(shell git rev-parse --verify --quiet --abbrev-ref origin/main || echo main)
 test-changed: $(DEV)
 	@files=$$($(BIN)/python -m tests.support.changed $(SINCE)) || exit; \

@@ -22,7 +22,7 @@ exchange        whole memberships as bytes, over TCP
 keyring         seals datagrams
 errors          raised for bytes that cannot be used
 
-Nothing here imports another room of Atoll, reads a clock, opens a socket, starts a thread or draws randomness of its
+Nothing here imports another package of Atoll, reads a clock, opens a socket, starts a thread or draws randomness of its
 own. `peer/membership/service.py` runs it on real sockets; `tools/lab/sim/gossip` runs thousands of members in virtual
 time.
 

@@ -1,4 +1,4 @@
-"""The format levels: what each allows, and what a peer needs for it. Every room may import this table.
+"""The format levels: what each allows, and what a peer needs for it. Every package may import this table.
 
 The epoch carries the ring's level, which `atoll ring upgrade` raises once every member reads the next one. Nothing may be
 stored or sent that needs a higher level than the epoch's. A level that brought unrelated features has a name for each.

@@ -1,13 +1,13 @@
 """The tests. No test imports another; docs/internals/testing.md says how to run them.
 
-unit/<room>/      no sockets, no processes: `make check`
-sim/              seeded simulations
-cluster/<room>/   real sockets, peers and clients
-browser/          the page in Chromium
-terminal/         `atoll top`, driven by keys
-repo/             layers, documents, released names
-support/          all that tests share
-data/             recordings and stored formats
+unit/<package>/      no sockets, no processes: `make check`
+sim/                 seeded simulations
+cluster/<package>/   real sockets, peers and clients
+browser/             the page in Chromium
+terminal/            `atoll top`, driven by keys
+repo/                layers, documents, released names
+support/             all that tests share
+data/                recordings and stored formats
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What all rooms share. It imports no room.
+"""What all packages share. It imports none of them.
 
 buffers              page-aligned buffers for chunks, lent as leases by pools with a bound
 memory, turns        the machine's budget for buffers and caches; a queue in which users take turns

@@ -11,9 +11,9 @@ MOVED: dict[str, str] = {}
 """Released name -> present name."""
 
 
-def keep(package: str, room: str, names: str, prefix: str = "") -> None:
-    """Let `package.PREFIXname` stand for `package.room.name`, for each of the words in `names`."""
-    MOVED.update({f"{package}.{prefix}{name}": f"{package}.{room}.{name}" for name in names.split()})
+def keep(package: str, subpackage: str, names: str, prefix: str = "") -> None:
+    """Let `package.PREFIXname` stand for `package.subpackage.name`, for each of the words in `names`."""
+    MOVED.update({f"{package}.{prefix}{name}": f"{package}.{subpackage}.{name}" for name in names.split()})
 
 
 class _Importer:

@@ -18,5 +18,5 @@ bulksocket  one connection for bulk transfers, at either end
 exchange    one gossip exchange, at both ends
 stats       what is counted
 
-May import the base modules of `peer/`, and no other room.
+May import the base modules of `peer/`, and no other package.
 """

@@ -5,6 +5,6 @@
 `listener`      the listening sockets: a handshake within a deadline, and an answer to plain HTTP
 `redirect`      the answer to a browser that speaks plain HTTP
 
-May import the base modules of `peer/`, and no other room. Start reading at `certificates`. `peer.runtime.tls_options`
+May import the base modules of `peer/`, and no other package. Start reading at `certificates`. `peer.runtime.tls_options`
 creates a `Certificates` from a peer's options.
 """

@@ -1,4 +1,4 @@
-"""Goal: the rooms, files, functions and rules that docs/internals/ and docstrings name exist."""
+"""Goal: the packages, files, functions and rules that docs/internals/ and docstrings name exist."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ def defined(path: Path) -> frozenset[str]:
     return frozenset(found)
 
 
-def test_the_table_of_rooms_lists_exactly_the_folders_of_peer() -> None:
-    """Goal: the table of rooms has one row for each folder of `peer/`."""
-    told = re.findall(r"^\| `(\w+)/` \|", section("## Rooms"), re.MULTILINE)
+def test_the_table_of_packages_lists_exactly_the_folders_of_peer() -> None:
+    """Goal: the table of packages has one row for each folder of `peer/`."""
+    told = re.findall(r"^\| `(\w+)/` \|", section("## Packages"), re.MULTILINE)
     assert sorted(told) == sorted(path.parent.name for path in (ROOT / "peer").glob("*/__init__.py"))
 
 

@@ -8,12 +8,12 @@ from tests import ROOT
 from tests.support.changed import ALSO, concerned_tests, folders_of
 
 PACKAGES = ("peer/*", "tools/*", "atoll", "gossip", "ring", "tui")
-ROOMS = [str(path.relative_to(ROOT)) for name in PACKAGES for path in ROOT.glob(f"{name}/__init__.py")]
+INITS = [str(path.relative_to(ROOT)) for name in PACKAGES for path in ROOT.glob(f"{name}/__init__.py")]
 
 
-def test_every_room_has_a_folder_of_tests_and_every_folder_a_room():
-    assert [room for room in ROOMS if not any((ROOT / one).is_dir() for one in folders_of(room))] == []
-    reached = tuple(f"{folder}/" for room in ROOMS for folder in folders_of(room) if folder != "tests")
+def test_every_package_has_a_folder_of_tests_and_every_folder_a_package():
+    assert [init for init in INITS if not any((ROOT / one).is_dir() for one in folders_of(init))] == []
+    reached = tuple(f"{folder}/" for init in INITS for folder in folders_of(init) if folder != "tests")
     exempt = ("tests/unit/base/", "tests/cluster/base/", "tests/fuzz/")  # all tests concern the base
     assert [
         file for file in concerned_tests(["pyproject.toml"]) if not file.startswith(reached + exempt)
@@ -22,8 +22,8 @@ def test_every_room_has_a_folder_of_tests_and_every_folder_a_room():
 
 def test_the_table_names_only_what_exists():
     assert all((ROOT / "tests" / folder).is_dir() for folder in ALSO)
-    known = {room.split("/")[-2] for room in ROOMS} | {"deploy", "tools"}
-    assert {room for rooms in ALSO.values() for room in rooms.split()} <= known
+    known = {init.split("/")[-2] for init in INITS} | {"deploy", "tools"}
+    assert {package for packages in ALSO.values() for package in packages.split()} <= known
 
 
 @pytest.mark.parametrize(

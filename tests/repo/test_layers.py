@@ -1,5 +1,5 @@
-"""Goal: each room imports only the rooms below it, and the pure packages stay pure (docs/internals/architecture.md,
-Rooms)."""
+"""Goal: each package imports only the packages below it, and the pure packages stay pure (docs/internals/architecture.md,
+Packages)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.sources import PACKAGES, assert_none, sources
 from tools.cli.root import COMMANDS, LINUX_ONLY
 
 BASE = ("peer.errors", "peer.base", "peer.reports")
-"""Every room may import these, and they import no room."""
+"""Every package may import these, and they import no others."""
 
 JUDGES = (
     "peer.status.node_status",
@@ -56,17 +56,17 @@ REPLICATION_BASE = tuple(
 )
 
 
-def replication(*rooms: str) -> tuple[str, ...]:
-    """What a room of replication may import: the base of replication and these rooms."""
-    return (*BELOW_REPLICATION, *REPLICATION_BASE, *(f"peer.replication.{room}" for room in rooms))
+def replication(*packages: str) -> tuple[str, ...]:
+    """What a package of replication may import: the base of replication and these packages."""
+    return (*BELOW_REPLICATION, *REPLICATION_BASE, *(f"peer.replication.{package}" for package in packages))
 
 
-def peer_rooms(*rooms: str) -> tuple[str, ...]:
-    """What a room of `peer/` may import: the base, the format levels, `jobs` and these rooms."""
-    return (*BASE, "ring.levels", "peer.jobs", *(f"peer.{room}" for room in rooms))
+def peer_layer(*packages: str) -> tuple[str, ...]:
+    """What a package of `peer/` may import: the base, the format levels, `jobs` and these packages."""
+    return (*BASE, "ring.levels", "peer.jobs", *(f"peer.{package}" for package in packages))
 
 
-# The project's modules that each room may import. The longest matching prefix counts.
+# The project's modules that each package may import. The longest matching prefix counts.
 ALLOWED: dict[str, tuple[str, ...]] = {
     "ring": ("ring",),
     "gossip": ("gossip",),
@@ -82,12 +82,12 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.textfile",
         "peer.base.uncoded",
     ),
-    "peer.jobs": peer_rooms(),
-    "peer.storage": peer_rooms("storage"),
-    "peer.rpc": peer_rooms("rpc"),
-    "peer.outgoing": peer_rooms("outgoing", "rpc.resolver"),
-    "peer.tls": peer_rooms("tls"),
-    "peer.membership": (*peer_rooms("membership", "rpc.resolver"), "gossip"),
+    "peer.jobs": peer_layer(),
+    "peer.storage": peer_layer("storage"),
+    "peer.rpc": peer_layer("rpc"),
+    "peer.outgoing": peer_layer("outgoing", "rpc.resolver"),
+    "peer.tls": peer_layer("tls"),
+    "peer.membership": (*peer_layer("membership", "rpc.resolver"), "gossip"),
     "peer.replication": replication(),
     "peer.replication.agreement": replication("agreement"),
     "peer.replication.registers": replication("registers"),
@@ -99,18 +99,18 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.replication.timekeeper": replication("replica"),
     "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
     "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),
-    "peer.objects": peer_rooms("objects", "replication"),
-    "peer.accounts": (*peer_rooms("accounts", "objects", "replication"), "ring"),
-    "peer.notifications": peer_rooms("notifications", "objects", "accounts", "replication", "outgoing"),
-    "peer.oidc": peer_rooms("oidc", "outgoing", "accounts", "objects", "replication"),
-    "peer.recovery": (*peer_rooms("recovery", "storage", "replication", "objects"), "ring"),
-    "peer.access": peer_rooms("access", "accounts", "objects", "replication"),
-    "peer.bucketsettings": peer_rooms(
+    "peer.objects": peer_layer("objects", "replication"),
+    "peer.accounts": (*peer_layer("accounts", "objects", "replication"), "ring"),
+    "peer.notifications": peer_layer("notifications", "objects", "accounts", "replication", "outgoing"),
+    "peer.oidc": peer_layer("oidc", "outgoing", "accounts", "objects", "replication"),
+    "peer.recovery": (*peer_layer("recovery", "storage", "replication", "objects"), "ring"),
+    "peer.access": peer_layer("access", "accounts", "objects", "replication"),
+    "peer.bucketsettings": peer_layer(
         "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
     ),
-    "peer.backup.target": peer_rooms("backup.target", "storage.scratch"),
+    "peer.backup.target": peer_layer("backup.target", "storage.scratch"),
     "peer.backup": (
-        *peer_rooms(
+        *peer_layer(
             "backup",
             "bucketsettings",
             "access",
@@ -122,24 +122,24 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
         "ring",
     ),
-    "peer.http": peer_rooms("http", "tls", "access", "oidc", "objects", "accounts", "replication.replica"),
+    "peer.http": peer_layer("http", "tls", "access", "oidc", "objects", "accounts", "replication.replica"),
     "peer.status": (
-        *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
+        *peer_layer("status", "membership", "objects", "replication", "storage", "tls"),
         "ring",
     ),
     **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies", "peer.base.times")),
-    "peer.alerts": peer_rooms("alerts", "status", "accounts", "outgoing", "replication"),
-    "peer.rewind": peer_rooms(
+    "peer.alerts": peer_layer("alerts", "status", "accounts", "outgoing", "replication"),
+    "peer.rewind": peer_layer(
         "rewind", "http.accesslog", "http.context", "access", "objects", "replication.replica"
     ),
-    "peer.moves": peer_rooms("moves", "access", "accounts", "objects", "replication"),
+    "peer.moves": peer_layer("moves", "access", "accounts", "objects", "replication"),
     "peer.clusterkey": (
-        *peer_rooms("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
+        *peer_layer("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
         "ring",
     ),
-    "peer.console": peer_rooms("console"),
+    "peer.console": peer_layer("console"),
     "peer.api": (
-        *peer_rooms(
+        *peer_layer(
             "api",
             "alerts",
             "clusterkey",
@@ -160,7 +160,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ring",
     ),
     "peer.s3": (
-        *peer_rooms(
+        *peer_layer(
             "s3", "http", "bucketsettings", "access", "objects", "replication", "accounts", "notifications"
         ),
         "ring",
@@ -307,14 +307,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
 }
 
-# Rooms that get clock, random numbers, network and disk from their callers.
+# Packages that get clock, random numbers, network and disk from their callers.
 PURE = ("ring", "gossip", "peer.jobs", "peer.replication")
 IMPURE_MODULES = {"time", "random", "socket", "threading", "os", "select", "subprocess", "secrets", "uuid"}
 LOOPLESS = ("ring", "gossip")
 """These packages have only functions and state machines, without even an event loop."""
 
 TOOLS = ("clikit", "restoring", "importing", "cli", "container", "dev", "lab")
-"""The rooms of `tools/`, the lowest first."""
+"""The packages of `tools/`, the lowest first."""
 
 GATE = {
     r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
@@ -357,16 +357,18 @@ def imports() -> list[tuple[str, str]]:
     return sorted((module, name) for module, name in pairs if name != module)
 
 
-def within(name: str, rooms: tuple[str, ...]) -> bool:
-    """Whether the module is one of these rooms or lies in one."""
-    return any(name == room or name.startswith(room + ".") for room in rooms)
+def within(name: str, packages: tuple[str, ...]) -> bool:
+    """Whether the module is one of these packages or lies in one."""
+    return any(name == package or name.startswith(package + ".") for package in packages)
 
 
 def may_import(module: str, name: str) -> bool:
     """By the rule of the nearest package. The packages around an allowed module are allowed, too."""
     while module and module not in ALLOWED:
         module = module.rpartition(".")[0]
-    return not module or any(within(name, (room,)) or within(room, (name,)) for room in ALLOWED[module])
+    return not module or any(
+        within(name, (package,)) or within(package, (name,)) for package in ALLOWED[module]
+    )
 
 
 def users_of(pattern: str, *, besides: tuple[str, ...]) -> list[str]:
@@ -377,7 +379,7 @@ def users_of(pattern: str, *, besides: tuple[str, ...]) -> list[str]:
 
 
 def test_imports_go_down_only() -> None:
-    """Goal: a module imports only what ALLOWED lists for its room."""
+    """Goal: a module imports only what ALLOWED lists for its package."""
     own = [(module, name) for module, name in imports() if "." in name and within(name, PACKAGES)]
     assert own
     assert_none(f"{module} imports {name}" for module, name in own if not may_import(module, name))
@@ -392,7 +394,7 @@ def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
     heavy = ("peer", "gossip", "aiohttp", "botocore", "cryptography", "sqlite3", "textual")
 
     def is_heavy(name: str) -> bool:
-        is_light = any(within(name, (room,)) or within(room, (name,)) for room in light)
+        is_light = any(within(name, (package,)) or within(package, (name,)) for package in light)
         return within(name, heavy) and not is_light
 
     assert_none(filter(is_heavy, loaded))
@@ -407,12 +409,12 @@ def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
 
 
 def test_a_tool_imports_no_tool_above_it() -> None:
-    rooms = tuple(f"tools.{room}" for room in TOOLS)
+    packages = tuple(f"tools.{package}" for package in TOOLS)
     assert_none(
         f"{module} imports {name}"
-        for height, room in enumerate(rooms)
+        for height, package in enumerate(packages)
         for module, name in imports()
-        if within(module, (room,)) and within(name, rooms[height + 1 :])
+        if within(module, (package,)) and within(name, packages[height + 1 :])
     )
 
 
@@ -426,9 +428,9 @@ def test_no_circle_of_imports() -> None:
 def test_pure_packages_import_no_clock_randomness_or_io() -> None:
     assert_none(
         f"{module} imports {name}"
-        for rooms, banned in ((PURE, IMPURE_MODULES), (LOOPLESS, {"asyncio"}))
+        for packages, banned in ((PURE, IMPURE_MODULES), (LOOPLESS, {"asyncio"}))
         for module, name in imports()
-        if within(module, rooms) and name.partition(".")[0] in banned
+        if within(module, packages) and name.partition(".")[0] in banned
     )
 
 

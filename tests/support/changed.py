@@ -1,6 +1,6 @@
 """`python -m tests.support.changed COMMIT` prints the test files that the changes since that commit concern.
 
-A room of the source concerns the folders of tests that have its name, those in ALSO, and the tests that import the
+A package of the source concerns the folders of tests that have its name, those in ALSO, and the tests that import the
 changed module. A helper or a file of data concerns the tests that name it, directly or through other helpers.
 """
 
@@ -44,7 +44,7 @@ ALSO = {
     "unit/offsite": "backup",
     "unit/tools": "lab",
 }
-"""A folder of tests -> the rooms of other names that it tests."""
+"""A folder of tests -> the packages of other names that it tests."""
 
 
 def changed_files(since: str, root: Path = ROOT) -> list[str]:
@@ -67,9 +67,9 @@ def folders_of(file: str) -> list[str]:
         return [file.rpartition("/")[0]]
     if top not in SOURCE:
         return []
-    room = rest[0] if top in ("peer", "tools") and len(rest) > 1 else top
-    others = [folder for folder, rooms in ALSO.items() if room in rooms.split()]
-    return [f"tests/{folder}" for folder in (f"unit/{room}", f"cluster/{room}", *others)]
+    package = rest[0] if top in ("peer", "tools") and len(rest) > 1 else top
+    others = [folder for folder, packages in ALSO.items() if package in packages.split()]
+    return [f"tests/{folder}" for folder in (f"unit/{package}", f"cluster/{package}", *others)]
 
 
 def concerned_tests(changed: Iterable[str]) -> list[str]:

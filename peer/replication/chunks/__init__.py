@@ -18,7 +18,7 @@
     confirm       the message that confirms, at both ends
     ranges        a range of a copy or a fragment on its way from another peer
     refer         references to many chunks that are stored already
-    coordinator   what other rooms use: `Chunks`
+    coordinator   what other packages use: `Chunks`
 
 May import the base of `peer.replication`, and `fragments`. Start at `coordinator`; follow a put through `put` to `store`.
 """

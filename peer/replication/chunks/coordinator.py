@@ -8,7 +8,7 @@ name, or a range with the sums of its blocks, before a caller sees them (P5).
 
 While the epoch has a code, large chunks are stored as fragments instead, if enough holders take them (`fragments`).
 
-Other rooms use `Chunks`. It makes puts with `put` and gets with `get`; each owner stores and reads chunks with its `store`.
+Other packages use `Chunks`. It writes with `put` and reads with `get`; each owner stores and reads chunks with its `store`.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ mirror          when one of two members may go on without the other
 release         when the others can do without a peer whose disk is read-only or hangs
 recovery        merges what the survivors hold, after an operator's override of a lost majority
 
-service         builds and runs the workers of one peer: where the peer's process meets this room
+service         builds and runs the workers of one peer: where the peer's process meets this package
 storage         what the workers use of this peer's disks
 
 May import everything in `peer.replication`. Deleting garbage is the job of `peer.replication.garbage`.

@@ -1,4 +1,4 @@
-"""Judges that several rooms need. A judge decides what a change does with the current value of a register."""
+"""Judges that several packages need. A judge decides what a change does with the current value of a register."""
 
 from __future__ import annotations
 

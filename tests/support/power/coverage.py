@@ -63,17 +63,17 @@ def report(results: Path) -> None:
     for recorded in tests_of(results):
         reached |= int.from_bytes(recorded.hits, "little")
     probes = probes_of(results)
-    rooms: dict[str, Counter] = defaultdict(Counter)
+    packages: dict[str, Counter] = defaultdict(Counter)
     with (results / "missed.txt").open("w") as missed:
         for probe, hit in zip(probes, reached.to_bytes(len(probes), "little"), strict=True):
-            for room in ("all", "/".join(probe.path.split("/")[:-1][:2])):
-                rooms[room].update({(probe.kind, hit): 1, ("statement", hit): len(probe.statements)})
+            for package in ("all", "/".join(probe.path.split("/")[:-1][:2])):
+                packages[package].update({(probe.kind, hit): 1, ("statement", hit): len(probe.statements)})
             if not hit and probe.kind != "block":
                 print(f"{probe.path}:{probe.line}: {probe.kind}", file=missed)
     print(f"{'':20}{'functions':>20}{'statements':>20}{'branches':>20}")
-    for room, counts in sorted(rooms.items()):
+    for package, counts in sorted(packages.items()):
         shares = (_share(counts[kind, 1], counts[kind, 0]) for kind in ("function", "statement", "branch"))
-        print(f"{room:20}", *shares, sep="")
+        print(f"{package:20}", *shares, sep="")
     print(f"What no test reached: {missed.name}")
 
 

@@ -29,7 +29,7 @@ from tests.support.replication.fragments import DATA, NAME, by_seat, discard, re
 from tests.support.replication.world import World
 from tests.support.s3.inside import Inside
 
-ROOMS = tuple(
+PACKAGES = tuple(
     str(Path(peer.__file__).parent / room)
     for room in (
         "http/",
@@ -166,10 +166,10 @@ STORIES: dict[str, Callable[[], Story]] = {
 
 @contextlib.contextmanager
 def traced(pools: list[BufferPool], at: Callable[[Place], None]) -> Iterator[None]:
-    """Call `at` for each line in ROOMS while a buffer is lent."""
+    """Call `at` for each line in PACKAGES while a buffer is lent."""
 
     def trace(frame: FrameType, event: str, _: object) -> Any:
-        if not frame.f_code.co_filename.startswith(ROOMS):
+        if not frame.f_code.co_filename.startswith(PACKAGES):
             return None
         if event == "line" and any(pool.stats.lent for pool in pools):
             at((frame.f_code.co_filename, frame.f_lineno))

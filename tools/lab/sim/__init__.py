@@ -1,6 +1,6 @@
 """The deterministic simulator: the real code of peers on virtual time, and the checkers that judge it.
 
-It may import every room; only other tools and tests import it. Start reading with `machine.machines`, then
+It may import every package; only other tools and tests import it. Start reading with `machine.machines`, then
 `registers.world`, one seeded run of a cluster.
 
 What the simulators share:
