@@ -18,16 +18,16 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     oidc                         signs people in through providers, and checks their tokens
     notifications                tells targets what happens to objects
     accounts                     users and access keys: who sends a request
+    recovery                     reads the disks of stopped peers
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a package each
     outgoing                     requests to other services, and the guard on their addresses
-    storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
+    membership  storage  rpc  tls     gossip on real sockets | one disk | one connection | certificates
     jobs                         background work: workers and supervised loops
     base  errors  reports        for all packages; `reports` has the records of the cluster's state
 
 Beside the layers:
 
-    recovery                     reads the disks of stopped peers
     client                       the public client: speaks HTTP with peers, and imports no other package
 
 Start reading at `peer.replication.registers.coordinator`, the one primitive that holds all metadata.
