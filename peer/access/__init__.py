@@ -1,23 +1,25 @@
-"""Who may do what. `Gate.permit` in `gate` decides it for every request, on both ports. Start there.
+"""Authorization. `Gate.permit` in `gate` decides every request, on the S3 port and in the API. Start there.
 
-gate      `Gate.permit`: sender, action, bucket and key -> a `Permit`, the only way to objects and buckets; or Denied
-actions   the table of actions: which grant and which ACL allow each, and what policies call it
-judge     what a bucket's policy and ACLs say about one request
-shares    what a share with people allows
-received  the shares that a sender has in a bucket
-facts     what the conditions of a policy see of a request
-policy    the language of policies: parses one, and finds the statements that apply
-vocabulary  the actions, condition keys and variables of AWS and MinIO, and which of them work
-identity  the policies of users, groups and keys: parses one, and names the place of a mistake
-layers    what those policies say about one request
-explanation  whether a request would be allowed, in words
-folders   the folders that a sender may list where it may not list the whole bucket
-following  where a share link leads after a rename or deletion, judged with the rights of its user
-rules     what a bucket's tenant has set: policy, ACL, public access block, object ownership
-public    what a bucket's rules open to others, for display
-places    compares what policies allow at two places
-notice    the buckets whose Deny binds more since this peer was upgraded
+The *sender* is a request's principal, and an `Ask` is its authorization request. A bucket's *rights*, or *rules*, are
+its policy, ACL, public access block and object ownership. A permit *opens* its bucket: `peer.objects` finds no other
+bucket for the running request (`peer.objects.callers`). `peer.accounts` authenticates, and defines grants, layers and
+shares.
 
-May import `peer.accounts`, which finds out who the sender is, and `peer.objects`, which finds only the buckets that a
-permit has opened (`peer.objects.callers`).
+gate         issues a `Permit`, the only way to objects and buckets, or raises Denied
+actions      the table of actions: the grant and ACL that allow each, and its name in policies
+judge        evaluates a bucket's policy and ACLs for one request
+shares       what a share allows
+received     finds a sender's shares in a bucket
+facts        a request's values for condition keys
+policy       parses and evaluates the policy language
+vocabulary   the actions, condition keys and variables of AWS and MinIO, and which are supported
+identity     parses the policies of users, groups and keys
+layers       evaluates those policies for one request
+explanation  simulates a request for `Gate.explain`
+folders      the folders that a sender may list if it may not list the whole bucket
+following    updates links and shares after a rename or deletion
+rules        reads a bucket's rights
+public       summarises a bucket's public access, for display
+places       compares what policies allow at two locations
+notice       warns of Deny statements whose scope an upgrade has widened
 """

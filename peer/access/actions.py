@@ -30,22 +30,20 @@ class Needs(Enum):
 
 
 class About(Enum):
-    """What an action is about, which says whose rules bind it."""
+    """An action's scope, which decides whose rules apply."""
 
     CLUSTER = auto()
     """No single bucket."""
     NAME = auto()
-    """A bucket that may not exist, or its entry in the list of buckets. No policy binds it."""
+    """A bucket that may not exist, or its entry in the list of buckets. No policy applies."""
     POLICY = auto()
     """A bucket's policy. No policy denies it to the bucket's tenant, or gives it to others (GATE-3)."""
     BUCKET = auto()
-    """A bucket's other settings, or its objects. Its policy and ACLs bind it."""
+    """A bucket's other settings, or its objects. Its policy and ACLs apply."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rule:
-    """One row of the table."""
-
     needs: Needs
     about: About = About.BUCKET
     acl: str = ""
@@ -60,7 +58,7 @@ OBJECT = "OBJECT"
 
 
 class Action(Enum):
-    """What a request does. Actions that S3 has have its names."""
+    """An action that exists in S3 has S3's name."""
 
     Anybody = Rule(Needs.NOTHING, About.CLUSTER)
     Authenticated = Rule(Needs.CREDENTIALS, About.CLUSTER)
@@ -155,7 +153,6 @@ class Action(Enum):
         self._of_version = f"s3:{rule.of_version}" if rule.of_version else self._plain
 
     def in_policies(self, version: str | None) -> str:
-        """The action's name in policies, for a request that names this version."""
         return self._plain if version is None else self._of_version
 
 

@@ -1,4 +1,4 @@
-"""Says whether a request would be allowed, and by what. The answer is `Gate.permit`'s; this only puts it into words."""
+"""Builds the simulated requests for `Gate.explain`."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from difflib import get_close_matches
 from typing import Any, ClassVar, Final, NamedTuple
 
 from peer.access.actions import NOT_OF_S3, Action
-from peer.access.facts import PLAIN, SIGNED_BY_HEADER, Ask, Does, Facts
+from peer.access.facts import PLAIN, SIGNED_BY_HEADER, Ask, Facts, Params
 from peer.access.layers import Cited
 from peer.access.policy import ON_OBJECTS
 from peer.accounts.principal import Principal
 from peer.errors import invalid_argument
 
-_NAMED: Final = {
+_BY_NAME: Final = {
     action.in_policies(version): (action, version)
     for version in ("null", None)
     for action in Action
@@ -22,16 +22,14 @@ _LISTINGS: Final = (Action.ListBucket, Action.ListBucketVersions, Action.ListBuc
 
 
 class Explanation(NamedTuple):
-    """The answer of `Gate.explain`."""
-
     allowed: bool
     reason: str
     statements: tuple[Cited, ...] = ()
     """The statement that denies the request, or one of each layer that allows it."""
 
 
-class Supposed:
-    """The facts of a request to the S3 port that has no headers, and comes over the connection of whoever asks."""
+class SimulatedFacts:
+    """The facts of an S3 request without headers, sent over the connection of whoever wants the explanation."""
 
     is_s3: ClassVar[bool] = True
 
@@ -48,24 +46,24 @@ class Supposed:
         )
 
     def audit(self, kind: str, about: str = "") -> None:
-        """Nothing has happened."""
+        """A simulated request is not audited."""
 
 
-def supposed(principal: Principal, name: str, bucket: str, key: bytes, asking: Facts | None) -> Ask:
-    """The request that takes the action `name`, with or without `s3:`. The key of a listing is its prefix."""
-    names = {one.lower(): one for one in _NAMED}
+def simulated_ask(principal: Principal, name: str, bucket: str, key: bytes, asking: Facts | None) -> Ask:
+    """Build a request for the action `name`, with or without `s3:`. The key of a listing is its prefix."""
+    names = {known.lower(): known for known in _BY_NAME}
     wanted = "s3:" + name.lower().removeprefix("s3:")
     if wanted not in names:
         nearest = names[next(iter(get_close_matches(wanted[:80], names, 1)), "s3:getobject")]
         raise invalid_argument(f"no request takes the action {name[:80]!r}; try {nearest}")
-    (action, version), does = _NAMED[names[wanted]], PLAIN
+    (action, version), params = _BY_NAME[names[wanted]], PLAIN
     if action is Action.ListAllMyBuckets:
         bucket, key = "", b""
     elif not bucket:
         raise invalid_argument(f"{names[wanted]} needs a bucket")
     elif action in _LISTINGS:
-        does, key = Does(prefix=key, delimiter=b"/"), b""
+        params, key = Params(prefix=key, delimiter=b"/"), b""
     elif bool(key) != (wanted in ON_OBJECTS):
         needs = "a bucket without a key" if key else "a key besides the bucket"
         raise invalid_argument(f"{names[wanted]} needs {needs}")
-    return Ask(principal, action, bucket, key, version, Supposed(asking), does)
+    return Ask(principal, action, bucket, key, version, SimulatedFacts(asking), params)

@@ -1,4 +1,4 @@
-"""What the conditions of a policy see of a request.
+"""A request's values for the condition keys of policies.
 
 ACCESS-3  A condition is judged by what the request does, never by a header or parameter that is then ignored.
 ACCESS-4  A request to the API has no headers of S3. It is denied only if every S3 request that does the same would be.
@@ -42,11 +42,11 @@ AUTH_KEY, SIGNATURE_KEY, AGE_KEY = "s3:authtype", "s3:signatureversion", "s3:sig
 SIGNED_BY_HEADER: Final = {AUTH_KEY: "REST-HEADER", SIGNATURE_KEY: V4}
 SETS_ACL: Final = (Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl, Action.CreateBucket)
 _LIKE_AN_ID: Final = re.compile(f"[0-9a-fA-F]{{{2 * ID_BYTES}}}")
-"""People may choose their names, and must not pass for another user by that."""
+"""Users may choose their names, so a name must not pass for another user's id."""
 
 
 class Facts(Protocol):
-    """A request as its port knows it."""
+    """What the S3 port or the API knows about a request."""
 
     is_s3: ClassVar[bool]
     """Only at the S3 port can a policy or an ACL admit senders from outside the bucket's tenant."""
@@ -54,15 +54,14 @@ class Facts(Protocol):
     """The shares that were read for this request (`peer.access.received`)."""
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
-        """What the connection or a header says for a condition key in lower case. Address and TLS are the client's, as
-        trusted proxies report them."""
+        """The value of a lower-case condition key, from the connection (as trusted proxies report it) or a header."""
 
     def audit(self, kind: str, about: str = "") -> None:
         """Mark the request for the audit log."""
 
 
-class Does(NamedTuple):
-    """What a request does, besides its action. For what is left out, the headers of S3 count."""
+class Params(NamedTuple):
+    """The parameters of a request. Where one is omitted, conditions see the S3 header instead."""
 
     tags: Mapping[str, str] | None = None
     """The tags that it stores."""
@@ -70,7 +69,7 @@ class Does(NamedTuple):
     """Its tags are not known yet. The handler must ask again when they are."""
     acl: str | None = None
     upload: str = ""
-    """The upload in parts that it belongs to."""
+    """The id of its multipart upload."""
     source: tuple[str, bytes] | None = None
     """The bucket and key that it copies."""
     replaces_metadata: bool = False
@@ -86,16 +85,16 @@ class Does(NamedTuple):
     lock: Lock | None = None
     """The retention or legal hold that it sets. A handler that finds it in the body must ask again."""
     life_s: int | None = None
-    """How long the temporary key that it asks for lasts."""
+    """The lifetime of the temporary key that it requests."""
     renames: bool = False
     """The version that it removes lives on under another name in the bucket."""
 
 
-PLAIN: Final = Does()
+PLAIN: Final = Params()
 
 
 class Ask(NamedTuple):
-    """One question to the gate: the arguments of `Gate.permit`."""
+    """An authorization request: the arguments of `Gate.permit`."""
 
     principal: Principal
     action: Action
@@ -103,7 +102,7 @@ class Ask(NamedTuple):
     key: bytes
     version: str | None
     facts: Facts
-    does: Does
+    params: Params
 
 
 def no_facts(_: str) -> None:
@@ -111,30 +110,30 @@ def no_facts(_: str) -> None:
 
 
 def views(ask: Ask, keys: frozenset[str], now_s: float, *, encrypted: bool) -> Iterator[Fact]:
-    """Yield a request's values for condition keys, once for each way to write it in S3's headers (ACCESS-4). `keys`: those
-    that the policy asks for. `encrypted`: whether the bucket is."""
-    ways = {} if ask.facts.is_s3 else _as_headers(ask.does, encrypted)
-    asked = [key for key in ways if key in keys]
-    for values in product(*(ways[key] for key in asked)):
+    """Yield a lookup of condition values for each way to express the request in S3 headers (ACCESS-4). `keys`: those
+    that the policy uses. `encrypted`: whether the bucket is encrypted."""
+    variants = {} if ask.facts.is_s3 else _as_headers(ask.params, encrypted)
+    asked = [key for key in variants if key in keys]
+    for values in product(*(variants[key] for key in asked)):
         yield _View(ask, now_s, dict(zip(asked, values, strict=True))).fact
 
 
-def _as_headers(does: Does, encrypted: bool) -> dict[str, tuple[str | None, ...]]:
-    """Condition key -> the values with which an S3 request does the same; None stands for no header."""
-    copied = does.copied
+def _as_headers(params: Params, encrypted: bool) -> dict[str, tuple[str | None, ...]]:
+    """Condition key -> its values in equivalent S3 requests; None stands for no header."""
+    copied = params.copied
     storage_class = STANDARD if copied is None else class_of(copied.more)
-    ways: dict[str, tuple[str | None, ...]] = {
+    variants: dict[str, tuple[str | None, ...]] = {
         ACL_KEY: (None, "private", *SAME),
         ENCRYPTION_KEY: (None, "AES256") if encrypted else (None,),
         CUSTOMER_KEY: ("AES256",) if copied is not None and copied.needs_key else (None,),
         CLASS_KEY: (None, STANDARD) if storage_class == STANDARD else (storage_class,),
         **{key: (value,) for key, value in SIGNED_BY_HEADER.items()},
     }
-    if does.source is not None:
-        bucket, key = does.source
-        ways[COPY_SOURCE] = (f"{bucket}/{quote(key, safe='/=')}",)
-        ways[DIRECTIVE_KEY] = ("REPLACE",) if does.replaces_metadata else (None, "COPY")
-    return ways
+    if params.source is not None:
+        bucket, key = params.source
+        variants[COPY_SOURCE] = (f"{bucket}/{quote(key, safe='/=')}",)
+        variants[DIRECTIVE_KEY] = ("REPLACE",) if params.replaces_metadata else (None, "COPY")
+    return variants
 
 
 class _View(NamedTuple):
@@ -143,61 +142,61 @@ class _View(NamedTuple):
     headers: Mapping[str, str | None]
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
-        ask, does = self.ask, self.ask.does
+        ask, params = self.ask, self.ask.params
         if key.startswith(OBJECT_TAG):
-            return None if does.head is None else (does.head.tags or {}).get(key.removeprefix(OBJECT_TAG))
-        if key.startswith(REQUEST_TAG) and does.tags is not None:
-            return does.tags.get(key.removeprefix(REQUEST_TAG))
-        if key == TAG_KEYS and does.tags is not None:
-            return tuple(does.tags)
+            return None if params.head is None else (params.head.tags or {}).get(key.removeprefix(OBJECT_TAG))
+        if key.startswith(REQUEST_TAG) and params.tags is not None:
+            return params.tags.get(key.removeprefix(REQUEST_TAG))
+        if key == TAG_KEYS and params.tags is not None:
+            return tuple(params.tags)
         if key.startswith(OF_LOCK):
             return (
                 None
-                if does.lock is None
-                else _of_lock(does.lock, ask, self.now_s).get(key.removeprefix(OF_LOCK))
+                if params.lock is None
+                else _lock_values(params.lock, ask, self.now_s).get(key.removeprefix(OF_LOCK))
             )
         if key == "s3:prefix":
-            return None if does.prefix is None else does.prefix.decode("utf-8", "replace")
-        if key == "s3:delimiter" and does.delimiter:
-            return does.delimiter.decode("utf-8", "replace")
-        if key == "s3:max-keys" and does.limit is not None:
-            return str(does.limit)
+            return None if params.prefix is None else params.prefix.decode("utf-8", "replace")
+        if key == "s3:delimiter" and params.delimiter:
+            return params.delimiter.decode("utf-8", "replace")
+        if key == "s3:max-keys" and params.limit is not None:
+            return str(params.limit)
         if key == USERNAME:
             return ask.principal.name
-        if key == "aws:userid":  # the name as in MinIO, and the id that GetCallerIdentity tells
+        if key == "aws:userid":  # the name, as in MinIO, and the id that GetCallerIdentity returns
             name, id = ask.principal.name, ask.principal.caller.user.hex()
             return id if _LIKE_AN_ID.fullmatch(name) else (name, id)
         if key == "sts:durationseconds":
-            return None if does.life_s is None else str(does.life_s)
+            return None if params.life_s is None else str(params.life_s)
         if key == "s3:versionid":
             return ask.version
         if key in ("aws:currenttime", "aws:epochtime"):
             return str(self.now_s)
         if _is_ignored(key, ask.action):
             return None
-        if key == ACL_KEY and does.acl:
-            return does.acl
+        if key == ACL_KEY and params.acl:
+            return params.acl
         return self.headers[key] if key in self.headers else ask.facts.fact(key)
 
 
-def _of_lock(lock: Lock, ask: Ask, now_s: float) -> dict[str, str]:
-    """The values of the keys that begin with OF_LOCK. A day that has begun counts."""
-    found = {}
+def _lock_values(lock: Lock, ask: Ask, now_s: float) -> dict[str, str]:
+    """The values of the OF_LOCK condition keys."""
+    values = {}
     if (
         ask.action in (Action.PutObjectLegalHold, Action.LiftLegalHold)
-        or Action.PutObjectLegalHold in ask.does.also
+        or Action.PutObjectLegalHold in ask.params.also
     ):
-        found["legal-hold"] = "ON" if lock.held else "OFF"
+        values["legal-hold"] = "ON" if lock.held else "OFF"
     if lock.mode:
         until_s = lock.until_us / 1e6
-        found["mode"], found["retain-until-date"] = lock.mode.upper(), str(until_s)
-        found["remaining-retention-days"] = str(math.ceil((until_s - now_s) / 86_400))
-    return found
+        values["mode"], values["retain-until-date"] = lock.mode.upper(), str(until_s)
+        values["remaining-retention-days"] = str(math.ceil((until_s - now_s) / 86_400))
+    return values
 
 
 def _is_ignored(key: str, action: Action) -> bool:
     """Whether the condition key stands for a header that this action ignores (ACCESS-3)."""
     if key == ACL_KEY:
         return action not in SETS_ACL
-    of_puts = key.startswith(OF_HEADERS) and key not in (COPY_SOURCE, PAYLOAD_KEY)
-    return of_puts and action is not Action.PutObject
+    put_only = key.startswith(OF_HEADERS) and key not in (COPY_SOURCE, PAYLOAD_KEY)
+    return put_only and action is not Action.PutObject

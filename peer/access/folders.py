@@ -1,4 +1,4 @@
-"""The folders that a sender may list in a bucket whose top it may not list: where a file manager has to begin."""
+"""The folders that a sender may list in a bucket whose root it may not list. A file manager starts at these."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from peer.access.gate import Sight
+from peer.access.gate import Visibility
 from peer.access.identity import read
 from peer.access.policy import ALLOW, PolicyError
 from peer.accounts.principal import Principal
 
-FOLDERS_MOST: Final = 100
+MAX_FOLDERS: Final = 100
 
 
 def named_folders(principal: Principal) -> list[bytes]:
     """The folders that the sender's policies name in conditions on `s3:prefix`, sorted. These are only candidates."""
-    heads = (re.split(r"[*?]", text)[0] for text in _prefixes(principal))
-    folders = {head[: head.rfind("/") + 1].encode(errors="replace") for head in heads}
-    return sorted(folders - {b""})[:FOLDERS_MOST]
+    stems = (re.split(r"[*?]", text)[0] for text in _prefixes(principal))
+    folders = {stem[: stem.rfind("/") + 1].encode(errors="replace") for stem in stems}
+    return sorted(folders - {b""})[:MAX_FOLDERS]
 
 
 def _prefixes(principal: Principal) -> Iterator[str]:
@@ -28,18 +28,18 @@ def _prefixes(principal: Principal) -> Iterator[str]:
                 statements = read(policy.text, principal.name)
             except PolicyError:
                 continue
-            for one in (one.statement for one in statements if one.statement.effect == ALLOW):
-                for condition in one.conditions:
+            for stmt in (stmt.statement for stmt in statements if stmt.statement.effect == ALLOW):
+                for condition in stmt.conditions:
                     if condition.key == "s3:prefix" and not condition.negated:
                         yield from condition.wanted
 
 
-async def open_folders(sight: Sight, bucket: str, candidates: list[bytes]) -> list[str]:
-    """The topmost candidates that the sender may list; none if it may list the bucket's top."""
+async def open_folders(sight: Visibility, bucket: str, candidates: list[bytes]) -> list[str]:
+    """The topmost candidates that the sender may list; none if it may list the bucket's root."""
     if not candidates or await sight.has(bucket, b""):
         return []
-    found: list[bytes] = []
+    listable: list[bytes] = []
     for folder in candidates:
-        if not (found and folder.startswith(found[-1])) and await sight.has(bucket, folder):
-            found.append(folder)
-    return [folder.decode() for folder in found]
+        if not (listable and folder.startswith(listable[-1])) and await sight.has(bucket, folder):
+            listable.append(folder)
+    return [folder.decode() for folder in listable]

@@ -1,7 +1,7 @@
 """Share links follow their files through a rename, and end when these are deleted.
 
 A folder moves one object at a time, and its client may stop anywhere. So the client only announces the move, which is
-noted in each link (`Moving`). Whoever uses the link next looks where the files are (`settled`).
+recorded in each link (`Moving`). The link's next use *settles* it: checks where the files are, and updates it.
 
 GUEST-5  From its announcement on, a move or deletion never makes a link show another folder or file. The link opens its
     old name only while an object from before the announcement is there. Then it opens the new name, if objects have
@@ -20,7 +20,7 @@ from contextvars import Context
 from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 
 from peer.access.actions import Action
-from peer.access.facts import Does, Facts
+from peer.access.facts import Facts, Params
 from peer.access.gate import Gate
 from peer.accounts.principal import Principal
 from peer.accounts.records import Grant, Link, Moving
@@ -34,10 +34,10 @@ from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.replica import Replica
 
-LOOKED_AT: Final = 1000
-"""The objects of a folder, from its first on, by which it is recognised."""
-PATIENCE_S: Final = 7 * 86_400
-"""An announcement is forgotten if the files are still at their old name after so long."""
+SAMPLE_SIZE: Final = 1000
+"""A folder is recognised by this many of its first objects."""
+MOVE_TIMEOUT_S: Final = 7 * 86_400
+"""An announcement is dropped if the files still have their old name after this time."""
 SKEW_S: Final = 60
 TRIES: Final = 4
 
@@ -46,9 +46,7 @@ Objects: TypeAlias = list[tuple[bytes, Head]]
 T = TypeVar("T")
 
 
-class Scene(NamedTuple):
-    """What the followers of one request work with."""
-
+class LinkContext(NamedTuple):
     gate: Gate
     accounts: Accounts
     replica: Replica
@@ -58,24 +56,24 @@ class Scene(NamedTuple):
 class Follower:
     """One link, and the objects as its user sees them."""
 
-    def __init__(self, scene: Scene, link: Link, user: Principal | None) -> None:
-        self._scene = scene
+    def __init__(self, ctx: LinkContext, link: Link, user: Principal | None) -> None:
+        self._ctx = ctx
         self.link = link
         self.user = user
         """None if the user is disabled or gone."""
 
     @classmethod
-    async def of(cls, scene: Scene, link: Link) -> Follower:
+    async def of(cls, ctx: LinkContext, link: Link) -> Follower:
         reads_all = (Grant("", "", True, False),)
-        return cls(scene, link, await scene.accounts.credentials.without_session(link.user, reads_all, link))
+        return cls(ctx, link, await ctx.accounts.credentials.without_session(link.user, reads_all, link))
 
     def opens(self, bucket: Bucket) -> bool:
         """False if the link's user is disabled, or in another tenant than the bucket."""
         return self.user is not None and self.user.caller.tenant == bucket.tenant
 
     async def plan(self, to: Bucket | None, to_key: bytes) -> tuple[Moving, Obstacle | None] | None:
-        """What to note before the link's files go to `to_key` in `to` (None: are deleted), and why the link cannot
-        follow. None if it is to a version that stays."""
+        """Return what to record before the link's files move to `to_key` in `to` (None: are deleted), and why the link
+        cannot follow. Return None if the link points to a version that is unaffected."""
         link, known = self.link, self.link.moving
         here = await self._objects(link.bucket, link.bucket_id, link.key)
         if link.version and here is not None:
@@ -104,13 +102,12 @@ class Follower:
         return moving._replace(bucket=to.name, bucket_id=to.id, key=to_key), None
 
     async def settle(self, *, over: bool = False) -> None:
-        """Bring `link` and its record in line with where the files are (GUEST-5). `over`: the client has stopped
-        moving them."""
-        for _ in range(TRIES):  # the record may have another note by now, which needs settling too
+        """Update `link` and its record to where the files are (GUEST-5). `over`: the client has stopped moving them."""
+        for _ in range(TRIES):  # another move may have been announced meanwhile
             link, moving = self.link, self.link.moving
             if moving is None or (next := await self._outcome(moving, over)) is None:
                 return
-            self.link = await self._scene.accounts.links.relocate(link, next)
+            self.link = await self._ctx.accounts.links.relocate(link, next)
             if self.link.moving == next.moving:
                 return
         raise Unavailable("what a link opens keeps being moved; try again")
@@ -123,7 +120,7 @@ class Follower:
         if stays is None:
             return None
         if stays:
-            is_stale = self._now_us() > moving.since_us + PATIENCE_S * SECOND_US
+            is_stale = self._now_us() > moving.since_us + MOVE_TIMEOUT_S * SECOND_US
             if is_stale or ((over or moving.stopped) and not await self._arrived(moving)):
                 return link.noting(None)
             return link.noting(moving._replace(stopped=True)) if over else None
@@ -138,32 +135,32 @@ class Follower:
         if await self._has_first(moving):
             return True
         link = self.link
-        found = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
-        return None if found is None else any(_stored_us(head) <= moving.since_us for _, head in found)
+        objects = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
+        return None if objects is None else any(_stored_us(head) <= moving.since_us for _, head in objects)
 
     async def _is_restored(self, moving: Moving) -> bool:
         link = self.link
         if not await self._has_first(moving):  # asked first, because a deleted folder is slow to list
             return False
-        found = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
-        return found is not None and all(_stored_us(head) <= moving.since_us for _, head in found)
+        objects = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
+        return objects is not None and all(_stored_us(head) <= moving.since_us for _, head in objects)
 
     async def _has_first(self, moving: Moving) -> bool:
         link = self.link
-        found = await self._objects(
+        objects = await self._objects(
             link.bucket, link.bucket_id, moving.first, alone=True, version=link.version
         )
-        return any(_stored_us(head) <= moving.since_us for _, head in found or ())
+        return any(_stored_us(head) <= moving.since_us for _, head in objects or ())
 
     async def _arrived(self, moving: Moving) -> bool:
-        """Whether the first that was stored at the new name came from the old one (GUEST-6); after a stop, all."""
+        """Whether the oldest object at the new name came from the old name (GUEST-6); after a stop, whether all did."""
         there = await self._objects(moving.bucket, moving.bucket_id, moving.key) if moving.bucket else None
         if not there:
             return False
-        telling = there if moving.stopped else [min(there, key=lambda one: one[1].modified_us)]
-        return all(self._came(moving, key, head) for key, head in telling)
+        evidence = there if moving.stopped else [min(there, key=lambda entry: entry[1].modified_us)]
+        return all(self._was_moved(moving, key, head) for key, head in evidence)
 
-    def _came(self, moving: Moving, key: bytes, head: Head) -> bool:
+    def _was_moved(self, moving: Moving, key: bytes, head: Head) -> bool:
         if head.origin is None or head.modified_us < moving.since_us - SKEW_S * SECOND_US:
             return False
         former = head.origin.former[0]
@@ -172,83 +169,86 @@ class Follower:
     async def _objects(
         self, bucket: str, bucket_id: bytes, key: bytes, *, alone: bool = False, version: str = ""
     ) -> Objects | None:
-        """What the link would show at this name; with `alone`, the object of this name. None if its user may not
-        look."""
-        user, scene = self.user, self._scene
+        """The objects that the link would show at `key`; with `alone`, only that key. None if its user is denied."""
+        user, ctx = self.user, self._ctx
         if user is None:
             return None
         lists = self.link.is_prefix and not alone
 
         async def read() -> Objects | None:
             action = Action.ListBucket if lists else Action.GetObject
-            does = Does(prefix=key, delimiter=b"/") if lists else Does()
+            params = Params(prefix=key, delimiter=b"/") if lists else Params()
             try:
-                permit = await scene.gate.permit(
-                    user, action, bucket, b"" if lists else key, version or None, scene.facts, does
+                permit = await ctx.gate.permit(
+                    user, action, bucket, b"" if lists else key, version or None, ctx.facts, params
                 )
                 if lists:
                     page = await listing.list_objects(
-                        permit.objects, scene.replica, bucket, prefix=key, delimiter=b"", after=b"", limit=LOOKED_AT
+                        permit.objects, ctx.replica, bucket, prefix=key, delimiter=b"", after=b"", limit=SAMPLE_SIZE
                     )  # fmt: skip
-                    found = page.objects
+                    objects = page.objects
                 else:
-                    one = await permit.objects.find(bucket, key, inline=False, version=version or None)
-                    found = [(key, one.head)]
-                return found if (await permit.objects.buckets.find(bucket)).id == bucket_id else []
+                    entry = await permit.objects.find(bucket, key, inline=False, version=version or None)
+                    objects = [(key, entry.head)]
+                return objects if (await permit.objects.buckets.find(bucket)).id == bucket_id else []
             except NotFound:
                 return []
             except Denied:
                 return None
 
-        return await _apart(read()) if key or lists else []
+        return await _isolated(read()) if key or lists else []
 
     def _now_us(self) -> int:
-        return self._scene.replica.env.wall_us()
+        return self._ctx.replica.env.wall_us()
 
 
-async def settled(scene: Scene, link: Link) -> Link:
-    """The link as it is after what was announced for its files."""
+async def settled(ctx: LinkContext, link: Link) -> Link:
+    """Return the link, updated for any announced move or deletion."""
     if link.moving is None:
         return link
-    follower = await Follower.of(scene, link)
+    follower = await Follower.of(ctx, link)
     await follower.settle()
     return follower.link
 
 
-async def all_settled(scene: Scene, links: Sequence[Link]) -> list[Follower]:
-    followers = [await Follower.of(scene, link) for link in links]
-    await each(Follower.settle, [one for one in followers if one.link.moving is not None])
+async def all_settled(ctx: LinkContext, links: Sequence[Link]) -> list[Follower]:
+    followers = [await Follower.of(ctx, link) for link in links]
+    await map_links(Follower.settle, [follower for follower in followers if follower.link.moving is not None])
     return followers
 
 
-async def received(scene: Scene, caller: Caller, bucket: Bucket | None = None) -> list[Follower]:
-    """The shares with a user that have not ended, where their files are now; with `bucket`, those into it. Whether a
-    share's maker still has the bucket is left to `Follower.opens`."""
-    shares = scene.accounts.shares
+async def received(ctx: LinkContext, caller: Caller, bucket: Bucket | None = None) -> list[Follower]:
+    """The settled, still valid shares that a user has received, optionally only in `bucket`. `Follower.opens` checks
+    whether a share's maker still has the bucket."""
+    shares = ctx.accounts.shares
     found = await (shares.to(caller) if bucket is None else shares.into(caller, bucket))
-    now_us = scene.replica.env.wall_us()
+    now_us = ctx.replica.env.wall_us()
 
-    async def lasting(one: Follower) -> Follower | None:
-        await one.settle()
-        has_ended = one.link.lost_files or one.link.has_expired(now_us)
-        return None if has_ended or (bucket is not None and one.link.bucket_id != bucket.id) else one
+    async def if_valid(follower: Follower) -> Follower | None:
+        await follower.settle()
+        has_ended = follower.link.lost_files or follower.link.has_expired(now_us)
+        return (
+            None if has_ended or (bucket is not None and follower.link.bucket_id != bucket.id) else follower
+        )
 
-    return await each(lasting, [await Follower.of(scene, share) for share in found])
+    return await map_links(if_valid, [await Follower.of(ctx, share) for share in found])
 
 
-async def each(work: Callable[[Follower], Awaitable[T | None]], followers: Sequence[Follower]) -> list[T]:
-    """Do work for several links at a time. Leaves out None, and links that are revoked meanwhile."""
+async def map_links(
+    work: Callable[[Follower], Awaitable[T | None]], followers: Sequence[Follower]
+) -> list[T]:
+    """Run `work` on several links concurrently. Omits None results, and links that are revoked meanwhile."""
 
-    async def unless_revoked(one: Follower) -> T | None:
+    async def unless_revoked(follower: Follower) -> T | None:
         with suppress(NotFound):
-            return await work(one)
+            return await work(follower)
         return None
 
     return [done for done in await in_batches(unless_revoked, followers) if done is not None]
 
 
-def taken_by(names: Collection[bytes], link: Link) -> bytes | None:
-    """The object or topmost folder among `names` that has all files of a link."""
+def covering_name(names: Collection[bytes], link: Link) -> bytes | None:
+    """The object or topmost folder among `names` that contains all files of a link."""
     if not link.is_prefix and link.key in names:
         return link.key
     ends = [0, *(at + 1 for at, byte in enumerate(link.key) if byte == ord("/"))]
@@ -260,6 +260,6 @@ def _stored_us(head: Head) -> int:
     return max(head.modified_us, fields.RESTORED.of(head.more) or 0)
 
 
-async def _apart(work: Coroutine[Any, Any, T]) -> T:
+async def _isolated(work: Coroutine[Any, Any, T]) -> T:
     """Do work for another user, whose permits must not mix with those of the request (GATE-1)."""
     return await asyncio.create_task(work, context=Context())

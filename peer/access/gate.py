@@ -24,8 +24,8 @@ from dataclasses import replace
 from functools import partial
 
 from peer.access.actions import About, Action, Needs
-from peer.access.explanation import Explanation, supposed
-from peer.access.facts import PLAIN, Ask, Does, Facts
+from peer.access.explanation import Explanation, simulated_ask
+from peer.access.facts import PLAIN, Ask, Facts, Params
 from peer.access.judge import Judge, Verdict, is_owner, is_rescue
 from peer.access.layers import OF_STORE, Cited, Refusal, account_refusal, layers_of
 from peer.access.policy import OF_LISTINGS
@@ -58,7 +58,7 @@ class Limited(Forbidden):
 
 
 def limited(ask: Ask, refusal: Refusal) -> Limited:
-    """The error that names the policy and the statement, except to the guest of a link."""
+    """The error that names the policy and the statement, unless the sender is a link's guest."""
     sender = ask.principal
     if sender.grants is not None and not sender.access_key:
         return Limited("whoever has made this link may not read this")
@@ -68,16 +68,18 @@ def limited(ask: Ask, refusal: Refusal) -> Limited:
 
 
 def _object_of(ask: Ask) -> str:
-    if name := (ask.key or ask.does.prefix or b"")[:80].decode("utf-8", "replace"):
+    if name := (ask.key or ask.params.prefix or b"")[:80].decode("utf-8", "replace"):
         return f" for {'' if ask.key else 'the prefix '}{name!r} in bucket {ask.bucket[:80]!r}"
     return f" for bucket {ask.bucket[:80]!r}" if ask.bucket else ""
 
 
-def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does: Does = PLAIN) -> Forbidden:
+def forbidden(
+    action: Action, bucket: str, key: bytes, version: str | None, params: Params = PLAIN
+) -> Forbidden:
     """The error for a request that a bucket's policy denies. It names each action that the request takes."""
-    tags = [Action.PutObjectTagging] if action is Action.PutObject and does.tags else []
+    tags = [Action.PutObjectTagging] if action is Action.PutObject and params.tags else []
     versions = (NULL, None) if version == NULL else (version,)  # ACCESS-5
-    names = dict.fromkeys(one.in_policies(each) for one in (action, *does.also, *tags) for each in versions)
+    names = dict.fromkeys(part.in_policies(v) for part in (action, *params.also, *tags) for v in versions)
     what = f"{key[:80].decode('utf-8', 'replace')!r} in it" if key else "it"
     return Forbidden(
         f"the policy of bucket {bucket!r} denies {' or '.join(names)} for {what};"
@@ -86,7 +88,7 @@ def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does
 
 
 def not_shared(ask: Ask) -> Forbidden:
-    """The error for a recipient of shares in the bucket. It tells neither the owner's policies nor other names."""
+    """The error for a recipient of shares in the bucket. It reveals neither the owner's policies nor other names."""
     return Forbidden(
         f"{ask.action.in_policies(ask.version)}{_object_of(ask)} is not shared with you, or the owner's rules forbid it;"
         " see `atoll share list`, or ask the owner"
@@ -100,15 +102,14 @@ def unversioned(bucket: Bucket) -> Forbidden:
 
 
 def restated(error: Forbidden, ask: Ask) -> Forbidden:
-    """The same refusal, naming only what `ask` does. For one about a key that the sender may not know of."""
+    """Reword a refusal so that it mentions only `ask`, when the original names a key that the sender may not know of."""
     if isinstance(error, Limited) and error.refusal is not None:
         return limited(ask, error.refusal)
-    return forbidden(ask.action, ask.bucket, ask.key, ask.version, ask.does)
+    return forbidden(ask.action, ask.bucket, ask.key, ask.version, ask.params)
 
 
-def need_to_open(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
-    """Raise Denied unless the sender of the running request may itself take each action in the bucket, on all keys that
-    match its pattern (LAYERS-2)."""
+def need_grantable(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
+    """Raise Denied unless the current sender may itself take each (action, key pattern) that it grants (LAYERS-2)."""
     permit = (JUDGED.get() or {}).get(bucket)
     if isinstance(permit, Permit) and permit.ask.principal.limits:
         layers = layers_of(permit.ask.principal)
@@ -119,9 +120,8 @@ def need_to_open(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
 
 
 @contextmanager
-def apart() -> Iterator[None]:
-    """Within a `with` block, the request has only the permits that it gets there. For work on several keys at once, each
-    of which is judged again on its own when rights change (GATE-2)."""
+def separate_permits() -> Iterator[None]:
+    """Give the block its own set of permits, so that concurrent keys are rechecked separately if rights change (GATE-2)."""
     token = JUDGED.set({})
     try:
         yield
@@ -134,7 +134,7 @@ async def _no_shares(principal: Principal, bucket: Bucket, facts: Facts) -> Sequ
 
 
 class Gate:
-    """Makes the permits of one port."""
+    """Issues the permits of one port."""
 
     def __init__(self, objects: Objects, replica: Replica, shares: SharesOf = _no_shares) -> None:
         self._objects = objects
@@ -144,13 +144,12 @@ class Gate:
 
     async def permit(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
-        does: Does = PLAIN,
+        params: Params = PLAIN,
     ) -> Permit:  # fmt: skip
-        """Return the permit for an action on a key, or with b"" on the bucket, and open that bucket for the running
-        request. Raises Denied, or NotFound if there is no such bucket. The API finds a bucket of another tenant only
-        by a share."""
+        """Return the permit for an action on a key (b"": on the bucket), and open the bucket for the running request.
+        Raises Denied, or NotFound for a missing bucket. The API finds another tenant's bucket only through a share."""
         ask = tuple.__new__(
-            Ask, (principal, action, bucket, key, version, facts, does)
+            Ask, (principal, action, bucket, key, version, facts, params)
         )  # twice as fast as Ask()
         if principal.grants is not None or not action.has_rules:
             self._check(ask)
@@ -160,36 +159,36 @@ class Gate:
             any_tenant = principal.operator and action is not Action.CreateBucket
             return self._open(Permit(self, ask, None if any_tenant else principal.caller.tenant))
         # The owners of an object notice an outdated record. A change of the bucket itself never reaches them.
-        permit = None if action.changes_bucket else self._of_owner(ask) or await self._judged(ask)
+        permit = None if action.changes_bucket else self._fast_permit(ask) or await self._judged(ask)
         if (permit := permit or await self._judged(ask, fresh=True)) is None:  # GATE-2
             raise await self.refused(*ask)
         return permit
 
     async def offer(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
-        does: Does = PLAIN,
+        params: Params = PLAIN,
     ) -> Permit | None:  # fmt: skip
-        """As `permit`, for one of many keys: None if a policy or the bucket's rules refuse. These are not read anew, so
-        `look` at them with `fresh` first."""
-        ask = Ask(principal, action, bucket, key, version, facts, does)
+        """Like `permit`, for one of many keys, but return None if a policy or the bucket's rules refuse. Uses cached
+        rules, so call `look` with `fresh` first."""
+        ask = Ask(principal, action, bucket, key, version, facts, params)
         self._check(ask)
         if principal.limits and self._refusal(ask) is not None:
             return None
-        return self._of_owner(ask) or await self._judged(ask)
+        return self._fast_permit(ask) or await self._judged(ask)
 
     async def offer_deletions(
-        self, principal: Principal, bucket: str, unwanted: Sequence[Deletion], facts: Facts
+        self, principal: Principal, bucket: str, items: Sequence[Deletion], facts: Facts
     ) -> list[Permit | Forbidden]:
-        """As `offer`, for each of many deletions; with the error of `refused` in place of None."""
+        """Like `offer` for each deletion, with the error from `refused` in place of None."""
         asks = [
-            Ask(principal, Action.DeleteObject, bucket, one.key, one.version, facts, PLAIN)
-            for one in unwanted
+            Ask(principal, Action.DeleteObject, bucket, item.key, item.version, facts, PLAIN)
+            for item in items
         ]
         for ask in asks:
             self._check(ask)
         read = await (await self._judge(bucket)).read_ahead(asks)
-        asks = [ask._replace(does=does) for ask, does in zip(asks, read, strict=True)]
-        return [await self._deletion(ask, one.conditions) for ask, one in zip(asks, unwanted, strict=True)]
+        asks = [ask._replace(params=params) for ask, params in zip(asks, read, strict=True)]
+        return [await self._deletion(ask, item.conditions) for ask, item in zip(asks, items, strict=True)]
 
     async def _deletion(self, ask: Ask, conditions: Conditions | None) -> Permit | Forbidden:
         if (permit := await self.offer(*ask)) is None:
@@ -202,17 +201,17 @@ class Gate:
 
     async def refused(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
-        does: Does = PLAIN,
+        params: Params = PLAIN,
     ) -> Forbidden:  # fmt: skip
         """The error for a request that got no permit. It names the sender's policy if that refuses, else the bucket's."""
-        ask = Ask(principal, action, bucket, key, version, facts, does)
+        ask = Ask(principal, action, bucket, key, version, facts, params)
         if principal.limits:
             refusal = self._refusal(ask) or await (await self._judge(bucket)).refusal(ask)
             if refusal is not None:
                 return limited(ask, refusal)
         known = self.cached(bucket)
         if known is None or not (shares := await self._shares(principal, known, facts)):
-            return await self._with_cause(forbidden(action, bucket, key, version, does), ask)
+            return await self._with_cause(forbidden(action, bucket, key, version, params), ask)
         if any(
             one.allows(ask, replace(known, versioning=ENABLED)) != one.allows(ask, known) for one in shares
         ):
@@ -232,13 +231,13 @@ class Gate:
     ) -> Explanation:
         """Whether `permit` would allow a plain S3 request for the action `name`, and by what. Conditions see the address
         and TLS of `asking`. Opens nothing."""
-        ask = supposed(principal, name, bucket, key, asking)
+        ask = simulated_ask(principal, name, bucket, key, asking)
         what = f"{ask.action.in_policies(ask.version)}{_object_of(ask)}"
         try:
             if ask.action.has_rules:
                 with suppress(NotFound):
                     await self.look(bucket, fresh=True)
-            with apart():  # and in a task of its own, which acts for the other sender
+            with separate_permits():  # and in a task of its own, which acts for the other sender
                 permit = await asyncio.ensure_future(self.permit(*ask))
         except Limited as error:
             denied_by = error.refusal and error.refusal.denied_by
@@ -253,16 +252,16 @@ class Gate:
             return Explanation(False, f"statement {judge.statement} of the bucket's policy denies {what}")
         except (Denied, NotFound) as error:
             return Explanation(False, str(error))
-        return await self._allowed(permit, what)
+        return await self._explain_allowed(permit, what)
 
-    async def _allowed(self, permit: Permit, what: str) -> Explanation:
+    async def _explain_allowed(self, permit: Permit, what: str) -> Explanation:
         ask, cited = permit.ask, list[Cited]()
         if ask.principal.limits and permit.bucket is not None:
             await permit._judge().refusal(ask, cited)
         elif refusal := layers_of(ask.principal).refusal(ask, self._now_s(), allowing=cited):
             only = ", so a list has only the buckets that the key may list"
             return Explanation(False, refusal.sentence(only), tuple(filter(None, [refusal.denied_by])))
-        by = [str(one) for one in cited] + ["the grants of the access key"] * (
+        by = [str(stmt) for stmt in cited] + ["the grants of the access key"] * (
             ask.principal.grants is not None
         )
         if permit.share is not None:
@@ -275,7 +274,7 @@ class Gate:
         return Explanation(True, f"{what} is allowed by {' and by '.join(by)}", tuple(cited))
 
     async def look(self, bucket: str, *, fresh: bool) -> tuple[Bucket, Mapping[str, str]]:
-        """Return a bucket of any tenant with its rights, for what precedes a permit, such as CORS. Opens nothing."""
+        """Return a bucket of any tenant with its rights, for steps before authorization, such as CORS. Opens nothing."""
         with as_system():
             return await self._objects.rights.judging(bucket, fresh=fresh)
 
@@ -287,7 +286,7 @@ class Gate:
     async def reach(
         self, principal: Principal, bucket: str, facts: Facts, *, fresh: bool = False
     ) -> tuple[Bucket, Mapping[str, str]]:
-        """As `find`, but a share in the bucket will do, too (PEOPLE-5). Returns the bucket and its rights."""
+        """Like `find`, but a share in the bucket also suffices (PEOPLE-5). Returns the bucket and its rights."""
         known = self.cached(bucket)
         if fresh or known is None or not await self._shares(principal, known, facts):
             try:
@@ -335,9 +334,9 @@ class Gate:
             case Needs.NO_GRANTS:
                 principal.need_whole(bucket)
 
-    def need_undenied(self, principal: Principal, actions: str, facts: Facts, does: Does = PLAIN) -> None:
+    def need_undenied(self, principal: Principal, actions: str, facts: Facts, params: Params = PLAIN) -> None:
         """Raise Denied if a policy of the sender denies one of these DENIABLE actions (`vocabulary`)."""
-        ask = Ask(principal, Action.Authenticated, "", b"", None, facts, does)
+        ask = Ask(principal, Action.Authenticated, "", b"", None, facts, params)
         if (refusal := account_refusal(ask, actions, self._now_s())) is not None:
             raise limited(ask, refusal)
 
@@ -349,7 +348,7 @@ class Gate:
                 return
         elif principal is STRANGER and action is not Action.Anybody:
             action = Action.Authenticated
-        key = (ask.does.prefix or b"") if action.rule.needs is Needs.READ_PREFIX else ask.key
+        key = (ask.params.prefix or b"") if action.rule.needs is Needs.READ_PREFIX else ask.key
         self.check(principal, action, ask.bucket, key)
 
     def _refusal(self, ask: Ask) -> Refusal | None:
@@ -373,9 +372,9 @@ class Gate:
         return self._judge_by(*await self.look(bucket, fresh=False))
 
     def _judge_by(self, bucket: Bucket, rights: Mapping[str, str]) -> Judge:
-        return Judge(self._objects, self._replica, self._fitting, bucket, rights)
+        return Judge(self._objects, self._replica, self._matching_shares, bucket, rights)
 
-    async def _fitting(self, ask: Ask, bucket: Bucket) -> list[Share]:
+    async def _matching_shares(self, ask: Ask, bucket: Bucket) -> list[Share]:
         fitting = []
         for share in await self._shares(ask.principal, bucket, ask.facts):
             with suppress(Denied):
@@ -383,8 +382,8 @@ class Gate:
                 fitting += [share] if share.allows(ask, bucket) else []
         return fitting
 
-    def _of_owner(self, ask: Ask) -> Permit | None:
-        """The permit for most requests, without waiting: the bucket is cached, is the sender's, and has no policy."""
+    def _fast_permit(self, ask: Ask) -> Permit | None:
+        """The fast path: the bucket is cached, belongs to the sender's tenant, and has no policy."""
         known = self._objects.rights.known(ask.bucket)
         if known is None or known[0].tenant != ask.principal.caller.tenant or POLICY in known[1]:
             return None
@@ -393,7 +392,7 @@ class Gate:
         if ask.principal.limits and (ask.version == NULL or layers_of(ask.principal).asks_store):
             return None
         permit = Permit(self, ask, known[0].tenant, known[0], known[1])
-        return self._open(permit) if not JUDGED.get() or permit.follows() else None
+        return self._open(permit) if not JUDGED.get() or permit.chain() else None
 
     async def _judged(self, ask: Ask, *, fresh: bool = False) -> Permit | None:
         if ask.facts.is_s3 or is_rescue(ask):
@@ -405,7 +404,7 @@ class Gate:
                 raise BucketClosed
             return await self._judged(ask, fresh=True)
         permit = Permit(self, ask, bucket.tenant, bucket, rights)
-        if not await permit.judged_by(bucket, rights, alone=permit.follows()):
+        if not await permit.judged_by(bucket, rights, alone=permit.chain()):
             return None
         if ask.action.rule.about is About.POLICY and not permit.own:
             raise Forbidden(
@@ -429,9 +428,9 @@ class Gate:
         return permit
 
 
-class Sight:
-    """Which names an answer may mention besides those that were asked for: those that the sender could list. One for a
-    request. Opens nothing."""
+class Visibility:
+    """Decides, for one request, which further names its response may reveal: those that the sender could list. Opens
+    nothing."""
 
     def __init__(self, gate: Gate, principal: Principal, facts: Facts) -> None:
         self._gate = gate
@@ -444,8 +443,8 @@ class Sight:
             return False
         if bucket not in self._judges:
             self._judges[bucket] = await self._judge(bucket)
-        does = Does(prefix=key[: key.rfind(b"/") + 1], delimiter=b"/")
-        ask = Ask(self._principal, Action.ListBucket, bucket, b"", None, self._facts, does)
+        params = Params(prefix=key[: key.rfind(b"/") + 1], delimiter=b"/")
+        ask = Ask(self._principal, Action.ListBucket, bucket, b"", None, self._facts, params)
         if (judge := self._judges[bucket]) is None:
             return not self._principal.limits or self._gate._refusal(ask) is None
         return await judge.verdict(ask) is not Verdict.REFUSED
@@ -463,8 +462,8 @@ class Sight:
 
 
 class Permit(Judged):
-    """Leave for one request to take one action, and the way to the objects. `bucket` and `rights` are those by which it
-    was judged; None and {} for an action that no rule of a bucket binds. `share`: the one that allows it, if any."""
+    """Permission for one request to take one action, and its handle to the objects. `bucket` and `rights` are those by
+    which it was judged; None and {} if no bucket rules apply. `share`: the share that allows it, if any."""
 
     __slots__ = ("_earlier", "_gate", "_verdict", "ask", "bucket", "objects", "rights", "share")
 
@@ -503,7 +502,7 @@ class Permit(Judged):
     async def allows(self, action: Action, key: bytes | None = None, head: Head | None = None) -> bool:
         """Whether the sender may also take this action: on the same key and version, or on the current version of `key`.
         `head`: that object's, if the handler has read it."""
-        ask = self.ask._replace(action=action, does=Does(head=head, lock=self.ask.does.lock))
+        ask = self.ask._replace(action=action, params=Params(head=head, lock=self.ask.params.lock))
         if key is not None:
             ask = ask._replace(key=key, version=None)
         try:
@@ -531,12 +530,12 @@ class Permit(Judged):
         return replace(conditions or Conditions(), user=self.ask.principal.caller.user)
 
     async def guarded(self, conditions: Conditions | None) -> Conditions | None:
-        """As `guard`. Raises Denied if the conditions compare an ETag or size that the sender may neither read nor list: the
-        outcome would tell what the object holds."""
+        """Like `guard`. Raises Denied if the conditions compare an ETag or size that the sender may neither read nor
+        list: the outcome would reveal what the object holds."""
         if conditions is not None and (
             conditions.size is not None or (conditions.if_match | conditions.if_none_match) - {"*"}
         ):
-            read = self.ask._replace(action=Action.GetObject, does=PLAIN)
+            read = self.ask._replace(action=Action.GetObject, params=PLAIN)
             if not await self.allows(Action.GetObject) and not (
                 read.principal.may(READ, read.bucket, read.key) and await self._judge().may_list(read)
             ):
@@ -549,13 +548,15 @@ class Permit(Judged):
     async def need_tags(self, head: Head) -> None:
         """For the source of a copy that keeps its tags: raise Denied unless the sender may read them."""
         if head.tags and not self.allows_all:
-            await self._gate.permit(*self.ask._replace(action=Action.GetObjectTagging, does=Does(head=head)))
+            await self._gate.permit(
+                *self.ask._replace(action=Action.GetObjectTagging, params=Params(head=head))
+            )
 
     @property
     def lists_below(self) -> bool:
         policy = policy_in(self.rights, self.ask.bucket)
-        bound = [self.ask.principal, *([self.share.maker] if self.share else ())]
-        keys = [key for one in bound if one.limits for key in layers_of(one).keys]
+        senders = [self.ask.principal, *([self.share.maker] if self.share else ())]
+        keys = [key for sender in senders if sender.limits for key in layers_of(sender).keys]
         return OF_LISTINGS.isdisjoint([*keys, *(policy.keys if policy else ())])
 
     @property
@@ -564,7 +565,7 @@ class Permit(Judged):
         return self.share and self.ask.principal.caller.user
 
     def begun_by(self) -> More | None:
-        """The optional fields by which a new upload in parts is known as the sender's, besides its user."""
+        """The optional fields that, with its user, identify the sender as the initiator of a new multipart upload."""
         return fields.UNSIGNED.into(None, self.ask.principal is STRANGER)
 
     def shows(self, bucket: str, key: bytes | None = None) -> bool:
@@ -605,7 +606,7 @@ class Permit(Judged):
 
     # --- when rights change (GATE-2)
 
-    def follows(self) -> bool:
+    def chain(self) -> bool:
         """Chain this permit to the request's earlier ones for its bucket. Return whether they have the same rights."""
         earlier = (JUDGED.get() or {}).get(self.ask.bucket)
         if not isinstance(earlier, Permit) or earlier.bucket is None:
@@ -614,22 +615,27 @@ class Permit(Judged):
         return (earlier.tenant, earlier.rights_id) == (self.tenant, self.rights_id)
 
     async def judged_by(self, bucket: Bucket, rights: Mapping[str, str], *, alone: bool) -> bool:
-        """Whether these rights allow this permit and, unless `alone`, the earlier ones. If so, they act by them."""
+        """Whether these rights allow this permit and, unless `alone`, the earlier ones. If so, adopt them."""
         judge, verdicts = self._gate._judge_by(bucket, rights), []
-        one: Permit | None = self
-        while one is not None:
-            if (verdict := await judge.verdict(one.ask)) is Verdict.REFUSED:
+        permit: Permit | None = self
+        while permit is not None:
+            if (verdict := await judge.verdict(permit.ask)) is Verdict.REFUSED:
                 return False
-            verdicts.append((one, verdict, judge.share if verdict is Verdict.SHARED else None))
-            one = None if alone else one._earlier
-        for one, verdict, share in verdicts:
-            one.bucket, one.rights, one.rights_id, one._verdict = bucket, rights, rights_id(bucket), verdict
-            one.share = share
+            verdicts.append((permit, verdict, judge.share if verdict is Verdict.SHARED else None))
+            permit = None if alone else permit._earlier
+        for permit, verdict, share in verdicts:
+            permit.bucket, permit.rights, permit.rights_id, permit._verdict = (
+                bucket,
+                rights,
+                rights_id(bucket),
+                verdict,
+            )
+            permit.share = share
             if share is not None:
-                self._depend_on(one.ask, bucket)
-                if one.ask.action in LISTING and not share.is_prefix:
-                    # With `share` in any case: it may be revoked by now, and without a key nothing would be hidden.
-                    self.lone_keys += (share.key, *await judge.lone_keys(one.ask))
+                self._depend_on(permit.ask, bucket)
+                if permit.ask.action in LISTING and not share.is_prefix:
+                    # Always include `share.key`: the share may be revoked by now, and an empty tuple would hide nothing.
+                    self.lone_keys += (share.key, *await judge.lone_keys(permit.ask))
         return True
 
     def _depend_on(self, ask: Ask, bucket: Bucket) -> None:
@@ -637,8 +643,8 @@ class Permit(Judged):
             self.confirm = partial(_confirm_shared, bucket.id, ask.action in WRITING)
 
     async def judge_again(self) -> None:
-        """Judge a request to the API by the bucket's new rights. An S3 request begins anew instead, because its handler has
-        acted by the former ones."""
+        """Recheck an API request against the bucket's new rights. An S3 request restarts instead, because its handler
+        has already acted on the old ones."""
         if self.ask.facts.is_s3:
             return
         bucket, rights = await self._gate.look(self.ask.bucket, fresh=False)

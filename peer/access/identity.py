@@ -1,5 +1,4 @@
-"""Policies of users, groups, access keys and temporary keys: the language of `policy`, without principals, for any bucket,
-and with variables.
+"""Identity policies (of users, groups and keys): the language of `policy`, with variables and without principals.
 
 IDENTITY-1  What a variable stands for is plain text within one segment of a path: never a wildcard, never a slash.
 """
@@ -59,10 +58,10 @@ OTHER_SERVICES: Final = frozenset(
     ("admin", "glue", "iam", "kms", "s3-object-lambda", "s3express", "s3tables", "s3vectors", "sts")
 )
 """The services besides S3 that a policy may name below LEVEL."""
-WARNINGS_MOST: Final = 3
+MAX_WARNINGS: Final = 3
 _OF_NO_BUCKET: Final = frozenset(("s3:listallmybuckets",))
 _WORKING, _DENIABLE = names(ACTION, WORKS), names(ACTION, DENIABLE)
-_EARLIER: Final = names(ACTION, later=False)
+_BEFORE_LEVEL: Final = names(ACTION, later=False)
 _IN_BUCKET: Final = re.compile(r"arn:(?:aws[a-z-]*|\*):s3:::([^/].*)", re.DOTALL)
 _NO_BUCKET: Final = re.compile(
     r"arn:[^:]*:s3:[^:]*:[^:]+:(accesspoint|access-grants|async-request|job|storage-lens)\b"
@@ -73,8 +72,6 @@ _TOKEN: Final = re.compile(r'("(?:[^"\\]|\\.)*")(\s*:)?|[{}]')
 
 
 class Numbered(NamedTuple):
-    """A statement, and how its author finds it."""
-
     number: int
     """Counted from 1."""
     sid: str
@@ -82,41 +79,40 @@ class Numbered(NamedTuple):
 
 
 def check_policy(text: str, *, session: bool = False, new: bool = True) -> None:
-    """Raise Invalid (MalformedPolicy) with the place of the first mistake. `session`: it is for a temporary key.
-    `new`: see NAMES-3."""
-    most = MAX_SESSION_BYTES if session else MAX_BYTES
-    if (size := len(text.encode(errors="replace"))) > most:
-        raise malformed(f"the policy has {size} bytes, and may have {most}")
+    """Raise MalformedPolicy with the position of the first mistake. `session`: for a temporary key. `new`: see NAMES-3."""
+    limit = MAX_SESSION_BYTES if session else MAX_BYTES
+    if (size := len(text.encode(errors="replace"))) > limit:
+        raise malformed(f"the policy has {size} bytes, and may have {limit}")
     check_json(text)
-    statements, places = read(text, "name"), _Places(text)
+    statements, locator = read(text, "name"), _Locator(text)
     if not new:
         return
-    for one in statements:
-        with places.at(one.number, "Action"):
-            one.statement.check_obeyed()
+    for stmt in statements:
+        with locator.at(stmt.number, "Action"):
+            stmt.statement.check_obeyed()
     if not session:
         account_denials(text, "name", strict=True)
 
 
 def need_level(epoch: Leveled, text: str, *, session: bool = False) -> None:
-    """Raise unless all peers of the ring obey this valid policy alike (NAMES-2). It may also be a bucket's."""
-    if epoch.format_level < LEVEL and any(_is_later(one, session) for one in _written(text)):
+    """Raise unless all peers enforce this valid identity or bucket policy alike (NAMES-2)."""
+    if epoch.format_level < LEVEL and any(_needs_level(raw, session) for raw in _raw_statements(text)):
         need(epoch, LEVEL)
 
 
-def _is_later(one: dict[str, Any], session: bool) -> bool:
-    if not session and _denies_by_name(one):
+def _needs_level(raw: dict[str, Any], session: bool) -> bool:
+    if not session and _denies_by_name(raw):
         return True
     actions = [
-        text for text in _values(one, "Action") if text.lower().partition(":")[0] not in OTHER_SERVICES
+        text for text in _values(raw, "Action") if text.lower().partition(":")[0] not in OTHER_SERVICES
     ]
-    if not all(_stands_for(text, _EARLIER) for text in actions):
+    if not all(_matches_any(text, _BEFORE_LEVEL) for text in actions):
         return True
-    if not actions and "Action" in one:
+    if not actions and "Action" in raw:
         return False
-    resources, conditions = _values(one, "Resource"), list(written_conditions(one.get("Condition") or {}))
+    resources, conditions = _values(raw, "Resource"), list(written_conditions(raw.get("Condition") or {}))
     texts = [*resources, *(text for _, _, values in conditions for text in values)]
-    rows = [row_of(VARIABLE, found[1]) for text in texts for found in _VARIABLE.finditer(text)]
+    rows = [row_of(VARIABLE, match[1]) for text in texts for match in _VARIABLE.finditer(text)]
     rows += [row_of(KEY, key) for _, key, _ in conditions]
     return (
         any(row is None or row.later for row in rows)
@@ -132,38 +128,40 @@ def warning_about(text: str) -> str:
     """For a valid policy: which actions and resources can have no effect; "" if there are none."""
     lacks: list[str] = []
     statements = read(text, "${aws:username}", lacks)
-    on_objects = {one.statement.effect for one in statements if one.statement.reaches_objects()}
-    found = [
+    on_objects = {stmt.statement.effect for stmt in statements if stmt.statement.reaches_objects()}
+    warnings = [
         f"statement {number} {lack}"
         for number, _, statement in statements
         for lack in (
-            *_mistyped(statement),
-            *_lacking(statement, statement.effect in on_objects),
-            *_unmet(statement),
+            *_typo_warnings(statement),
+            *_resource_warnings(statement, statement.effect in on_objects),
+            *_condition_warnings(statement),
         )
     ]
-    found += [*_unlisted(statements), *lacks, *undenied_versions(text)]
-    more = [f"and {len(found) - WARNINGS_MOST} more"] if len(found) > WARNINGS_MOST else []
-    return "; ".join(found[:WARNINGS_MOST] + more)
+    warnings += [*_listing_warnings(statements), *lacks, *undenied_versions(text)]
+    more = [f"and {len(warnings) - MAX_WARNINGS} more"] if len(warnings) > MAX_WARNINGS else []
+    return "; ".join(warnings[:MAX_WARNINGS] + more)
 
 
-def _unlisted(statements: tuple[Numbered, ...]) -> Iterator[str]:
+def _listing_warnings(statements: tuple[Numbered, ...]) -> Iterator[str]:
     """In MinIO, `s3:*` on `BUCKET/*` also lists the bucket."""
     lists = [
-        one for one in statements if one.statement.effect == ALLOW and one.statement.names("s3:ListBucket")
+        stmt
+        for stmt in statements
+        if stmt.statement.effect == ALLOW and stmt.statement.names("s3:ListBucket")
     ]
     if not any(
-        one.statement.other_resources or any("/" not in it.text for it in one.statement.resources)
-        for one in lists
+        stmt.statement.other_resources or any("/" not in it.text for it in stmt.statement.resources)
+        for stmt in lists
     ):
         for number, _, statement in lists[:1]:
-            if statement.resources and not list(_lacking(statement, True)):
+            if statement.resources and not list(_resource_warnings(statement, True)):
                 bucket = statement.resources[0].text.partition("/")[0][:80].encode(errors="replace").decode()
                 yield f"statement {number} allows no listing: add a resource such as {ARN}{bucket}"
 
 
-def _mistyped(statement: Statement) -> Iterator[str]:
-    for text in (one.text for one in statement.resources):
+def _typo_warnings(statement: Statement) -> Iterator[str]:
+    for text in (resource.text for resource in statement.resources):
         shown = repr(ARN + text[:80].encode(errors="replace").decode())
         bucket = text.partition("/")[0]
         begin = re.split(r"[*?]|\$\{", bucket)[0]  # what follows a wildcard may be part of a key
@@ -176,21 +174,21 @@ def _mistyped(statement: Statement) -> Iterator[str]:
                 yield f"has the resource {shown}, which matches only keys that end with a blank"
 
 
-def _unmet(statement: Statement) -> Iterator[str]:
+def _condition_warnings(statement: Statement) -> Iterator[str]:
     if unmet := statement.needs_of_listings():
-        lists = statement.other_resources or any("/" not in one.text for one in statement.resources)
+        lists = statement.other_resources or any("/" not in resource.text for resource in statement.resources)
         for name, actions in statement.named_actions().items():
             if actions.isdisjoint(LISTINGS) or not (lists or actions.isdisjoint(ON_OBJECTS)):
                 yield f"never applies to {name[:80]}, as only a bucket's listing has {unmet[0]}: name the keys in Resource"
 
 
-def _lacking(statement: Statement, others_reach_objects: bool) -> Iterator[str]:
-    """A pattern such as `s3:*` is often meant for one kind of resource. So it lacks only objects, and only if no statement
-    with the same effect has any."""
+def _resource_warnings(statement: Statement, others_reach_objects: bool) -> Iterator[str]:
+    """Warn of actions without a resource of their kind. A pattern such as `s3:*` is often meant for one kind only, so
+    it is reported only for objects, and only if no statement with the same effect covers any."""
     if statement.other_resources:
         return
-    texts = [one.text for one in statement.resources]
-    has_buckets, has_objects = any("/" not in one for one in texts), statement.reaches_objects()
+    texts = [resource.text for resource in statement.resources]
+    has_buckets, has_objects = any("/" not in resource for resource in texts), statement.reaches_objects()
     for_objects, for_buckets = [], []
     for name, actions in statement.named_actions().items():
         if actions.isdisjoint(_WORKING):
@@ -204,17 +202,17 @@ def _lacking(statement: Statement, others_reach_objects: bool) -> Iterator[str]:
     verb = "allows" if statement.effect == ALLOW else "denies"
     for some, kind, keys in ((for_objects, "object", "/*"), (for_buckets, "bucket", "")):
         if some:
-            yield f"{verb} {_some_of(some)} for no {kind}: add a resource such as {ARN}{bucket}{keys}"
+            yield f"{verb} {_summary(some)} for no {kind}: add a resource such as {ARN}{bucket}{keys}"
 
 
-def _some_of(actions: list[str]) -> str:
-    shown = ", ".join(one[:80] for one in actions[:5]) + (", ..." if len(actions) > 5 else "")
+def _summary(actions: list[str]) -> str:
+    shown = ", ".join(name[:80] for name in actions[:5]) + (", ..." if len(actions) > 5 else "")
     return shown.encode(errors="replace").decode()
 
 
 def read(text: str, name: str, lacks: list[str] | None = None) -> tuple[Numbered, ...]:
-    """Return the statements about S3, with `name` for `${aws:username}`. Raises PolicyError. What allows nothing here is
-    described in `lacks` (NAMES-1)."""
+    """Parse the statements about S3, with `name` for `${aws:username}`. Appends a warning to `lacks` for each Allow of
+    something unsupported (NAMES-1). Raises PolicyError."""
     text = text.removeprefix("\ufeff")
     try:
         text.encode()
@@ -225,40 +223,40 @@ def read(text: str, name: str, lacks: list[str] | None = None) -> tuple[Numbered
         raise malformed("the policy is no valid JSON") from None
     if not isinstance(document, dict):
         raise malformed('line 1: a policy is a JSON object with the field "Statement"')
-    places = _Places(text)
+    locator = _Locator(text)
     for field, value in document.items():
-        with places.at(0, field):
+        with locator.at(0, field):
             if field not in ("Version", "Id", "ID", "Statement"):
                 raise malformed("unknown field; a policy has Version, Id and Statement")
             if field == "Version" and value not in ("", *VERSIONS):
                 raise malformed(f"unknown version; write {VERSIONS[0]}")
     listed = document.get("Statement")
     listed = [listed] if isinstance(listed, dict) else listed
-    with places.at(0, "Statement"):
-        if not isinstance(listed, list) or not listed or not all(isinstance(one, dict) for one in listed):
+    with locator.at(0, "Statement"):
+        if not isinstance(listed, list) or not listed or not all(isinstance(raw, dict) for raw in listed):
             raise malformed("must be a list of one or more objects")
-    found, notes = [], [] if lacks is None else lacks
-    for number, one in enumerate(listed, 1):
+    parsed, notes = [], [] if lacks is None else lacks
+    for number, raw in enumerate(listed, 1):
         try:
-            if (statement := _statement(one, name, number, places)) is not None:
-                found.append(Numbered(number, one.get("Sid", ""), statement))
+            if (statement := _statement(raw, name, number, locator)) is not None:
+                parsed.append(Numbered(number, raw.get("Sid", ""), statement))
         except Lacking as error:
-            if one["Effect"] == DENY:
-                raise _not_obeyed(error) from None
+            if raw["Effect"] == DENY:
+                raise _unenforceable(error) from None
             notes.append(f"statement {number} allows nothing: {str(error).partition(': ')[2].rstrip('.')}")
         allowed = (
-            _values(one, "Action") if lacks is not None and one["Effect"] == ALLOW and "Action" in one else []
+            _values(raw, "Action") if lacks is not None and raw["Effect"] == ALLOW and "Action" in raw else []
         )
-        notes += (f"statement {number} {note}" for note in _idle(allowed))
-    return tuple(found)
+        notes += (f"statement {number} {note}" for note in _no_op_warnings(allowed))
+    return tuple(parsed)
 
 
-def _idle(allowed: Iterable[str]) -> Iterator[str]:
-    """Why an Allow of some of these actions changes nothing."""
-    idle = list(filter(_is_idle, allowed))
-    if unknown := _some_of([one for one in idle if not _stands_for(one, _DENIABLE)]):
+def _no_op_warnings(allowed: Iterable[str]) -> Iterator[str]:
+    """Warn of the actions for which an Allow has no effect."""
+    idle = list(filter(_is_no_op, allowed))
+    if unknown := _summary([name for name in idle if not _matches_any(name, _DENIABLE)]):
         yield f"allows nothing by {unknown}: no request here takes such an action"
-    if free := _some_of([one for one in idle if _stands_for(one, _DENIABLE)]):
+    if free := _summary([name for name in idle if _matches_any(name, _DENIABLE)]):
         yield f"adds no right by {free}: of these Atoll has only actions on one's own credentials, which need no Allow"
 
 
@@ -266,55 +264,55 @@ def account_denials(text: str, name: str, *, strict: bool = False) -> tuple[Numb
     """The statements of a readable policy that deny DENIABLE actions. One that names them holds whatever its resources
     are, since Atoll has no roles. `*` and NotAction need the resource `*`.
 
-    Earlier versions stored such statements with any conditions. Unless `strict`, a Deny holds without those that
-    cannot be judged."""
-    found, places = [], _Places(text)
-    for number, one in enumerate(_written(text), 1):
-        resources = one.get("Resource")
+    Earlier versions stored such statements with any conditions. Unless `strict`, a Deny whose conditions cannot be
+    parsed applies unconditionally.
+    """
+    parsed, locator = [], _Locator(text)
+    for number, raw in enumerate(_raw_statements(text), 1):
+        resources = raw.get("Resource")
         everywhere = "*" in (resources if isinstance(resources, list) else [resources])
-        if not (_denies_by_name(one) or (everywhere and one["Effect"] == DENY)):
+        if not (_denies_by_name(raw) or (everywhere and raw["Effect"] == DENY)):
             continue
-        actions = tuple(Pattern(text, re.IGNORECASE) for text in _values(one, "Action"))
+        actions = tuple(Pattern(text, re.IGNORECASE) for text in _values(raw, "Action"))
         statement = Statement(
-            DENY, frozenset(), True, actions, "NotAction" in one, (Pattern("*"),), False, ()
+            DENY, frozenset(), True, actions, "NotAction" in raw, (Pattern("*"),), False, ()
         )
         if not any(map(statement.names, _DENIABLE)):
             continue
         try:
-            with places.at(number, "Condition"):
-                statement = replace(statement, conditions=_conditions(one, name))
+            with locator.at(number, "Condition"):
+                statement = replace(statement, conditions=_conditions(raw, name))
         except PolicyError as error:
             if strict:
-                raise _not_obeyed(error) from None
-        found.append(Numbered(number, one.get("Sid", ""), statement))
-    return tuple(found)
+                raise _unenforceable(error) from None
+        parsed.append(Numbered(number, raw.get("Sid", ""), statement))
+    return tuple(parsed)
 
 
-def _written(text: str) -> list[dict[str, Any]]:
-    """The statements of a valid policy."""
+def _raw_statements(text: str) -> list[dict[str, Any]]:
     listed = json.loads(text.removeprefix("\ufeff"))["Statement"]
     return [listed] if isinstance(listed, dict) else listed
 
 
-def _stands_for(text: str, actions: frozenset[str]) -> bool:
+def _matches_any(text: str, actions: frozenset[str]) -> bool:
     return text.lower() in actions or any(map(Pattern(text.lower()).matches, actions))
 
 
-def _denies_by_name(one: dict[str, Any]) -> bool:
-    named = _values(one, "Action") if one["Effect"] == DENY and "Action" in one else []
-    return any(text != "*" and _stands_for(text, _DENIABLE) for text in named)
+def _denies_by_name(raw: dict[str, Any]) -> bool:
+    named = _values(raw, "Action") if raw["Effect"] == DENY and "Action" in raw else []
+    return any(text != "*" and _matches_any(text, _DENIABLE) for text in named)
 
 
-def _is_idle(action: str) -> bool:
-    return action.lower() not in _DENIABLE and not _stands_for(action, _WORKING)
+def _is_no_op(action: str) -> bool:
+    return action.lower() not in _DENIABLE and not _matches_any(action, _WORKING)
 
 
-def _not_obeyed(error: PolicyError) -> PolicyError:
+def _unenforceable(error: PolicyError) -> PolicyError:
     return malformed(f"{str(error).rstrip('.')}, so this Deny could not be obeyed; write it without that")
 
 
-class _Places:
-    """The lines of the fields of a JSON object. Statement 0 is the document itself."""
+class _Locator:
+    """Locates the fields of a policy in its text, for error messages. Statement 0 is the document itself."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -333,7 +331,7 @@ class _Places:
 
     @contextmanager
     def at(self, number: int, field: str) -> Iterator[None]:
-        """Put this place before the message of a PolicyError."""
+        """Prefix the message of a PolicyError with this field's position."""
         try:
             yield
         except PolicyError as error:
@@ -347,37 +345,37 @@ class _Places:
         return malformed(f"line {line}{statement}, {field[:80]}: {why}".encode(errors="replace").decode())
 
 
-def _statement(one: dict[str, Any], name: str, number: int, places: _Places) -> Statement | None:
+def _statement(raw: dict[str, Any], name: str, number: int, locator: _Locator) -> Statement | None:
     """None for a statement that is only about other services, whatever its resources and conditions."""
-    for field, value in one.items():
-        with places.at(number, field):
+    for field, value in raw.items():
+        with locator.at(number, field):
             if field in ("Principal", "NotPrincipal"):
                 raise malformed("only a bucket's policy has principals; this one is about whoever has it")
             if field not in _FIELDS:
                 raise malformed(f"unknown field; a statement has {', '.join(_FIELDS)}")
             if field == "Sid" and not (isinstance(value, str) and value.isprintable()):
                 raise malformed("must be one line of text")
-    with places.at(number, "Effect"):
-        if (effect := one.get("Effect")) not in (ALLOW, DENY):
+    with locator.at(number, "Effect"):
+        if (effect := raw.get("Effect")) not in (ALLOW, DENY):
             raise malformed("must be Allow or Deny")
-    with places.at(number, "NotAction" if (other_actions := "NotAction" in one) else "Action"):
-        actions = tuple(filter(None, map(_action, _values(one, "Action"))))
+    with locator.at(number, "NotAction" if (other_actions := "NotAction" in raw) else "Action"):
+        actions = tuple(filter(None, map(_action, _values(raw, "Action"))))
     if not actions and not other_actions:
         return None
-    with places.at(number, "NotResource" if (other_resources := "NotResource" in one) else "Resource"):
-        resources = tuple(filter(None, (_resource(text, name) for text in _values(one, "Resource"))))
-    with places.at(number, "Condition"):
-        conditions = _conditions(one, name)
+    with locator.at(number, "NotResource" if (other_resources := "NotResource" in raw) else "Resource"):
+        resources = tuple(filter(None, (_resource(text, name) for text in _values(raw, "Resource"))))
+    with locator.at(number, "Condition"):
+        conditions = _conditions(raw, name)
     everybody = frozenset((EVERYBODY,))
     return Statement(effect, everybody, False, actions, other_actions, resources, other_resources, conditions)
 
 
-def _values(one: dict[str, Any], field: str) -> list[str]:
+def _values(raw: dict[str, Any], field: str) -> list[str]:
     """The values of a field or of its negation."""
-    if (field in one) == (f"Not{field}" in one):
+    if (field in raw) == (f"Not{field}" in raw):
         raise malformed(f"a statement needs either {field} or Not{field}")
-    told: Any = one.get(field, one.get(f"Not{field}"))
-    listed = told if isinstance(told, list) else [told]
+    value: Any = raw.get(field, raw.get(f"Not{field}"))
+    listed = value if isinstance(value, list) else [value]
     if not listed or not all(isinstance(text, str) and text for text in listed):
         raise malformed("must be a text, or a list of one or more texts")
     return listed
@@ -389,7 +387,7 @@ def _action(text: str) -> Pattern | None:
         return None
     if text != "*" and service != "s3":
         raise malformed(f"unknown action {text[:80]!r}; write one such as s3:GetObject")
-    if not _stands_for(text, ACTIONS):
+    if not _matches_any(text, ACTIONS):
         raise malformed(f"S3 has no action {text[:80]!r}")
     return Pattern(text, re.IGNORECASE)
 
@@ -399,19 +397,19 @@ def _resource(text: str, name: str) -> Pattern | None:
         return Pattern(text)
     if _NO_BUCKET.match(text) or is_other_service(_service_in(text)):
         return None
-    if found := _IN_BUCKET.fullmatch(re.sub(r"^(arn:[^:]*:s3):\*?:\*?:", r"\1:::", text)):
-        return Pattern(_expanded(found[1], name, LITERAL))
+    if match := _IN_BUCKET.fullmatch(re.sub(r"^(arn:[^:]*:s3):\*?:\*?:", r"\1:::", text)):
+        return Pattern(_expanded(match[1], name, LITERAL))
     raise malformed(f"{text[:200]!r} is no resource; write arn:aws:s3:::BUCKET or arn:aws:s3:::BUCKET/KEY")
 
 
 def _service_in(resource: str) -> str:
-    found = re.match(r"arn:[^:]*:([^:]*):", resource)
-    return found[1] if found else ""
+    match = re.match(r"arn:[^:]*:([^:]*):", resource)
+    return match[1] if match else ""
 
 
-def _conditions(one: dict[str, Any], name: str) -> tuple[Condition, ...]:
-    told = one.get("Condition")
-    return tuple(_condition(*each, name) for each in written_conditions({} if told is None else told))
+def _conditions(raw: dict[str, Any], name: str) -> tuple[Condition, ...]:
+    value = raw.get("Condition")
+    return tuple(_condition(*each, name) for each in written_conditions({} if value is None else value))
 
 
 def _condition(operator: str, key: str, wanted: tuple[str, ...], name: str) -> Condition:
@@ -426,14 +424,14 @@ def _condition(operator: str, key: str, wanted: tuple[str, ...], name: str) -> C
 def _expanded(text: str, name: str, literal: dict[int, str], slash: str = "%2F") -> str:
     """Replace variables and escapes. `literal` keeps their values from being read as wildcards (IDENTITY-1)."""
 
-    def value_of(found: re.Match[str]) -> str:
-        variable = found[1].partition(",")[0].strip()  # a default never counts: every sender has a name
-        if not found[2] or (row := row_of(VARIABLE, variable)) is None:
+    def value_of(match: re.Match[str]) -> str:
+        variable = match[1].partition(",")[0].strip()  # a default never counts: every sender has a name
+        if not match[2] or (row := row_of(VARIABLE, variable)) is None:
             raise malformed(
-                f"unknown variable {found[0][:80]!r}; there are ${{aws:username}}, ${{*}}, ${{?}} and ${{$}}"
+                f"unknown variable {match[0][:80]!r}; there are ${{aws:username}}, ${{*}}, ${{?}} and ${{$}}"
             )
         if row.treatment == LACKING:
-            raise Lacking(f"Atoll has no value for the variable {found[0][:80]}")
+            raise Lacking(f"Atoll has no value for the variable {match[0][:80]}")
         return (name.replace("/", slash) if ":" in variable else variable).translate(literal)
 
     return _VARIABLE.sub(value_of, text)

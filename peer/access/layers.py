@@ -1,4 +1,4 @@
-"""What the policies of a sender (`Principal.limits`) say about a request.
+"""Evaluates a sender's policies (`Principal.limits`) for a request.
 
 LAYERS-1  A request needs an Allow in every layer and a Deny in none, besides all else that the gate asks for. So a further
     layer never widens a right. A policy that is missing or cannot be read denies everything.
@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 from peer.access.actions import About, Action
-from peer.access.facts import ACL_KEY, SIGNED_BY_HEADER, Ask, Does, no_facts, views
+from peer.access.facts import ACL_KEY, SIGNED_BY_HEADER, Ask, Params, no_facts, views
 from peer.access.identity import Numbered, account_denials, read
 from peer.access.policy import (
     ALLOW,
@@ -30,9 +30,9 @@ from peer.access.rules import CANNED, SAME
 from peer.accounts.principal import Layer, Named, Principal
 
 OF_STORE: Final = (OBJECT_TAG, *OF_HEADERS)
-"""How the condition keys begin whose values may depend on the bucket, an object or an upload."""
+"""Prefixes of the condition keys whose values may depend on the bucket, an object or an upload."""
 LIST_ALL: Final = "s3:ListAllMyBuckets"
-FINDING: Final = ("s3:ListBucket", "s3:GetBucketLocation")
+DISCOVERY: Final = ("s3:ListBucket", "s3:GetBucketLocation")
 """Without LIST_ALL, S3's list of buckets has those on which the sender may take one of these actions, as in MinIO."""
 _ALL: Final = (Pattern("*"),)
 _UNREADABLE: Final = (Numbered(0, "", Statement(DENY, frozenset(), True, _ALL, False, _ALL, False, ())),)
@@ -72,7 +72,7 @@ class Refusal(NamedTuple):
         return f"no policy of {_OWNERS[self.layer.of]}{f' ({has})' if has else ''} allows {self.action}{what}"
 
 
-class _Bearing(NamedTuple):
+class _ActionRules(NamedTuple):
     """The statements of one layer that name one action."""
 
     layer: Layer
@@ -88,14 +88,14 @@ class Layers:
 
     def __init__(self, limits: tuple[Layer, ...], name: str) -> None:
         self._layers = [(layer, tuple(_cited(layer, name))) for layer in limits]
-        self._by_action: dict[str, tuple[_Bearing, ...]] = {}
+        self._by_action: dict[str, tuple[_ActionRules, ...]] = {}
         self._unconditional: set[str] = set()
         """The actions in `_by_action` whose statements have no conditions."""
         self.keys = frozenset(
             condition.key
             for _, cited in self._layers
-            for one in cited
-            for condition in one.statement.conditions
+            for rule in cited
+            for condition in rule.statement.conditions
         )
         self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
         self.asks_for_headers = any(key.startswith(OF_HEADERS) for key in self.keys)
@@ -104,8 +104,7 @@ class Layers:
 
     @property
     def statements(self) -> list[list[Statement]]:
-        """Those of each layer."""
-        return [[one.statement for one in cited] for _, cited in self._layers]
+        return [[rule.statement for rule in cited] for _, cited in self._layers]
 
     def refusal(
         self, ask: Ask, now_s: float, *, encrypted: bool = False, undecided: tuple[str, ...] = (),
@@ -115,51 +114,53 @@ class Layers:
         it are added to `allowing`."""
         resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
         action, first = ask.action.in_policies(ask.version), None
-        has_parts = ask.does.also or ask.does.tags or ask.action is Action.PutObjectAcl
+        has_parts = ask.params.also or ask.params.tags or ask.action is Action.PutObjectAcl
         if not has_parts and action in self._unconditional:
             return self._refusal(action, resource, no_facts, undecided, allowing)
         for view in views(ask, self.keys, now_s, encrypted=encrypted):
-            found = self._refusal(action, resource, view, undecided, allowing)
-            if found is None and has_parts:
-                found = self._of_parts(ask, resource, view, undecided)
-            if found is None:
+            why = self._refusal(action, resource, view, undecided, allowing)
+            if why is None and has_parts:
+                why = self._parts_refusal(ask, resource, view, undecided)
+            if why is None:
                 return None
-            first = first or found
+            first = first or why
         return first
 
-    def _of_parts(self, ask: Ask, resource: str, view: Fact, undecided: tuple[str, ...]) -> Refusal | None:
+    def _parts_refusal(
+        self, ask: Ask, resource: str, view: Fact, undecided: tuple[str, ...]
+    ) -> Refusal | None:
         for part, needs_allow in _parts(ask):
-            found = self._refusal(part.in_policies(ask.version), resource, view, undecided, None, needs_allow)
-            if found is not None:
-                return found
+            why = self._refusal(part.in_policies(ask.version), resource, view, undecided, None, needs_allow)
+            if why is not None:
+                return why
         return None
 
     def _refusal(
         self, action: str, resource: str, view: Fact, undecided: tuple[str, ...], allowing: list[Cited] | None,
         needs_allow: bool = True,
     ) -> Refusal | None:  # fmt: skip
-        lacking = None
-        for layer, denying, allows in self._by_action.get(action) or self._bearing(action):
-            for one in denying:
-                if one.statement.reaches(resource, view, undecided):
-                    return Refusal(action, layer, one)
-            for one in allows:
-                if one.statement.reaches(resource, view, undecided):
+        no_allow = None
+        for layer, denying, allows in self._by_action.get(action) or self._rules_for(action):
+            for rule in denying:
+                if rule.statement.reaches(resource, view, undecided):
+                    return Refusal(action, layer, rule)
+            for rule in allows:
+                if rule.statement.reaches(resource, view, undecided):
                     if allowing is not None:
-                        allowing.append(one)
+                        allowing.append(rule)
                     break
             else:
-                lacking = lacking or Refusal(action, layer, None)
-        return lacking if needs_allow else None
+                no_allow = no_allow or Refusal(action, layer, None)
+        return no_allow if needs_allow else None
 
-    def _bearing(self, action: str) -> tuple[_Bearing, ...]:
+    def _rules_for(self, action: str) -> tuple[_ActionRules, ...]:
         if action not in self._by_action:
             self._by_action[action] = tuple(
-                _Bearing(layer, _naming(cited, action, DENY), _naming(cited, action, ALLOW))
+                _ActionRules(layer, _naming(cited, action, DENY), _naming(cited, action, ALLOW))
                 for layer, cited in self._layers
             )
-            named = [one for each in self._by_action[action] for one in (*each.denying, *each.allowing)]
-            if not any(one.statement.conditions for one in named):
+            named = [rule for each in self._by_action[action] for rule in (*each.denying, *each.allowing)]
+            if not any(rule.statement.conditions for rule in named):
                 self._unconditional.add(action)
         return self._by_action[action]
 
@@ -168,17 +169,17 @@ class Layers:
     def knows(self, ask: Ask, bucket: str, now_s: float) -> bool:
         """Whether the sender may learn that a bucket exists: each layer allows LIST_ALL, or one of FINDING in the bucket.
         At the API any Allow in the bucket will do, so that people find their folders, unless all of FINDING are denied."""
-        ask = ask._replace(does=Does(prefix=b"", delimiter=b"/"))
+        ask = ask._replace(params=Params(prefix=b"", delimiter=b"/"))
         view = next(views(ask, frozenset(), now_s, encrypted=False))
         for at, (_, cited) in enumerate(self._layers):
-            finding = [self._bearing(one)[at] for one in FINDING]
-            if self._bearing(LIST_ALL)[at].allows("", view) or any(
-                one.allows(bucket, view) for one in finding
+            discovery = [self._rules_for(one)[at] for one in DISCOVERY]
+            if self._rules_for(LIST_ALL)[at].allows("", view) or any(
+                one.allows(bucket, view) for one in discovery
             ):
                 continue
             if (
                 ask.facts.is_s3
-                or all(_any_reaches(one.denying, bucket, view) for one in finding)
+                or all(_any_reaches(one.denying, bucket, view) for one in discovery)
                 or not any(one.statement.effect == ALLOW and _touches(one.statement, bucket) for one in cited)
             ):
                 return False
@@ -187,28 +188,26 @@ class Layers:
     # --- what a sender may open to others (LAYERS-2)
 
     def withheld(self, action: str, bucket: str, keys: str) -> Refusal | None:
-        """None if the sender may take an action on the bucket, or on all keys that match a pattern, under all conditions.
-        It errs towards refusing."""
+        """None if the sender may unconditionally act on the bucket, or on all keys of a pattern. Errs towards refusing."""
         on_objects = action.lower() in ON_OBJECTS
-        for layer, denying, allowing in self._bearing(action):
-            for one in denying:
-                spanning = any(_may_meet(pattern, bucket) for pattern in one.statement.resources)
-                if _touches(one.statement, bucket) or (spanning and not one.statement.other_resources):
-                    return Refusal(action, layer, one)
-            sure = [one.statement for one in allowing if not one.statement.conditions]
-            if not any(_spans(one, bucket, keys) if on_objects else one.is_on(bucket) for one in sure):
+        for layer, denying, allowing in self._rules_for(action):
+            for rule in denying:
+                spanning = any(_may_match(pattern, bucket) for pattern in rule.statement.resources)
+                if _touches(rule.statement, bucket) or (spanning and not rule.statement.other_resources):
+                    return Refusal(action, layer, rule)
+            sure = [rule.statement for rule in allowing if not rule.statement.conditions]
+            if not any(_spans(rule, bucket, keys) if on_objects else rule.is_on(bucket) for rule in sure):
                 return Refusal(action, layer, None)
         return None
 
 
 def layers_of(principal: Principal) -> Layers:
-    """The parsed policies of a sender that has limits."""
     return _layers(principal.limits, principal.name)
 
 
 def account_refusal(ask: Ask, actions: str, now_s: float) -> Refusal | None:
-    """The Deny of one of these DENIABLE actions, if the sender has one. A session policy binds only the key that it is
-    for, which can take none of them."""
+    """The statement, if any, that denies one of these DENIABLE actions. Session policies are skipped: they apply only
+    to their temporary key, which can take none of these actions."""
     view = next(views(ask, frozenset(SIGNED_BY_HEADER), now_s, encrypted=False))
     for layer in (one for one in ask.principal.limits if one.of != "session"):
         for policy in layer.policies:
@@ -235,7 +234,7 @@ def opened_by(policy: Policy, bucket: str) -> Iterator[tuple[str, str]]:
 
 def opened_by_acl(acl: str) -> Iterator[tuple[str, str]]:
     """As `opened_by`, for a bucket's canned ACL."""
-    return ((one.in_policies(None), "*") for one in Action if one.rule.acl in CANNED.get(acl, ()))
+    return ((action.in_policies(None), "*") for action in Action if action.rule.acl in CANNED.get(acl, ()))
 
 
 _layers = lru_cache(1000)(Layers)
@@ -257,54 +256,53 @@ def _account_denials(text: str, name: str) -> tuple[Numbered, ...]:
 def _cited(layer: Layer, name: str) -> Iterator[Cited]:
     for policy in layer.policies:
         has_variables = "$" in policy.text or "\\u" in policy.text  # if not, all senders share one parse
-        for one in _statements(policy.text, name if has_variables else ""):
-            yield Cited(layer.of, policy, *one)
+        for rule in _statements(policy.text, name if has_variables else ""):
+            yield Cited(layer.of, policy, *rule)
 
 
 def _parts(ask: Ask) -> Iterator[tuple[Action, bool]]:
     """The further actions that a request takes, and whether each needs an Allow. The tags of a new object only obey a
     Deny. A private ACL, which many clients send with every put, is no action."""
-    for part in ask.does.also:
+    for part in ask.params.also:
         if part is not Action.PutObjectAcl or ask.facts.fact(ACL_KEY) not in ("private", *SAME):
             yield part, part is not Action.PutObjectTagging
-    if ask.action is Action.PutObject and ask.does.tags:
+    if ask.action is Action.PutObject and ask.params.tags:
         yield Action.PutObjectTagging, False
     if ask.action is Action.PutObjectAcl:
         yield Action.GetObject, True  # LAYERS-2
 
 
 def _naming(cited: Iterable[Cited], action: str, effect: str) -> tuple[Cited, ...]:
-    return tuple(one for one in cited if one.statement.effect == effect and one.statement.names(action))
+    return tuple(rule for rule in cited if rule.statement.effect == effect and rule.statement.names(action))
 
 
 def _any_reaches(cited: Iterable[Cited], resource: str, view: Fact) -> bool:
-    return any(one.statement.reaches(resource, view, ()) for one in cited)
+    return any(rule.statement.reaches(resource, view, ()) for rule in cited)
 
 
 def _touches(statement: Statement, bucket: str) -> bool:
     """Whether the statement's resources include the bucket or keys in it."""
     if statement.other_resources:
         return statement.is_on(bucket) or not any(
-            _includes(one, f"{bucket}/*") for one in statement.resources
+            _includes(pattern, f"{bucket}/*") for pattern in statement.resources
         )
-    return any(Pattern(one.text.partition("/")[0]).matches(bucket) for one in statement.resources)
+    return any(Pattern(pattern.text.partition("/")[0]).matches(bucket) for pattern in statement.resources)
 
 
 def _spans(statement: Statement, bucket: str, keys: str) -> bool:
     """Whether the statement's resources surely include all keys of the bucket that match a pattern."""
     if statement.other_resources:
-        return not any(_may_meet(one, bucket) for one in statement.resources)
-    return any(_includes(one, f"{bucket}/{keys}") for one in statement.resources)
+        return not any(_may_match(pattern, bucket) for pattern in statement.resources)
+    return any(_includes(pattern, f"{bucket}/{keys}") for pattern in statement.resources)
 
 
-def _may_meet(pattern: Pattern, bucket: str) -> bool:
+def _may_match(pattern: Pattern, bucket: str) -> bool:
     """Whether a pattern may match a key of the bucket. A `*` also spans the slash after the bucket's name."""
     name, star, _ = pattern.text.partition("/")[0].partition("*")
     return Pattern(name + star).matches(bucket)
 
 
 def _includes(pattern: Pattern, other: str) -> bool:
-    """Whether a pattern surely matches all that the pattern `other` does. Only its own `*` can match a wildcard of
-    `other`."""
+    """Whether `pattern` certainly matches all that the pattern `other` does. Only a `*` can match a wildcard of `other`."""
     unknown = other.replace("*", "\0").replace("?", "\0")
     return pattern.text == other or ("?" not in pattern.text and pattern.matches(unknown))

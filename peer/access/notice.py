@@ -1,4 +1,4 @@
-"""Tells operators, for a week after the upgrade to the gate, whose Deny binds more than the S3 port now.
+"""For a week after the upgrade to the gate, warns of buckets whose Deny now applies to the API as well as to S3.
 
 A peer looks through the buckets once, at its first start with the gate on an older disk, and keeps the result in `meta`.
 """
@@ -22,9 +22,9 @@ log = logging.getLogger(__name__)
 
 ROW: Final = b"access/widened"
 SHOWN_US: Final = 7 * 86_400 * SECOND_US
-NAMES_MOST: Final = 100
+MAX_NAMES: Final = 100
 PAGE: Final = 100
-AGAIN_S: Final = 10.0
+RETRY_S: Final = 10.0
 
 
 class Widened:
@@ -37,7 +37,6 @@ class Widened:
         self._names: list[str] = []
 
     def names(self) -> list[str]:
-        """The first NAMES_MOST of these buckets; none after SHOWN_US."""
         return self._names if self._replica.env.wall_us() < self._until_us else []
 
     async def look(self) -> None:
@@ -47,34 +46,34 @@ class Widened:
             self._until_us, self._names = stored
             return
         after: str | None = "" if self._replica.identity.boot > 1 else None
-        while after is not None and len(self._names) < NAMES_MOST and env.wall_us() < self._until_us:
+        while after is not None and len(self._names) < MAX_NAMES and env.wall_us() < self._until_us:
             try:
-                found, after = await self._page(after)
-                self._names = [*self._names, *found][:NAMES_MOST]
+                names, after = await self._page(after)
+                self._names = [*self._names, *names][:MAX_NAMES]
             except AtollError as error:
                 log.debug("cannot look for policies with a Deny yet: %s", error)
-                await env.sleep(AGAIN_S)
+                await env.sleep(RETRY_S)
         with suppress(AtollError):  # then the next start looks again
             await self._replica.notes.keep(ROW, [self._until_us, self._names])
 
     async def _page(self, after: str) -> tuple[list[str], str | None]:
         buckets, rest = await self._objects.buckets.page(after, PAGE)
-        found = []
+        names = []
         for name in [bucket.name for bucket in buckets if rights_id(bucket)]:
             with as_system(), suppress(NotFound):
                 bucket, rights = await self._objects.rights.judging(name, fresh=True)
                 policy = policy_in(rights, name)
                 if policy and _denies(policy, owner_of(self._replica.epoch.cluster_id, bucket.tenant)):
-                    found.append(name)
-        return found, rest
+                    names.append(name)
+        return names, rest
 
 
 def _denies(policy: Policy, tenant: str) -> bool:
     """Whether a Deny can apply to a user of this tenant. Others never had access through the API."""
     return any(
-        one.who.isdisjoint(("*", tenant))
-        if one.others
-        else any(id.startswith(("*", tenant)) for id in one.who)
-        for one in policy.statements
-        if one.effect == DENY
+        stmt.who.isdisjoint(("*", tenant))
+        if stmt.others
+        else any(id.startswith(("*", tenant)) for id in stmt.who)
+        for stmt in policy.statements
+        if stmt.effect == DENY
     )

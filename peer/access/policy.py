@@ -41,11 +41,11 @@ _UNQUOTED: Final = {ord(spelling): re.escape(chr(sign)) for sign, spelling in LI
 OBJECT_TAG: Final = "s3:existingobjecttag/"
 REQUEST_TAG: Final = "s3:requestobjecttag/"
 REQUEST_TAGS: Final = "s3:requestobjecttag"
-"""How REQUEST_TAG and TAG_KEYS begin."""
+"""The common prefix of REQUEST_TAG and TAG_KEYS."""
 TAG_KEYS: Final = "s3:requestobjecttagkeys"
 OF_LOCK: Final = "s3:object-lock-"
 OF_HEADERS: Final = (REQUEST_TAGS, OF_LOCK, "s3:x-amz-")
-"""How the keys begin that say what a request stores."""
+"""Prefixes of the keys that describe what a request stores."""
 COPY_SOURCE: Final = "s3:x-amz-copy-source"
 OF_LISTINGS: Final = frozenset(("s3:prefix", "s3:delimiter", "s3:max-keys"))
 """The keys for which only LISTINGS have a value."""
@@ -76,8 +76,6 @@ class Lacking(PolicyError):
 
 
 class RequestedAction(NamedTuple):
-    """One action that a request is about to take."""
-
     action: str
     """Such as `s3:GetObject`."""
     resource: str
@@ -86,15 +84,13 @@ class RequestedAction(NamedTuple):
     """All ids by which a policy may name the sender: see `Policy.parse`. Empty for requests without a signature."""
     facts: Fact
     undecided: tuple[str, ...] = ()
-    """The beginnings of keys whose conditions are judged at another step. Here they hold in an Allow, and not in a Deny."""
+    """Prefixes of keys whose conditions are evaluated at another step. Here they hold in an Allow, and not in a Deny."""
 
 
 class Pattern:
-    """A text in which `*` stands for any characters and `?` for one. The time of a match is proportional to the length of
-    the other text."""
+    """A glob in which `*` matches any characters and `?` one. Matching takes time linear in the input."""
 
     def __init__(self, text: str, flags: int = re.DOTALL) -> None:
-        """Compile the pattern `text`. `flags`: those of `re`, such as IGNORECASE."""
         self.text = text
         parts = re.split(r"\*+", text)
         self._parts = [
@@ -105,46 +101,41 @@ class Pattern:
         self._is_prefix = len(parts) == 2 and not parts[1]
 
     def matches(self, text: str) -> bool:
-        """Whether the whole text matches the pattern."""
         if self._is_prefix:
             return self._parts[0].match(text) is not None
         first, *rest = self._parts
         if not rest:
             return first.fullmatch(text) is not None
-        found = first.match(text)
+        match = first.match(text)
         for part in rest[:-1]:
-            if found is None:
+            if match is None:
                 return False
-            found = part.search(text, found.end())  # the first place leaves most room for the rest
+            match = part.search(text, match.end())  # the earliest match leaves most room for the rest
         tail = len(text) - self._last
-        return found is not None and tail >= found.end() and rest[-1].match(text, tail) is not None
+        return match is not None and tail >= match.end() and rest[-1].match(text, tail) is not None
 
 
 # --- conditions
 
 
 def _unix_time(text: str) -> float:
-    """Seconds since 1970, from such a number or from an ISO 8601 date (UTC unless it has a zone). Raises ValueError for
-    other text."""
+    """Parse Unix seconds or an ISO 8601 date, by default in UTC."""
     if re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
         return float(text)
-    told = datetime.fromisoformat(text)
-    return (told if told.tzinfo else told.replace(tzinfo=UTC)).timestamp()
+    date = datetime.fromisoformat(text)
+    return (date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp()
 
 
-def _within(found: str, network: str) -> bool:
-    """Whether the IP address `found` is in the CIDR `network`. Raises ValueError if either is malformed."""
-    return ipaddress.ip_address(found) in ipaddress.ip_network(network, strict=False)
+def _in_network(address: str, network: str) -> bool:
+    return ipaddress.ip_address(address) in ipaddress.ip_network(network, strict=False)
 
 
-def _truth(text: str) -> bool:
-    """Parse `true` or `false`, ignoring case. Raises KeyError for any other text."""
+def _parse_bool(text: str) -> bool:
     return {"true": True, "false": False}[text.lower()]
 
 
 def spelled(source: str) -> str:
-    """Return the source of a copy, or a pattern of such sources, in one spelling: percent-encoded as the AWS SDKs do it,
-    without a leading slash."""
+    """Normalise a copy source, or a pattern of them: percent-encoded as by the AWS SDKs, without a leading slash."""
     return re.sub(
         "[^*?]+",
         lambda piece: quote(unquote_to_bytes(piece[0].encode(errors="surrogatepass")), safe="/="),
@@ -154,7 +145,6 @@ def spelled(source: str) -> str:
 
 @lru_cache(1000)
 def _pattern(text: str) -> Pattern:
-    """The case-sensitive Pattern for `text`, cached."""
     return Pattern(text)
 
 
@@ -164,28 +154,27 @@ def _actions_like(text: str) -> tuple[str, ...]:
 
 
 Test = Callable[[str, str], bool]
-"""(value for the request, value in the policy) -> whether they match. Raises ValueError or KeyError if one of them is
-malformed."""
+"""(request's value, policy's value) -> whether they match. Raises ValueError or KeyError if either is malformed."""
 
 TESTS: Final[dict[str, Test]] = {
-    "StringEquals": lambda found, wanted: found == wanted,
-    "StringEqualsIgnoreCase": lambda found, wanted: found.lower() == wanted.lower(),
-    "StringLike": lambda found, wanted: _pattern(wanted).matches(found),
-    "NumericEquals": lambda found, wanted: float(found) == float(wanted),
-    "NumericLessThan": lambda found, wanted: float(found) < float(wanted),
-    "NumericLessThanEquals": lambda found, wanted: float(found) <= float(wanted),
-    "NumericGreaterThan": lambda found, wanted: float(found) > float(wanted),
-    "NumericGreaterThanEquals": lambda found, wanted: float(found) >= float(wanted),
-    "DateEquals": lambda found, wanted: _unix_time(found) == _unix_time(wanted),
-    "DateLessThan": lambda found, wanted: _unix_time(found) < _unix_time(wanted),
-    "DateLessThanEquals": lambda found, wanted: _unix_time(found) <= _unix_time(wanted),
-    "DateGreaterThan": lambda found, wanted: _unix_time(found) > _unix_time(wanted),
-    "DateGreaterThanEquals": lambda found, wanted: _unix_time(found) >= _unix_time(wanted),
-    "Bool": lambda found, wanted: _truth(found) == _truth(wanted),
-    "IpAddress": _within,
-    "ArnEquals": lambda found, wanted: _pattern(wanted).matches(found),
-    "ArnLike": lambda found, wanted: _pattern(wanted).matches(found),
-    "BinaryEquals": lambda found, wanted: base64.b64decode(found) == base64.b64decode(wanted),
+    "StringEquals": lambda actual, wanted: actual == wanted,
+    "StringEqualsIgnoreCase": lambda actual, wanted: actual.lower() == wanted.lower(),
+    "StringLike": lambda actual, wanted: _pattern(wanted).matches(actual),
+    "NumericEquals": lambda actual, wanted: float(actual) == float(wanted),
+    "NumericLessThan": lambda actual, wanted: float(actual) < float(wanted),
+    "NumericLessThanEquals": lambda actual, wanted: float(actual) <= float(wanted),
+    "NumericGreaterThan": lambda actual, wanted: float(actual) > float(wanted),
+    "NumericGreaterThanEquals": lambda actual, wanted: float(actual) >= float(wanted),
+    "DateEquals": lambda actual, wanted: _unix_time(actual) == _unix_time(wanted),
+    "DateLessThan": lambda actual, wanted: _unix_time(actual) < _unix_time(wanted),
+    "DateLessThanEquals": lambda actual, wanted: _unix_time(actual) <= _unix_time(wanted),
+    "DateGreaterThan": lambda actual, wanted: _unix_time(actual) > _unix_time(wanted),
+    "DateGreaterThanEquals": lambda actual, wanted: _unix_time(actual) >= _unix_time(wanted),
+    "Bool": lambda actual, wanted: _parse_bool(actual) == _parse_bool(wanted),
+    "IpAddress": _in_network,
+    "ArnEquals": lambda actual, wanted: _pattern(wanted).matches(actual),
+    "ArnLike": lambda actual, wanted: _pattern(wanted).matches(actual),
+    "BinaryEquals": lambda actual, wanted: base64.b64decode(actual) == base64.b64decode(wanted),
 }
 NEGATED: Final = {
     "StringNotEquals": "StringEquals",
@@ -198,7 +187,7 @@ NEGATED: Final = {
     "ArnNotLike": "ArnLike",
 }
 SAMPLES: Final = {"Numeric": "0", "Date": "0", "Bool": "true", "IpAddress": "127.0.0.1", "NotIp": "127.0.0.1"}
-"""Beginning of an operator -> a value that it can compare, to check the values in a policy."""
+"""Operator prefix -> a sample request value, used to validate the values in a policy."""
 NULL: Final = "Null"
 FOR_ALL, FOR_ANY = "ForAllValues", "ForAnyValue"
 
@@ -218,23 +207,22 @@ class Condition(NamedTuple):
 
     @staticmethod
     def parse(name: str, key: str, wanted: tuple[str, ...], *, of_identity: bool = False) -> Condition:
-        """Read one condition. `name` is its operator as written, such as `StringNotLikeIfExists`. Raises PolicyError:
-        NotImplemented for an unknown operator or key, or a policy variable; MalformedPolicy for an invalid value.
-        `of_identity`: it may have the keys OF_SENDER, and its variables have been replaced."""
+        """`name`: the operator as written, such as `StringNotLikeIfExists`. `of_identity`: the condition is in an
+        identity policy, so OF_SENDER keys are allowed, and variables have been replaced."""
         quantifier, _, operator = name.removesuffix("IfExists").rpartition(":")
         base = NEGATED.get(operator, operator)
         lower = key.lower()
         if (base not in TESTS and operator != NULL) or quantifier not in ("", FOR_ALL, FOR_ANY):
-            raise _unknown(f"the condition operator {name[:80]}")
+            raise _unsupported(f"the condition operator {name[:80]}")
         row = row_of(KEY, key)
         if row is None or row.treatment in (LACKING, OF_BUCKET if of_identity else OF_SENDER):
-            raise _unknown(f"the condition key {key[:80]}", PolicyError if row is None else Lacking)
+            raise _unsupported(f"the condition key {key[:80]}", PolicyError if row is None else Lacking)
         if not of_identity and any("${" in value for value in wanted):
             raise _no_variables()
         sample = next((sample for start, sample in SAMPLES.items() if operator.startswith(start)), "")
         try:
             for value in wanted:
-                _ = _truth(value) if operator == NULL else TESTS[base](sample, value)
+                _ = _parse_bool(value) if operator == NULL else TESTS[base](sample, value)
         except (ValueError, KeyError):
             raise malformed(f"Invalid value in the condition {name[:80]} of {key[:80]}") from None
         tagged = lower.startswith((OBJECT_TAG, REQUEST_TAG))  # the names of tags are case-sensitive
@@ -244,23 +232,22 @@ class Condition(NamedTuple):
         return Condition(base, operator in NEGATED, name.endswith("IfExists"), kept, wanted, quantifier)
 
     def holds(self, facts: Fact) -> bool:
-        """Whether the condition holds for a request. Null tests whether the request lacks a value for the key. If it
-        lacks one, any other condition holds only if it is IfExists, FOR_ALL, or negated without a
-        quantifier."""
-        found = facts(self.key)
-        values = (found,) if isinstance(found, str) else found or ()
+        """Null tests whether the request lacks a value for the key. If it does, any other condition holds only if it is
+        IfExists, FOR_ALL, or negated without a quantifier."""
+        actual = facts(self.key)
+        values = (actual,) if isinstance(actual, str) else actual or ()
         if self.operator == NULL:
-            return any(_truth(value) == (not values) for value in self.wanted)
+            return any(_parse_bool(value) == (not values) for value in self.wanted)
         if not values and self.if_exists:
             return True
         if self.quantifier:
-            each = (self._fits(value) != self.negated for value in values)
+            each = (self._matches(value) != self.negated for value in values)
             return all(each) if self.quantifier == FOR_ALL else any(each)
-        return any(map(self._fits, values)) != self.negated
+        return any(map(self._matches, values)) != self.negated
 
-    def _fits(self, found: str) -> bool:
+    def _matches(self, actual: str) -> bool:
         try:
-            return any(TESTS[self.operator](found, value) for value in self.wanted)
+            return any(TESTS[self.operator](actual, value) for value in self.wanted)
         except (ValueError, KeyError):  # a malformed value matches nothing
             return False
 
@@ -272,8 +259,8 @@ class Condition(NamedTuple):
             return False
         networks = [ipaddress.ip_network(value, strict=False) for value in self.wanted]
         return all(
-            one.prefixlen >= 8 if one.version == 4 else one.prefixlen >= 32 or one.subnet_of(_UNIQUE_LOCAL)
-            for one in networks
+            net.prefixlen >= 8 if net.version == 4 else net.prefixlen >= 32 or net.subnet_of(_UNIQUE_LOCAL)
+            for net in networks
         )
 
 
@@ -286,8 +273,6 @@ _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """One statement of a policy."""
-
     effect: str
     who: frozenset[str]
     """Ids of senders, or EVERYBODY."""
@@ -300,7 +285,6 @@ class Statement:
     conditions: tuple[Condition, ...]
 
     def covers(self, asked: RequestedAction) -> bool:
-        """Whether the statement applies: its principals, actions, resources and all its conditions match."""
         named = EVERYBODY in self.who or not self.who.isdisjoint(asked.sender)
         return (
             named != self.others
@@ -312,31 +296,30 @@ class Statement:
         """Whether it is about this action."""
         if action.lower() == DELETE_CORS:
             named = any(
-                one.text.lower() == DELETE_CORS or one.matches("s3:PutBucketCORS") for one in self.actions
+                glob.text.lower() == DELETE_CORS or glob.matches("s3:PutBucketCORS") for glob in self.actions
             )
             return named != self.other_actions
-        return any(one.matches(action) for one in self.actions) != self.other_actions
+        return any(glob.matches(action) for glob in self.actions) != self.other_actions
 
     def is_on(self, resource: str) -> bool:
         """Whether it is about this resource."""
-        for one in self.resources:
-            if one.matches(resource):
+        for glob in self.resources:
+            if glob.matches(resource):
                 return not self.other_resources
         return self.other_resources
 
     def reaches(self, resource: str, facts: Fact, undecided: tuple[str, ...]) -> bool:
-        """Whether its resources and all its conditions match. The arguments are those of RequestedAction."""
         return self.is_on(resource) and (
             not self.conditions
             or all(
-                self.effect == ALLOW if one.key.startswith(undecided) else one.holds(facts)
-                for one in self.conditions
+                self.effect == ALLOW if cond.key.startswith(undecided) else cond.holds(facts)
+                for cond in self.conditions
             )
         )
 
     def check_obeyed(self) -> None:
         """Refuse a Deny of MinIO's s3:HeadBucket alone, which would have no effect (NAMES-1)."""
-        heads = any(one.text.lower() == "s3:headbucket" for one in self.actions) and not self.other_actions
+        heads = any(glob.text.lower() == "s3:headbucket" for glob in self.actions) and not self.other_actions
         if self.effect == DENY and heads and not self.names("s3:ListBucket"):
             raise malformed("a Deny of s3:HeadBucket has no effect: that request takes s3:ListBucket")
 
@@ -347,7 +330,7 @@ class Statement:
         on_objects = self.reaches_objects()
         unmet = self.needs_of_listings()
         for name, actions in self.named_actions().items():
-            reached = {one for one in actions if (on_objects if one in ON_OBJECTS else on_bucket)}
+            reached = {action for action in actions if (on_objects if action in ON_OBJECTS else on_bucket)}
             if not reached:
                 wanted = f"{bucket}/*" if actions & ON_OBJECTS else bucket
                 raise malformed(
@@ -362,39 +345,33 @@ class Statement:
     def needs_of_listings(self) -> list[str]:
         """The keys of the conditions that only a listing can meet."""
         return [
-            one.key for one in self.conditions if one.key in OF_LISTINGS and not one.holds(lambda _: None)
+            cond.key for cond in self.conditions if cond.key in OF_LISTINGS and not cond.holds(lambda _: None)
         ]
 
     def named_actions(self) -> dict[str, set[str]]:
         """Each action as it is written, or NotAction -> those of ACTIONS that it stands for."""
-        named = {one.text: set(_actions_like(one.text)) for one in self.actions}
+        named = {glob.text: set(_actions_like(glob.text)) for glob in self.actions}
         return {"NotAction": set(ACTIONS).difference(*named.values())} if self.other_actions else named
 
     def reaches_objects(self) -> bool:
         """Whether its resources include objects. As NotResource: whether they leave any."""
-        parts = [one.text.partition("/") for one in self.resources]
+        parts = [glob.text.partition("/") for glob in self.resources]
         keys = [key if slash else "*" if name.endswith("*") else "" for name, slash, key in parts]
         return not any(set(key) == {"*"} for key in keys) if self.other_resources else any(keys)
 
     @property
     def is_public(self) -> bool:
-        """Whether the statement allows something to everybody, and has no condition that `narrows` it. Other conditions
-        are ignored."""
+        """Whether the statement allows something to everybody. Only a condition that `narrows` it makes it private."""
         opens = self.effect == ALLOW and EVERYBODY in self.who
-        return opens and not any(one.narrows for one in self.conditions)
+        return opens and not any(cond.narrows for cond in self.conditions)
 
 
 class Policy:
-    """A bucket's policy."""
-
     def __init__(self, statements: tuple[Statement, ...]) -> None:
-        """Store the statements, and derive `is_public` and what the conditions ask for."""
         self.statements = statements
-        self.is_public = any(one.is_public for one in statements)
-        """Whether it allows something to everybody."""
-        self.keys = frozenset(condition.key for one in statements for condition in one.conditions)
+        self.is_public = any(stmt.is_public for stmt in statements)
+        self.keys = frozenset(condition.key for stmt in statements for condition in stmt.conditions)
         self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
-        """Whether a condition needs the tags of the object."""
         self.asks_for_headers = any(key.startswith(OF_HEADERS) for key in self.keys)
         """Whether a condition is about a header of S3."""
         self.level = TLS_VERSION_LEVEL if TLS_VERSION in self.keys else RIGHTS_LEVEL
@@ -402,11 +379,11 @@ class Policy:
 
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
-        """Parse the policy of this bucket. `principals` maps each name from `names_in` to its id in
-        `RequestedAction.sender`. Raises PolicyError if the policy is malformed or uses a feature that Atoll lacks. Whether
-        its actions exist and can apply is left to `check_actions` and `Statement.check_applies`, for new policies only."""
-        found = _document(text)
-        return Policy(tuple(_statement(one, bucket, principals) for one in _statements(found)))
+        """`principals` maps each name from `names_in` to its id in `RequestedAction.sender`. Raises PolicyError.
+        Whether actions exist and can apply is left to `check_actions` and `Statement.check_applies`, for new policies
+        only."""
+        document = _document(text)
+        return Policy(tuple(_statement(raw, bucket, principals) for raw in _statements(document)))
 
     def judge(self, asked: RequestedAction) -> str | None:
         """Return DENY if a statement denies the action, else ALLOW if one allows it, else None."""
@@ -416,16 +393,16 @@ class Policy:
     def deciding(self, asked: RequestedAction) -> int:
         """The number, from 1, of the first statement that denies the action, else of the first that allows it, else 0."""
         first = 0
-        for number, one in enumerate(self.statements, 1):
-            if one.covers(asked):
-                if one.effect == DENY:
+        for number, stmt in enumerate(self.statements, 1):
+            if stmt.covers(asked):
+                if stmt.effect == DENY:
                     return number
                 first = first or number
         return first
 
 
 def check_json(text: str) -> None:
-    """Raise PolicyError if the reader of documents refuses a new policy. Its syntax is left to the policy's parser."""
+    """Raise PolicyError if `parse_json` refuses a new policy. Syntax errors are left to the policy's parser."""
     try:
         parse_json(text.removeprefix("\ufeff"), "The policy")
     except BadDocument as error:
@@ -435,16 +412,14 @@ def check_json(text: str) -> None:
 
 def names_in(text: str) -> set[str]:
     """Return the principals in a policy, except `*`. Raises PolicyError."""
-    return {name for one in _statements(_document(text)) for name in _principals(one)[0]} - {EVERYBODY}
+    return {name for raw in _statements(_document(text)) for name in _principals(raw)[0]} - {EVERYBODY}
 
 
 def malformed(why: str) -> PolicyError:
-    """The error (MalformedPolicy) with the message `why`."""
     return PolicyError(why, code="MalformedPolicy")
 
 
-def _unknown(what: str, kind: type[PolicyError] = PolicyError) -> PolicyError:
-    """The error (NotImplemented) for a feature of policies that Atoll lacks."""
+def _unsupported(what: str, kind: type[PolicyError] = PolicyError) -> PolicyError:
     return kind(f"Atoll does not implement {what} in policies.", code="NotImplemented", status=501)
 
 
@@ -454,32 +429,29 @@ def _no_variables() -> PolicyError:
 
 
 def _document(text: str) -> dict[str, Any]:
-    """Parse a policy's JSON. Raises PolicyError if it is too long or no object, or has an unknown field or version."""
     if len(text.encode()) > MAX_BYTES:
         raise malformed(f"Policies have up to {MAX_BYTES} bytes")
     try:
-        found = json.loads(text)
+        document = json.loads(text)
     except (ValueError, RecursionError):
-        found = None
-    if not isinstance(found, dict):
+        document = None
+    if not isinstance(document, dict):
         raise malformed("Policies must be valid JSON and the first byte must be '{'")
-    _only(found, "Version", "Id", "Statement")
-    if found.get("Version", VERSIONS[0]) not in VERSIONS:
+    _check_fields(document, "Version", "Id", "Statement")
+    if document.get("Version", VERSIONS[0]) not in VERSIONS:
         raise malformed("The policy must contain a valid version string")
-    return found
+    return document
 
 
-def _only(found: Mapping[str, Any], *names: str) -> None:
-    """Raise PolicyError if `found` has a field other than these."""
-    if unknown := found.keys() - set(names):
+def _check_fields(document: Mapping[str, Any], *names: str) -> None:
+    if unknown := document.keys() - set(names):
         raise malformed(f"Unknown field {min(unknown)[:80]}")
 
 
 def check_actions(text: str) -> None:
-    """Raise PolicyError if an action or action pattern in a policy matches none of ACTIONS. `text` must have passed
-    `Policy.parse`. Only new policies are checked, so that older ones keep working."""
-    for one in _statements(json.loads(text)):
-        for action in _field_or_negation(one, "Action")[0]:
+    """Reject unknown actions in a policy that parses. Only new policies are checked, so that older ones keep working."""
+    for raw in _statements(json.loads(text)):
+        for action in _field_or_negation(raw, "Action")[0]:
             if action.lower() not in ACTIONS and not _actions_like(action):
                 raise malformed(f"Policy has invalid action: S3 has no {action[:80]}")
 
@@ -487,7 +459,7 @@ def check_actions(text: str) -> None:
 def denials_of(text: str) -> str:
     """Return a policy with only those statements of `text` that deny; "" if it has none."""
     document = json.loads(text)
-    denying = [one for one in _statements(document) if one.get("Effect") == DENY]
+    denying = [raw for raw in _statements(document) if raw.get("Effect") == DENY]
     return (
         json.dumps(document | {"Statement": denying}, ensure_ascii=False, separators=(",", ":"))
         if denying
@@ -496,31 +468,28 @@ def denials_of(text: str) -> str:
 
 
 def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the statements of a policy as a list. Raises PolicyError if there is none, or if one has an unknown field."""
     listed = document.get("Statement")
     listed = [listed] if isinstance(listed, dict) else listed
-    if not isinstance(listed, list) or not listed or not all(isinstance(one, dict) for one in listed):
+    if not isinstance(listed, list) or not listed or not all(isinstance(raw, dict) for raw in listed):
         raise malformed("Missing required field Statement")
-    for one in listed:
-        _only(
-            one, "Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"
+    for raw in listed:
+        _check_fields(
+            raw, "Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"
         )  # fmt: skip
     return listed
 
 
-def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) -> Statement:
-    """Parse one statement of the policy of `bucket`. `principals` maps names to ids. Raises PolicyError if it is malformed,
-    names a resource in another bucket, or uses a feature that Atoll lacks."""
-    effect = one.get("Effect")
+def _statement(raw: dict[str, Any], bucket: str, principals: Mapping[str, str]) -> Statement:
+    effect = raw.get("Effect")
     if effect not in (ALLOW, DENY):
         raise malformed("Invalid effect: it is Allow or Deny")
-    who, others = _principals(one)
+    who, others = _principals(raw)
     if others and effect == ALLOW:
         raise malformed("Allow with NotPrincipal is not supported")
-    actions, other_actions = _field_or_negation(one, "Action")
+    actions, other_actions = _field_or_negation(raw, "Action")
     if not all(action == "*" or re.fullmatch(r"s3:[A-Za-z*?]+", action, re.IGNORECASE) for action in actions):
         raise malformed("Policy has invalid action")
-    resources, other_resources = _field_or_negation(one, "Resource")
+    resources, other_resources = _field_or_negation(raw, "Resource")
     for resource in resources:
         if "${" in resource:
             raise _no_variables()
@@ -534,54 +503,49 @@ def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) 
         other_actions,
         tuple(Pattern(resource.removeprefix(ARN)) for resource in resources),
         other_resources,
-        tuple(Condition.parse(*each) for each in written_conditions(one.get("Condition", {}))),
+        tuple(Condition.parse(*each) for each in written_conditions(raw.get("Condition", {}))),
     )
 
 
 def _bucket_of(resource: str) -> str:
-    """The bucket in a resource's ARN; it may have wildcards."""
     return resource.removeprefix(ARN).partition("/")[0]
 
 
-def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
-    """Return the principals of a statement as they are written, and whether it is about everybody except these
-    (NotPrincipal). Raises PolicyError if they are missing, malformed, or of a kind other than AWS and CanonicalUser."""
-    others = "NotPrincipal" in one
-    if others == ("Principal" in one):
+def _principals(raw: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
+    """Return the principals as written, and whether they are negated (NotPrincipal)."""
+    others = "NotPrincipal" in raw
+    if others == ("Principal" in raw):
         raise malformed("Missing required field Principal")
-    told = one["NotPrincipal" if others else "Principal"]
-    if told == EVERYBODY:
+    value = raw["NotPrincipal" if others else "Principal"]
+    if value == EVERYBODY:
         return (EVERYBODY,), others
-    if not isinstance(told, dict) or not told:
+    if not isinstance(value, dict) or not value:
         raise malformed("Invalid principal in policy")
-    if unknown := told.keys() - {"AWS", "CanonicalUser"}:
-        raise _unknown(f"principals of the kind {min(unknown)[:80]}")
-    return tuple(name for some in told.values() for name in _texts(some, "principal")), others
+    if unknown := value.keys() - {"AWS", "CanonicalUser"}:
+        raise _unsupported(f"principals of the kind {min(unknown)[:80]}")
+    return tuple(name for some in value.values() for name in _strings(some, "principal")), others
 
 
-def _field_or_negation(one: dict[str, Any], name: str) -> tuple[tuple[str, ...], bool]:
-    """Return the values of a statement's field, such as Action, or of its negation (NotAction), and whether it is the
-    negation. Raises PolicyError unless exactly one of the two is there, with valid values."""
-    negated = f"Not{name}" in one
-    if negated == (name in one):
+def _field_or_negation(raw: dict[str, Any], name: str) -> tuple[tuple[str, ...], bool]:
+    """Return the values of a field such as Action or of its negation (NotAction), and whether it is the negation."""
+    negated = f"Not{name}" in raw
+    if negated == (name in raw):
         raise malformed(f"Missing required field {name}")
-    return _texts(one[f"Not{name}" if negated else name], name.lower()), negated
+    return _strings(raw[f"Not{name}" if negated else name], name.lower()), negated
 
 
-def _texts(told: Any, what: str) -> tuple[str, ...]:
-    """Return one string or a list of strings as a tuple. Raises PolicyError, which names the field `what`, for anything
-    else, and for an empty list or string."""
-    listed = told if isinstance(told, list) else [told]
+def _strings(value: Any, what: str) -> tuple[str, ...]:
+    listed = value if isinstance(value, list) else [value]
     if not listed or not all(isinstance(text, str) and text for text in listed):
         raise malformed(f"Policy has invalid {what}")
     return tuple(listed)
 
 
-def written_conditions(told: Any) -> Iterator[tuple[str, str, tuple[str, ...]]]:
+def written_conditions(block: Any) -> Iterator[tuple[str, str, tuple[str, ...]]]:
     """Yield operator, key and values of each condition of a statement. Raises PolicyError."""
-    if not isinstance(told, dict) or not all(isinstance(keys, dict) for keys in told.values()):
+    if not isinstance(block, dict) or not all(isinstance(keys, dict) for keys in block.values()):
         raise malformed("Policy has invalid conditions")
-    for operator, keys in told.items():
+    for operator, keys in block.items():
         for key, wanted in keys.items():
             listed = wanted if isinstance(wanted, list) else [wanted]
             if not listed or not all(isinstance(value, str | int | float | bool) for value in listed):

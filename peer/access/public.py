@@ -16,7 +16,7 @@ from peer.access.rules import CANNED, PRINCIPALS, RESTRICT, acl_of, blocks, obey
 from peer.objects.heads import ACL, Head
 
 READS: Final = frozenset(("s3:getobject", "s3:getobjectversion"))
-WRITES: Final = frozenset(one for one in ACTIONS if one.startswith(("s3:put", "s3:delete", "s3:abort")))
+WRITES: Final = frozenset(name for name in ACTIONS if name.startswith(("s3:put", "s3:delete", "s3:abort")))
 
 
 class Public(Struct):
@@ -36,13 +36,13 @@ def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:
     """None if the bucket is not public, neither by its policy nor by its ACL."""
     policy = policy_in(rights, bucket)
     statements = () if policy is None else policy.statements
-    opening = [one for one in statements if one.is_public]
-    if opening and RESTRICT in blocks(rights):  # which closes the bucket to its ACL, too
+    allows = [stmt for stmt in statements if stmt.is_public]
+    if allows and RESTRICT in blocks(rights):  # which closes the bucket to its ACL, too
         return None
     by_acl = CANNED[rights.get(ACL, "private")] if obeys_acls(rights) else ()
-    if not opening and not by_acl:
+    if not allows and not by_acl:
         return None
-    return _opened(opening, statements, by_acl, bucket)
+    return _summary(allows, statements, by_acl, bucket)
 
 
 def granted_in(rights: Mapping[str, str], bucket: str) -> dict[str, Public]:
@@ -52,24 +52,24 @@ def granted_in(rights: Mapping[str, str], bucket: str) -> dict[str, Public]:
         return {}
     names = {id: name for name, id in json.loads(rights.get(PRINCIPALS, "{}")).items()}
     names[EVERYBODY] = "the public of some networks"
-    opening: dict[str, list[Statement]] = {}
+    allows: dict[str, list[Statement]] = {}
     for statement in policy.statements:
         for id in sorted(statement.who) if statement.effect == ALLOW and not statement.is_public else ():
-            opening.setdefault(names.get(id, id), []).append(statement)
-    return {name: _opened(statements, (), (), bucket) for name, statements in opening.items()}
+            allows.setdefault(names.get(id, id), []).append(statement)
+    return {name: _summary(statements, (), (), bucket) for name, statements in allows.items()}
 
 
-def _opened(
-    opening: Sequence[Statement], statements: Sequence[Statement], by_acl: Sequence[str], bucket: str
+def _summary(
+    allows: Sequence[Statement], statements: Sequence[Statement], by_acl: Sequence[str], bucket: str
 ) -> Public:
-    reading = [one for one in opening if _names(one, READS)]
-    read = [key for one in reading for key in (["*"] if one.other_resources else _keys(one))]
-    closed = [key for one in statements if _closes(one, reading) for key in _keys(one)]
+    reading = [stmt for stmt in allows if _covered(stmt, READS)]
+    read = [key for stmt in reading for key in (["*"] if stmt.other_resources else _key_globs(stmt))]
+    closed = [key for stmt in statements if _closes(stmt, reading) for key in _key_globs(stmt)]
     return Public(
         read=sorted(set(read)),
         closed=sorted(set(closed)) if read else [],
-        lists="READ" in by_acl or any(_names(one, LISTINGS) and one.is_on(bucket) for one in opening),
-        writes="WRITE" in by_acl or any(_names(one, WRITES) for one in opening),
+        lists="READ" in by_acl or any(_covered(stmt, LISTINGS) and stmt.is_on(bucket) for stmt in allows),
+        writes="WRITE" in by_acl or any(_covered(stmt, WRITES) for stmt in allows),
     )
 
 
@@ -78,7 +78,7 @@ def opens_all(rights: Mapping[str, str], bucket: str) -> bool:
     policy, public = policy_in(rights, bucket), public_of(rights, bucket)
     if policy is None or public is None or "*" not in public.read or policy.asks_for_tags:
         return False
-    return not any(one.effect == DENY or one.other_resources for one in policy.statements)
+    return not any(stmt.effect == DENY or stmt.other_resources for stmt in policy.statements)
 
 
 def is_public_object(rights: Mapping[str, str], bucket: str, head: Head) -> bool:
@@ -89,30 +89,28 @@ def is_public_object(rights: Mapping[str, str], bucket: str, head: Head) -> bool
     return not (policy is not None and policy.is_public and RESTRICT in blocks(rights))
 
 
-def _names(statement: Statement, actions: frozenset[str]) -> frozenset[str]:
-    """Those of the actions that the statement is about."""
+def _covered(statement: Statement, actions: frozenset[str]) -> frozenset[str]:
     return frozenset(filter(statement.names, actions))
 
 
 def _closes(statement: Statement, reading: Sequence[Statement]) -> bool:
-    """Whether strangers can certainly not read the keys that the statement lists."""
+    """Whether anonymous senders certainly cannot read the keys that the statement lists."""
     if statement.effect != DENY:
         return statement.other_resources and list(reading) == [statement]
-    opened = frozenset[str]().union(*(_names(one, READS) for one in reading))
+    opened = frozenset[str]().union(*(_covered(stmt, READS) for stmt in reading))
     for_strangers = (EVERYBODY in statement.who) != statement.others
     certain = for_strangers and not statement.conditions and not statement.other_resources
-    return certain and opened <= _names(statement, READS)
+    return certain and opened <= _covered(statement, READS)
 
 
-def _keys(statement: Statement) -> list[str]:
-    """The patterns of keys in the statement's resources."""
-    found = []
+def _key_globs(statement: Statement) -> list[str]:
+    patterns = []
     for resource in statement.resources:
         name, slash, key = resource.text.partition("/")
         if name.endswith("*") and not slash:
-            found.append("*")
+            patterns.append("*")
         elif key:
             # A `*` in the bucket's part also stands for the beginning of a key.
             opens = statement.effect != DENY and not statement.other_resources
-            found += [key, f"*/{key}"] if opens and "*" in name and key != "*" else [key]
-    return found
+            patterns += [key, f"*/{key}"] if opens and "*" in name and key != "*" else [key]
+    return patterns

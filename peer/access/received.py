@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from peer.access.facts import Facts
-from peer.access.following import Scene, received
+from peer.access.following import LinkContext, received
 from peer.access.gate import Gate
 from peer.access.shares import Share
 from peer.accounts.principal import Principal
@@ -16,29 +16,27 @@ from peer.objects.heads import Bucket
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
-READ_AGAIN_S: Final = 2.0
+REFRESH_S: Final = 2.0
 """A request for many keys, such as a zip or a form, reads its shares again after this time, so a revocation stops it."""
 _ALL: Final = (Grant("", "", True, True),)
 
 
 def gate_with_shares(objects: Objects, replica: Replica, accounts: Accounts) -> Gate:
-    """The gate of a port."""
-
     async def shares_of(sender: Principal, bucket: Bucket, facts: Facts) -> Sequence[Share]:
         # A link or a share acts for its maker without credentials. It must not pass on what that user has received.
         if sender.caller.tenant == bucket.tenant or not (sender.session or sender.access_key):
             return ()
-        now_s, asked = replica.env.now(), sender.caller.user + bucket.id
-        if asked not in facts.received or now_s >= facts.received[asked][0] + READ_AGAIN_S:
+        now_s, key = replica.env.now(), sender.caller.user + bucket.id
+        if key not in facts.received or now_s >= facts.received[key][0] + REFRESH_S:
             shares = await read(sender, bucket, facts)
-            facts.received[asked] = replica.env.now(), shares
-        found: list[Share] = facts.received[asked][1]
-        return found
+            facts.received[key] = replica.env.now(), shares
+        cached: list[Share] = facts.received[key][1]
+        return cached
 
     async def read(sender: Principal, bucket: Bucket, facts: Facts) -> list[Share]:
         shares = []
-        for one in await received(Scene(gate, accounts, replica, facts), sender.caller, bucket):
-            link = one.link
+        for follower in await received(LinkContext(gate, accounts, replica, facts), sender.caller, bucket):
+            link = follower.link
             maker = await accounts.credentials.without_session(link.user, _ALL, link)
             if maker is not None and maker.caller.tenant == bucket.tenant:  # PEOPLE-2
                 shares.append(Share(link.key, link.is_prefix, link.edit, maker))

@@ -1,4 +1,4 @@
-"""What a bucket's tenant has set about access. `peer.objects.rights` stores it, as a map of texts."""
+"""Reads a bucket's rights, which `peer.objects.rights` stores as a map of strings."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from peer.objects import fields
 from peer.objects.heads import Head
 
 POLICY, PRINCIPALS, BLOCK, OWNERSHIP = "policy", "principals", "block", "ownership"
-"""The texts of a bucket's rights, besides ACL: the policy as it was set; the principals in it, as JSON (name -> id); the
-switches of its public access block that are on; its object ownership."""
+"""The entries of a bucket's rights, besides ACL: the policy as it was set; the principals in it, as JSON (name -> id);
+the switches of its public access block that are on; its object ownership."""
 BLOCK_ACLS, IGNORE_ACLS = "BlockPublicAcls", "IgnorePublicAcls"
 BLOCK_POLICY, RESTRICT = "BlockPublicPolicy", "RestrictPublicBuckets"
 ENFORCED: Final = "BucketOwnerEnforced"
@@ -41,12 +41,11 @@ def owner_of(cluster_id: str, tenant: bytes) -> str:
 
 @lru_cache(1000)
 def read_policy(text: str, bucket: str, principals: str) -> Policy:
-    """Parse the policy `text` of a bucket. `principals`: the mapping for `Policy.parse`, as JSON."""
+    """`principals`: the mapping for `Policy.parse`, as JSON."""
     return Policy.parse(text, bucket, json.loads(principals))
 
 
 def policy_in(rights: Mapping[str, str], bucket: str) -> Policy | None:
-    """The policy among a bucket's rights."""
     return read_policy(rights[POLICY], bucket, rights.get(PRINCIPALS, "{}")) if POLICY in rights else None
 
 
@@ -62,5 +61,5 @@ def obeys_acls(rights: Mapping[str, str]) -> bool:
 
 def acl_of(head: Head) -> str:
     """The ACL of an object: a key of CANNED; `private` if none or an unknown one is stored."""
-    kept = fields.ACL.of(head.more)
-    return kept if kept in CANNED else "private"
+    stored = fields.ACL.of(head.more)
+    return stored if stored in CANNED else "private"

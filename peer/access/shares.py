@@ -29,14 +29,14 @@ READING: Final = (
     *(Action.GetObjectRetention, Action.GetObjectLegalHold),
 )
 WRITING: Final = (Action.PutObject, Action.DeleteObject)
-IN_PARTS: Final = (
+MULTIPART: Final = (
     Action.AbortMultipartUpload,
     Action.ListMultipartUploadParts,
     Action.ListBucketMultipartUploads,
 )
 LISTING: Final = (Action.ListBucket, Action.ListBucketMultipartUploads)
-"""The prefix of a listing may also be a shared file. It then ends with that key (`Judged.lone_keys`).
-Over S3 it may be the file's folder, too, which rclone lists before it reads. That shows only the shared files."""
+"""A listing's prefix may also be a shared file, which hides longer keys with that prefix (`Judged.lone_keys`). Over S3
+it may be the file's folder, too, which rclone lists before it reads. That shows only the shared files."""
 
 
 class Share(NamedTuple):
@@ -48,34 +48,34 @@ class Share(NamedTuple):
     maker: Principal
 
     def allows(self, ask: Ask, bucket: Bucket) -> bool:
-        """Whether the request stays within the share (PEOPLE-4). The version that it reads must also be the current one,
-        and its upload its own."""
-        action, does = ask.action, ask.does
+        """Whether the request stays within the share (PEOPLE-4). `Judge` checks versions and ownership of uploads."""
+        action, params = ask.action, ask.params
         if action in OF_BUCKET:
             return True
-        name = (does.prefix or b"") if action in LISTING else ask.key
-        lists_folder = action is Action.ListBucket and ask.facts.is_s3 and does.delimiter == b"/"
+        name = (params.prefix or b"") if action in LISTING else ask.key
+        lists_folder = action is Action.ListBucket and ask.facts.is_s3 and params.delimiter == b"/"
         if lists_folder and not self.is_prefix and name == self.key[: self.key.rfind(b"/") + 1]:
             return True
         if not (name.startswith(self.key) if self.is_prefix else name == self.key):
             return False
         if action in READING or action is Action.ListBucket:
             return True
-        if action in IN_PARTS:
+        if action in MULTIPART:
             return self.edit
         if not (self.edit and action in WRITING and bucket.versioning == ENABLED):
             return False
-        return (ask.version is None or does.renames) and all(_is_plain(ask, one) for one in does.also)
+        return (ask.version is None or params.renames) and all(_is_plain(ask, part) for part in params.also)
 
 
 SharesOf: TypeAlias = Callable[[Principal, Bucket, Facts], Awaitable[Sequence[Share]]]
 """Finds the shares that a sender has in a bucket (`received`)."""
-Fitting: TypeAlias = Callable[[Ask, Bucket], Awaitable[list[Share]]]
+FindShares: TypeAlias = Callable[[Ask, Bucket], Awaitable[list[Share]]]
 """Finds those of them that a request stays within."""
 
 
 def _is_plain(ask: Ask, part: Action) -> bool:
-    """Whether this part of a put neither locks the object nor opens it. Many clients send a private ACL with every put."""
+    """Whether this part of a put neither locks the object nor publishes it. Many clients send a private ACL with every
+    put."""
     if part is Action.PutObjectAcl:
         return ask.facts.fact(ACL_KEY) in ("private", *SAME)
     return part is Action.PutObjectTagging

@@ -1,11 +1,11 @@
-"""The names that policies of AWS and MinIO use, and what Atoll makes of each.
+"""The names that policies of AWS and MinIO use, and how Atoll treats each.
 
 NAMES-1  A Deny is obeyed, or refused when it is set. An Allow of what Atoll lacks allows nothing.
 NAMES-2  A policy is stored only if all peers obey it alike. What earlier peers would refuse or ignore waits for LEVEL.
 NAMES-3  Earlier versions stored some Denies that NAMES-1 refuses. A file of `--apply` may repeat them, or its machine would
     not start after an upgrade. So only a text that differs from the stored one is checked as `new`.
 
-A name of `s3:` or `aws:` that the table does not have is taken for a slip. Those of other services are LACKING.
+A name of `s3:` or `aws:` that the table does not have is taken for a typo. Those of other services are LACKING.
 """
 
 from __future__ import annotations
@@ -141,12 +141,12 @@ def names(kind: str, treatment: str = "", *, later: bool | None = None) -> froze
 
 
 def is_other_service(service: str) -> bool:
-    """Whether a name in lower case may be that of another service than S3. `s4` is a slip."""
+    """Whether a name in lower case may be that of another service than S3. `s4` is a typo."""
     return re.fullmatch(r"(?!([s0-9]+|aws|minio)$)[a-z0-9][a-z0-9-]*", service) is not None
 
 
 def row_of(kind: str, name: str) -> Row | None:
-    """The row of a condition key or variable; None for a slip. A key that is no variable here is LACKING as one."""
+    """The row of a condition key or variable; None for a typo. A key that is no variable here is LACKING as one."""
     lower = "".join(name.lower().partition("/")[:2])
     if (kind, lower) in _ROWS:
         return _ROWS[kind, lower]

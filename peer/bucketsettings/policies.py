@@ -6,7 +6,7 @@ import json
 
 from msgspec import Struct
 
-from peer.access.gate import need_to_open
+from peer.access.gate import need_grantable
 from peer.access.identity import need_level
 from peer.access.layers import opened_by
 from peer.access.policy import Policy, check_actions, check_json, malformed, names_in
@@ -31,7 +31,7 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     policy = checked(text, bucket, principals)
     need(change.parts.replica.epoch, policy.level)
     need_level(change.parts.replica.epoch, text)
-    need_to_open(bucket, opened_by(policy, bucket))
+    need_grantable(bucket, opened_by(policy, bucket))
     _, rights = await change.objects.rights.judging(bucket)
     if policy.is_public and BLOCK_POLICY in blocks(rights):
         raise Denied("the policy is public, and the bucket's BlockPublicPolicy prevents such policies")

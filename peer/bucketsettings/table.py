@@ -15,7 +15,7 @@ from msgspec.structs import astuple
 
 from peer.access import rules as rights
 from peer.access.actions import Action
-from peer.access.gate import need_to_open
+from peer.access.gate import need_grantable
 from peer.access.layers import opened_by_acl
 from peer.accounts.records import UNLIMITED, Limits
 from peer.base.shapes import Count, about
@@ -295,7 +295,7 @@ TAGGING: Final = Setting[BucketTags](
 
 
 async def _acl(wanted: str, change: Change) -> str:
-    need_to_open(change.bucket.name, opened_by_acl(wanted))
+    need_grantable(change.bucket.name, opened_by_acl(wanted))
     return wanted
 
 

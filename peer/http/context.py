@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Does
+from peer.access.facts import PLAIN, Params
 from peer.access.gate import Gate, Permit
 from peer.access.received import gate_with_shares
 from peer.accounts.networks import Origin, network_of
@@ -114,12 +114,12 @@ class Call(Generic[ContextT_co]):
         self.principal = principal
 
     def need(
-        self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, does: Does = PLAIN
+        self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, params: Params = PLAIN
     ) -> Awaitable[Permit]:  # fmt: skip
         """Ask the gate for a permit for the sender (`Gate.permit`)."""
         if self.subject is None and bucket:
             self.subject = bucket, key, version
-        return self.context.gate.permit(self.principal, action, bucket, key, version, self, does)
+        return self.context.gate.permit(self.principal, action, bucket, key, version, self, params)
 
     @property
     def objects(self) -> Objects:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Does
+from peer.access.facts import PLAIN, Params
 from peer.access.gate import Permit
 from peer.objects import fields
 from peer.objects.conditions import Conditions
@@ -20,7 +20,12 @@ from peer.objects.renames import metadata_with_time
 
 class Asker(Protocol):
     def need(
-        self, action: Action, bucket: str, key: bytes = b"", version: str | None = None, does: Does = PLAIN
+        self,
+        action: Action,
+        bucket: str,
+        key: bytes = b"",
+        version: str | None = None,
+        params: Params = PLAIN,
     ) -> Awaitable[Permit]: ...
 
 
@@ -35,8 +40,8 @@ class FileMove(NamedTuple):
     async def open(asker: Asker, bucket: str, key: bytes, to_bucket: str, to_key: bytes) -> FileMove:
         source = await asker.need(Action.GetObject, bucket, key)
         await asker.need(Action.DeleteObject, bucket, key)
-        does = Does(source=(bucket, key), tags_later=True)
-        return FileMove(asker, source, await asker.need(Action.PutObject, to_bucket, to_key, does=does))
+        params = Params(source=(bucket, key), tags_later=True)
+        return FileMove(asker, source, await asker.need(Action.PutObject, to_bucket, to_key, params=params))
 
     async def run(
         self,
@@ -58,9 +63,9 @@ class FileMove(NamedTuple):
             changes = changes._replace(metadata=metadata_with_time(found.head))
         renames = rename and not stays and await _may_rename(source, target)
         if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
-            await asker.need(Action.DeleteObject, bucket, key, found.head.version, Does(renames=True))
-        does = Does(source=(bucket, key), tags=changes.tags or found.head.tags or {}, copied=found.head)
-        target = await asker.need(Action.PutObject, to_bucket, to_key, does=does)
+            await asker.need(Action.DeleteObject, bucket, key, found.head.version, Params(renames=True))
+        params = Params(source=(bucket, key), tags=changes.tags or found.head.tags or {}, copied=found.head)
+        target = await asker.need(Action.PutObject, to_bucket, to_key, params=params)
         if found.head.needs_key and to_bucket != bucket:
             refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
         deletes = stays or not source.own or fields.ASIDE.of(changes.more) is not None

@@ -8,8 +8,16 @@ from typing import Literal, TypeAlias
 
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Ask
-from peer.access.following import Follower, Obstacle, Scene, all_settled, each, received, taken_by
-from peer.access.gate import Forbidden, apart, restated
+from peer.access.following import (
+    Follower,
+    LinkContext,
+    Obstacle,
+    all_settled,
+    covering_name,
+    map_links,
+    received,
+)
+from peer.access.gate import Forbidden, restated, separate_permits
 from peer.accounts.principal import Principal
 from peer.accounts.records import ROOT_USER, Link
 from peer.errors import Denied
@@ -23,40 +31,40 @@ Steps: TypeAlias = Mapping[bytes, bytes | None]
 Planned: TypeAlias = tuple[Follower, Obstacle | None]
 
 
-async def reached(scene: Scene, sender: Principal, name: str) -> Bucket:
+async def reached(ctx: LinkContext, sender: Principal, name: str) -> Bucket:
     """A bucket of the sender's own tenant, or one in which the sender has a share."""
-    with apart():
-        await scene.gate.permit(sender, Action.DescribeBucket, name, b"", None, scene.facts)
-    return (await scene.gate.reach(sender, name, scene.facts, fresh=True))[0]
+    with separate_permits():
+        await ctx.gate.permit(sender, Action.DescribeBucket, name, b"", None, ctx.facts)
+    return (await ctx.gate.reach(sender, name, ctx.facts, fresh=True))[0]
 
 
-async def check(scene: Scene, sender: Principal, source: Bucket, target: Bucket, steps: Steps) -> None:
+async def check(ctx: LinkContext, sender: Principal, source: Bucket, target: Bucket, steps: Steps) -> None:
     """Raise Denied unless the sender may announce these steps."""
     for key, to_key in steps.items():
-        scene.gate.check(sender, Action.DeleteObject, source.name, key)
+        ctx.gate.check(sender, Action.DeleteObject, source.name, key)
         if source.tenant != sender.caller.tenant:  # whether or not a link leads there (PEOPLE-5)
-            await scene.gate.permit(sender, Action.DeleteObject, source.name, key, None, scene.facts)
+            await ctx.gate.permit(sender, Action.DeleteObject, source.name, key, None, ctx.facts)
             # Otherwise a share could be led to a folder above the editor's.
             if to_key is not None and target.id == source.id:
-                await scene.gate.permit(sender, Action.PutObject, source.name, to_key, None, scene.facts)
+                await ctx.gate.permit(sender, Action.PutObject, source.name, to_key, None, ctx.facts)
 
 
 async def announce(
-    scene: Scene, sender: Principal, source: Bucket, target: Bucket, steps: Steps, stage: Stage
+    ctx: LinkContext, sender: Principal, source: Bucket, target: Bucket, steps: Steps, stage: Stage
 ) -> list[Planned]:
     """Call it after `check`. Returns the links concerned, including those that the sender must not know of."""
     is_own = source.tenant == sender.caller.tenant
     leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # no rename does
-    named = await concerned(scene, sender.caller.user or ROOT_USER, source, steps)
-    held = [] if is_own else await received(scene, sender.caller, source)
+    named = await concerned(ctx, sender.caller.user or ROOT_USER, source, steps)
+    held = [] if is_own else await received(ctx, sender.caller, source)
     folders = [one.link.key for one in held if one.link.edit and one.link.is_prefix and one.opens(source)]
     if stage != "end" and not leaves:
         _keep_in_place([one.link for one in held if one.opens(source)], steps)
     for one, name in named.items():
         try:
-            await scene.gate.permit(sender, Action.DeleteObject, source.name, one.link.key, None, scene.facts)
+            await ctx.gate.permit(sender, Action.DeleteObject, source.name, one.link.key, None, ctx.facts)
         except Forbidden as error:  # its message names what is shared
-            ask = Ask(sender, Action.DeleteObject, source.name, name, None, scene.facts, PLAIN)
+            ask = Ask(sender, Action.DeleteObject, source.name, name, None, ctx.facts, PLAIN)
             raise restated(error, ask) from None
 
     async def note(one: Follower) -> Planned | None:
@@ -70,36 +78,36 @@ async def announce(
         is_deleted = to_name is None or (_TRASH.search(to_key) and not _TRASH.search(link.key))
         plan = await one.plan(target if not is_deleted and within and not leaves else None, to_key)
         if plan is not None and stage == "begin":
-            await scene.accounts.links.announce(link, plan[0])
+            await ctx.accounts.links.announce(link, plan[0])
             one.link = link.noting(plan[0])
         return None if plan is None else (one, plan[1])
 
     if named and stage == "begin":
-        audit(scene, next(iter(named)).link)
-    return await each(note, list(named))
+        audit(ctx, next(iter(named)).link)
+    return await map_links(note, list(named))
 
 
-def audit(scene: Scene, link: Link) -> None:
-    scene.facts.audit("share.move", f"{link.bucket}/{link.key.decode(errors='replace')}")
+def audit(ctx: LinkContext, link: Link) -> None:
+    ctx.facts.audit("share.move", f"{link.bucket}/{link.key.decode(errors='replace')}")
 
 
 async def concerned(
-    scene: Scene, user: bytes, source: Bucket, names: Collection[bytes]
+    ctx: LinkContext, user: bytes, source: Bucket, names: Collection[bytes]
 ) -> dict[Follower, bytes]:
     """Settle the links into a bucket. Return those whose files are all under one of `names`, with that name."""
-    links = await scene.accounts.links.into(source, user, fresh=True)
-    followers = await all_settled(scene, [link for link in links if _may_concern(names, link)])
+    links = await ctx.accounts.links.into(source, user, fresh=True)
+    followers = await all_settled(ctx, [link for link in links if _may_concern(names, link)])
     here = [one for one in followers if one.link.bucket_id == source.id and not one.link.lost_files]
-    return {one: name for one in here if (name := taken_by(names, one.link)) is not None}
+    return {one: name for one in here if (name := covering_name(names, one.link)) is not None}
 
 
 def _may_concern(names: Collection[bytes], link: Link) -> bool:
-    return bool(link.moving and not link.lost_files) or taken_by(names, link) is not None
+    return bool(link.moving and not link.lost_files) or covering_name(names, link) is not None
 
 
 def _keep_in_place(shares: list[Link], steps: Steps) -> None:
     """Raise Denied if a step renames one of the sender's received shares (PEOPLE-7)."""
     for share in shares:
-        if (name := taken_by(steps, share)) is not None and steps[name] is not None:
+        if (name := covering_name(steps, share)) is not None and steps[name] is not None:
             shown = share.key.decode(errors="replace")[:80]
             raise Denied(f"{shown!r} is itself shared with you, so only its owner can rename or move it")

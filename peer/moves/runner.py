@@ -10,8 +10,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from peer.access.following import Follower, each
-from peer.access.gate import apart
+from peer.access.following import Follower, map_links
+from peer.access.gate import separate_permits
 from peer.access.public import is_public_object
 from peer.base import requestid
 from peer.errors import AtollError, Conflict, Denied, Full, NotFound, Unavailable
@@ -58,7 +58,7 @@ class Superseded(Unavailable):
 class Run:
     def __init__(self, host: Host, sender: Sender, move: Move) -> None:
         self._host, self._sender, self._move = host, sender, move
-        self._env = sender.scene.replica.env
+        self._env = sender.ctx.replica.env
         self._inherited = move.progress.batch
         self._saving = asyncio.Lock()
         self._leased_until_s = 0.0
@@ -178,7 +178,7 @@ class Run:
                 if self._is_stopping():
                     return "stopped"
                 try:
-                    with apart():
+                    with separate_permits():
                         if failing_s is not None or file in self._inherited:
                             await self._host.renames.resume(file.attempt)
                         return await self._move_file(file, to_key)
@@ -229,16 +229,16 @@ class Run:
 
     async def _end(self) -> None:
         """Finish what was allowed earlier, which needs no credential (RENAME-5, GUEST-6)."""
-        scene, order = self._sender.scene, self._move.order
+        ctx, order = self._sender.ctx, self._move.order
         for file in self._move.progress.batch:
             with suppress(AtollError):  # upkeep finds it
                 await self._host.renames.resume(file.attempt)
         with suppress(NotFound, Conflict):  # a link also settles when it is used
-            source, _ = await scene.gate.look(order.bucket, fresh=False)
+            source, _ = await ctx.gate.look(order.bucket, fresh=False)
             if source.id == order.bucket_id:
                 staying = await links.concerned(
-                    scene, self._move.user, source, {step.key for step in order.steps}
+                    ctx, self._move.user, source, {step.key for step in order.steps}
                 )
-                await each(partial(Follower.settle, over=True), list(staying))
+                await map_links(partial(Follower.settle, over=True), list(staying))
         async with self._saving:
             await self._host.records.end(self._move)

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 from typing import ClassVar, Final
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Does
-from peer.access.following import Scene
-from peer.access.gate import Gate, Permit, apart
+from peer.access.facts import PLAIN, Params
+from peer.access.following import LinkContext
+from peer.access.gate import Gate, Permit, separate_permits
 from peer.accounts.principal import STRANGER, Principal
 from peer.accounts.service import Accounts
 from peer.errors import NotFound
@@ -28,7 +28,7 @@ class Sender:
     is_s3: ClassVar[bool] = False
 
     def __init__(self, gate: Gate, accounts: Accounts, replica: Replica, order: Order) -> None:
-        self.scene = Scene(gate, accounts, replica, self)
+        self.ctx = LinkContext(gate, accounts, replica, self)
         self.order = order
         self.received: dict[bytes, object] = {}
         self.principal: Principal = STRANGER
@@ -42,10 +42,15 @@ class Sender:
         """The request itself was audited."""
 
     async def need(
-        self, action: Action, bucket: str, key: bytes = b"", version: str | None = None, does: Does = PLAIN
+        self,
+        action: Action,
+        bucket: str,
+        key: bytes = b"",
+        version: str | None = None,
+        params: Params = PLAIN,
     ) -> Permit:
-        self.principal = await self.scene.accounts.credentials.holder_of(self.order.credential)
-        permit = await self.scene.gate.permit(self.principal, action, bucket, key, version, self, does)
+        self.principal = await self.ctx.accounts.credentials.holder_of(self.order.credential)
+        permit = await self.ctx.gate.permit(self.principal, action, bucket, key, version, self, params)
         callers.depend_on(bucket, self._confirm)
         return permit
 
@@ -55,9 +60,9 @@ class Sender:
 
     async def buckets(self) -> tuple[Bucket, Bucket]:
         """Source and target, read anew."""
-        self.principal = await self.scene.accounts.credentials.holder_of(self.order.credential)
-        source = await links.reached(self.scene, self.principal, self.order.bucket)
-        target = await links.reached(self.scene, self.principal, self.order.to_bucket)
+        self.principal = await self.ctx.accounts.credentials.holder_of(self.order.credential)
+        source = await links.reached(self.ctx, self.principal, self.order.bucket)
+        target = await links.reached(self.ctx, self.principal, self.order.to_bucket)
         self._confirm(source)
         self._confirm(target)
         return source, target
@@ -65,27 +70,27 @@ class Sender:
     async def check(self, step: Step) -> None:
         """Raise unless the step is allowed at its own names. For a whole bucket, a name in it is asked."""
         bucket, key = self.order.bucket, step.key or b"*"
-        with apart():
+        with separate_permits():
             if is_folder(step.key):
-                await self.need(Action.ListBucket, bucket, does=Does(prefix=step.key))
+                await self.need(Action.ListBucket, bucket, params=Params(prefix=step.key))
             await self.need(Action.GetObject, bucket, key)
             await self.need(Action.DeleteObject, bucket, key)
-            does = Does(source=(bucket, key), tags_later=True)
-            await self.need(Action.PutObject, self.order.to_bucket, step.to_key or b"*", does=does)
+            params = Params(source=(bucket, key), tags_later=True)
+            await self.need(Action.PutObject, self.order.to_bucket, step.to_key or b"*", params=params)
 
     async def announce(self, stage: links.Stage) -> list[links.Planned]:
         source, target = await self.buckets()
         steps = {step.key: step.to_key for step in self.order.steps}
-        with apart():
-            await links.check(self.scene, self.principal, source, target, steps)
-            return await links.announce(self.scene, self.principal, source, target, steps, stage)
+        with separate_permits():
+            await links.check(self.ctx, self.principal, source, target, steps)
+            return await links.announce(self.ctx, self.principal, source, target, steps, stage)
 
     async def files(self, last: File | None = None) -> AsyncIterator[tuple[File, Head]]:
         """The files at the old names that follow `last`."""
         for step in range(last.step if last else 0, len(self.order.steps)):
             after: bytes | None = last.key if last and last.step == step else b""
             while after is not None:
-                with apart():
+                with separate_permits():
                     page = await self._page(self.order.steps[step].key, after)
                 for key, head in page.objects:
                     yield File(step, key, head.attempt), head
@@ -94,10 +99,10 @@ class Sender:
     async def _page(self, name: bytes, after: bytes) -> Listing:
         bucket = self.order.bucket
         if is_folder(name):
-            objects = (await self.need(Action.ListBucket, bucket, does=Does(prefix=name))).objects
+            objects = (await self.need(Action.ListBucket, bucket, params=Params(prefix=name))).objects
             return await list_objects(
                 objects,
-                self.scene.replica,
+                self.ctx.replica,
                 bucket,
                 prefix=name,
                 delimiter=b"",

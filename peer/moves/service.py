@@ -16,8 +16,8 @@ from typing import Final
 
 from peer.access.actions import Action
 from peer.access.facts import Facts
-from peer.access.following import Scene
-from peer.access.gate import apart
+from peer.access.following import LinkContext
+from peer.access.gate import separate_permits
 from peer.access.received import gate_with_shares
 from peer.accounts.principal import Principal
 from peer.accounts.records import ROOT_USER
@@ -107,7 +107,7 @@ class Mover:
         """Bind a request to its credential, and to the ids of source and target. `facts`: all that `request` knows."""
         need(self._replica.epoch, MOVES_LEVEL)
         source, target = [
-            await links.reached(Scene(*self._parts, request), principal, name) for name in buckets
+            await links.reached(LinkContext(*self._parts, request), principal, name) for name in buckets
         ]
         credential = await self._credentials.reference_to(principal)
         stored = {key: value.encode(errors="surrogateescape") for key, value in facts.items()}
@@ -137,7 +137,7 @@ class Mover:
                     survey.files += 1
                     survey.size += head.size
                     if survey.locked is None and Lock.of(head.more).refusal(now_us):
-                        with apart(), suppress(Denied):
+                        with separate_permits(), suppress(Denied):
                             await sender.need(Action.GetObject, order.bucket, file.key)
                             survey.locked = file.key
                 survey.complete = True
@@ -151,7 +151,7 @@ class Mover:
             if any(is_folder(step.key) and len(step.to_key) > len(step.key) for step in order.steps):
                 await self._count(order)  # the run checks the rest before it moves a file
             if planned:
-                links.audit(Scene(*self._parts, request), planned[0][0].link)
+                links.audit(LinkContext(*self._parts, request), planned[0][0].link)
             new = Move(user, id, order, await cutoff_now(self._replica), runner)
             move = await self.records.running.change(new.row, lambda now: now or new) or new
         if move.order._replace(facts=order.facts, request_id=order.request_id) != order:

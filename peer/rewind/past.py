@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from peer.access.actions import Action
-from peer.access.facts import Does
-from peer.access.gate import Permit, apart
+from peer.access.facts import Params
+from peer.access.gate import Permit, separate_permits
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, invalid_argument
 from peer.http.context import Call, Context
@@ -69,9 +69,9 @@ class Past:
         if sentence not in self.warnings:
             self.warnings.append(sentence)
 
-    async def open(self, bucket: str, does: Does) -> tuple[Permit, Bucket]:
+    async def open(self, bucket: str, params: Params) -> tuple[Permit, Bucket]:
         """Ask the gate for the versions of a range, and note what speaks against trusting them."""
-        permit = await self.call.need(Action.ListBucketVersions, bucket, does=does)
+        permit = await self.call.need(Action.ListBucketVersions, bucket, params=params)
         known = await permit.objects.buckets.find(bucket, fresh=True)
         if known.versioning == NEVER:
             raise Conflict(
@@ -81,7 +81,7 @@ class Past:
             )  # fmt: skip
         content = await permit.objects.settings.of(known, lifecycle.SETTING)
         rules = lifecycle.Lifecycle(()) if content is None else lifecycle.Lifecycle.decode(content)
-        self.warnings += doubts(known, rules, does.prefix or b"", self.at_us, self.now_us)
+        self.warnings += doubts(known, rules, params.prefix or b"", self.at_us, self.now_us)
         return permit, known
 
     # --- timelines
@@ -123,14 +123,14 @@ class Past:
 
     async def may_read(self, name: Name, head: Head) -> bool:
         call = self.call
-        with apart():
+        with separate_permits():
             ask = call.context.gate.offer(
-                call.principal, Action.GetObject, *name, head.version, call, Does(head=head)
+                call.principal, Action.GetObject, *name, head.version, call, Params(head=head)
             )
             return await ask is not None
 
     def _may_list(self, name: Name) -> Awaitable[Permit]:
-        return self.call.need(Action.ListBucketVersions, name.bucket, does=Does(prefix=name.key))
+        return self.call.need(Action.ListBucketVersions, name.bucket, params=Params(prefix=name.key))
 
     def _versions(self, permit: Permit, name: Name, after: str) -> Awaitable[VersionsPage]:
         def page(known: Bucket) -> Awaitable[VersionsPage]:
@@ -205,7 +205,7 @@ class Past:
             nonlocal begun
             while begun < len(items) and not (begun >= AT_ONCE and self.is_late):
                 begun += 1
-                with apart():
+                with separate_permits():
                     await work(items[begun - 1])
 
         async with asyncio.TaskGroup() as group:
@@ -219,7 +219,7 @@ class Past:
         self, bucket: str, prefix: bytes, delimiter: bytes, after: bytes, limit: int
     ) -> Earlier:
         """A page of the objects as they were. It may be empty although more follow."""
-        permit, _ = await self.open(bucket, Does(prefix=prefix, delimiter=delimiter, limit=limit))
+        permit, _ = await self.open(bucket, Params(prefix=prefix, delimiter=delimiter, limit=limit))
         page: PageBuilder[Timeline] = PageBuilder(self._env, prefix, delimiter, limit)
         goes_on = await self._fill(page, permit, prefix, after) if limit else None
         found: dict[bytes, Located | AtollError | None] = {}

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.public import is_public_object
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.http.accesslog import ACCESS_LOG
@@ -161,7 +161,9 @@ class Rewinder:
         """The timeline of a name outside the range, if it may be written (REWIND-4)."""
         try:
             line = await self._line(name)
-            permit = await self._call.need(Action.ListBucketVersions, name.bucket, does=Does(prefix=name.key))
+            permit = await self._call.need(
+                Action.ListBucketVersions, name.bucket, params=Params(prefix=name.key)
+            )
             known = await permit.objects.buckets.find(name.bucket)
         except (Denied, NotFound):
             return None
@@ -294,8 +296,8 @@ class Rewinder:
             await source.objects.find(*then.name, version=version, customer=STORED) if self._writes else None
         )
         head = then.head if found is None else found.head
-        does = Does(source=then.name, tags=head.tags or {}, copied=head)
-        target = await call.need(Action.PutObject, *line.name, does=does)
+        params = Params(source=then.name, tags=head.tags or {}, copied=head)
+        target = await call.need(Action.PutObject, *line.name, params=params)
         self._check_replaceable(line, head)
         if found is None:
             return

@@ -10,7 +10,7 @@ from contextlib import suppress
 from multidict import istr
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Does
+from peer.access.facts import PLAIN, Params
 from peer.access.gate import Forbidden
 from peer.errors import Invalid
 from peer.objects.versions.locks import Default
@@ -31,21 +31,21 @@ _TELLING = tuple(map(istr, (*ALSO, encryption.HEADER, "x-amz-copy-source")))
 
 async def enter(call: S3Call, action: Action) -> None:
     """Set `call.permit` for the action on the request's bucket and key."""
-    gate, does, version = call.context.gate, PLAIN, None
+    gate, params, version = call.context.gate, PLAIN, None
     writes = call.method not in ("GET", "HEAD")
     if call.query or (writes and any(map(call.headers.__contains__, _TELLING))):
         if writes and call.key and _needs_present_record(call):
             await gate.look(call.bucket, fresh=True)  # renews the cache
-        does, version = _does(call, action), call.query.get("versionId")
+        params, version = _does(call, action), call.query.get("versionId")
     try:
-        call.permit = await gate.permit(call.principal, action, call.bucket, call.key, version, call, does)
+        call.permit = await gate.permit(call.principal, action, call.bucket, call.key, version, call, params)
     except Forbidden as error:
         if error.status == 405:
             raise S3Error(error.code, str(error), Method=call.method) from None
         raise
 
 
-def _does(call: S3Call, action: Action) -> Does:
+def _does(call: S3Call, action: Action) -> Params:
     """What the request does, as far as its query and headers say it."""
     headers, query = call.headers, call.query
     if action is Action.PutObject:
@@ -54,8 +54,8 @@ def _does(call: S3Call, action: Action) -> Does:
         lock = None
         with suppress(S3Error, Invalid):  # which the handler raises, if the sender gets that far
             lock = locks.lock_in(call)
-        return Does(tags_later=copies, upload=query.get("uploadId", ""), also=also, lock=lock)
-    return Does(
+        return Params(tags_later=copies, upload=query.get("uploadId", ""), also=also, lock=lock)
+    return Params(
         tags_later=action is Action.PutObjectTagging,
         upload=query.get("uploadId", ""),
         prefix=query["prefix"].encode("utf-8", "surrogateescape") if "prefix" in query else None,

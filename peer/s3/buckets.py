@@ -7,7 +7,7 @@ import re
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.gate import need_to_open
+from peer.access.gate import need_grantable
 from peer.access.layers import opened_by_acl
 from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
@@ -116,7 +116,7 @@ async def create(call: S3Call) -> web.StreamResponse:
         Action.PutBucketTagging: tags,
     }
     call.permit.need_also(*(action for action, value in settings.items() if value))
-    need_to_open(call.bucket, opened_by_acl(acl or "private"))
+    need_grantable(call.bucket, opened_by_acl(acl or "private"))
     tenants, buckets = call.context.accounts.tenants, call.objects.buckets
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:

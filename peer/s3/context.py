@@ -103,8 +103,8 @@ class S3Call(context.Call[S3Context]):
     ) -> None:
         """Ask the gate again, now that the handler knows which tags, ACL or lock the request stores (ACCESS-3)."""
         ask = self.permit.ask
-        does = ask.does._replace(tags=tags, tags_later=False, acl=acl, lock=lock or ask.does.lock)
-        self.permit = await self.need(ask.action, ask.bucket, ask.key, ask.version, does)
+        params = ask.params._replace(tags=tags, tags_later=False, acl=acl, lock=lock or ask.params.lock)
+        self.permit = await self.need(ask.action, ask.bucket, ask.key, ask.version, params)
 
     @property
     def owner(self) -> str:

@@ -30,7 +30,7 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.gate import Permit
 from peer.accounts.passes import SIGNED_S
 from peer.api.context import Call
@@ -308,7 +308,7 @@ async def _planned(
     bucket = selection.bucket
     for key in selection.keys:
         if selection.is_folder(key):
-            permit = await call.need(Action.ListBucket, bucket, does=Does(prefix=key))
+            permit = await call.need(Action.ListBucket, bucket, params=Params(prefix=key))
         else:
             permit = await call.need(Action.GetObject, bucket, key)
     found: dict[bytes, ArchivedObject] = {}
@@ -356,7 +356,7 @@ async def _reserve(call: Call, *, guest: bool) -> None:
 async def _need_object(call: Call, permit: Permit, bucket: str, key: bytes, head: Head) -> None:
     """Raise Denied unless the sender may read this object (ARCHIVE-4). A permit for each would keep all heads in memory."""
     if not await permit.allows(Action.GetObject, key, head):
-        await call.need(Action.GetObject, bucket, key, does=Does(head=head))
+        await call.need(Action.GetObject, bucket, key, params=Params(head=head))
 
 
 def _plan(stored: list[ArchivedObject], behind: int) -> Plan:

@@ -11,7 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.folders import named_folders, open_folders
-from peer.access.gate import Sight
+from peer.access.gate import Visibility
 from peer.access.public import Public, granted_in, public_of
 from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
@@ -210,7 +210,7 @@ async def _entries(call: Call, buckets: Sequence[heads.Bucket], *, with_tenant: 
 
 async def _with_folders(call: Call, entries: list[Bucket]) -> list[Bucket]:
     if candidates := named_folders(call.principal):
-        sight = Sight(call.context.gate, call.principal, call)
+        sight = Visibility(call.context.gate, call.principal, call)
         for at in range(0, len(entries), READS_AT_ONCE):
             some = entries[at : at + READS_AT_ONCE]
             found = await asyncio.gather(*(open_folders(sight, one.name, candidates) for one in some))

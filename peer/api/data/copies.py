@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType
 from multidict import CIMultiDict
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.gate import Permit
 from peer.access.public import is_public_object
 from peer.api.context import Call
@@ -88,9 +88,9 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     call.source, call.subject = (bucket, key, body.version), (to_bucket, to_key, None)
     tags = None if body.tags is None else check_tags(body.tags) or {}
     describes = body.headers is not None or body.metadata is not None
-    does = Does(source=(bucket, key), replaces_metadata=describes or body.content_type is not None)
+    params = Params(source=(bucket, key), replaces_metadata=describes or body.content_type is not None)
     source = await call.need(Action.GetObject, bucket, key, body.version)
-    await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags_later=True))
+    await call.need(Action.PutObject, to_bucket, to_key, params=params._replace(tags_later=True))
     found = await _found(source, bucket, key, body.version, body.if_match)
     if tags is None:
         await source.need_tags(found.head)
@@ -101,8 +101,8 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
         else content_type_of({"Content-Type": body.content_type}, DEFAULT_TYPE)
     )
     stored_tags = found.head.tags or {} if tags is None else tags
-    does = does._replace(tags=stored_tags, copied=found.head)
-    target = await call.need(Action.PutObject, to_bucket, to_key, does=does)
+    params = params._replace(tags=stored_tags, copied=found.head)
+    target = await call.need(Action.PutObject, to_bucket, to_key, params=params)
     if found.head.needs_key and (to_bucket, to_key) != (bucket, key):
         refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
     headers = call.request.headers

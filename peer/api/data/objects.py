@@ -9,7 +9,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Does
+from peer.access.facts import PLAIN, Params
 from peer.access.gate import Permit
 from peer.access.public import is_public_object
 from peer.api.arguments import time_us
@@ -164,7 +164,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     conditions = write_conditions(headers)
     operation = operation_of(headers)
     tags = tags_of(headers) if TAGS.name in headers else None
-    permit = await call.need(Action.PutObject, bucket, key, None, Does(tags=tags) if tags else PLAIN)
+    permit = await call.need(Action.PutObject, bucket, key, None, Params(tags=tags) if tags else PLAIN)
     conditions = conditions and await permit.guarded(conditions)
     body = Body(request, call.context.transfers)
     try:
@@ -295,7 +295,7 @@ async def permitted_page(
 ) -> tuple[Permit, listing.Listing]:
     """Ask the gate for a listing, and return its permit and the page."""
     permit = await call.need(
-        Action.ListBucket, bucket, does=Does(prefix=prefix, delimiter=delimiter, limit=limit)
+        Action.ListBucket, bucket, params=Params(prefix=prefix, delimiter=delimiter, limit=limit)
     )
     return permit, await listing.list_objects(
         permit.objects,

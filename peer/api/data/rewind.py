@@ -8,7 +8,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Struct, UnsetType, msgpack
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.accounts.quotas.usage import NOTHING
 from peer.accounts.sealing import url_text
 from peer.api.arguments import time_us
@@ -100,7 +100,7 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
     if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
         raise invalid_argument("as_of is in the future; take it from the preview")
-    _, known = await past.open(bucket, Does(prefix=start))
+    _, known = await past.open(bucket, Params(prefix=start))
     if as_of_us is not None and known.versioning != ENABLED:
         raise Conflict(
             f"versioning of bucket {bucket!r} is suspended; run `atoll bucket versioning {bucket} --enable` first",
@@ -171,7 +171,9 @@ async def _lines(
     past: Past, start: Name, is_prefix: bool, after: bytes
 ) -> tuple[list[Timeline], bytes | None]:
     if is_prefix:
-        permit = await past.call.need(Action.ListBucketVersions, start.bucket, does=Does(prefix=start.key))
+        permit = await past.call.need(
+            Action.ListBucketVersions, start.bucket, params=Params(prefix=start.key)
+        )
         return await past.timelines(permit, start.key, after)
     line = await past.timeline(start)
     return [line] if line.newest is not None and start.key > after else [], None

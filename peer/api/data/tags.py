@@ -7,7 +7,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.api.context import Call
 from peer.api.data.objects import VersionId
 from peer.api.declare import route
@@ -34,7 +34,7 @@ async def get_tags(call: Call, bucket: str, key: bytes, *, version: VersionId = 
 async def set_tags(call: Call, bucket: str, key: bytes, body: Tags, *, version: VersionId = None) -> Tags:
     """Replace the tags of an object."""
     tags = check_tags(body.tags)
-    permit = await call.need(Action.PutObjectTagging, bucket, key, version, Does(tags=tags or {}))
+    permit = await call.need(Action.PutObjectTagging, bucket, key, version, Params(tags=tags or {}))
     head = await permit.objects.retag(bucket, key, tags, version)
     return Tags(head.tags or {})
 

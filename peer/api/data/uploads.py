@@ -8,7 +8,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.gate import Forbidden
 from peer.api.context import Call
 from peer.api.data.copies import own_metadata
@@ -184,8 +184,8 @@ async def list_uploads(
     """List uploads that are not finished.
 
     By key, then by age."""
-    does = Does(prefix=prefix, delimiter=delimiter, limit=limit)
-    permit = await call.need(Action.ListBucketMultipartUploads, bucket, does=does)
+    params = Params(prefix=prefix, delimiter=delimiter, limit=limit)
+    permit = await call.need(Action.ListBucketMultipartUploads, bucket, params=params)
     page = await permit.objects.multipart.uploads(
         bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_upload=after_upload, limit=limit,
         user=permit.only_uploads_of,
@@ -211,7 +211,7 @@ async def change_upload(
     body lists, or all, become the object; a repeated request answers alike."""
     if upload is None:
         return await _begin(call, bucket, key)
-    permit = await call.need(Action.PutObject, bucket, key, does=Does(upload=upload))
+    permit = await call.need(Action.PutObject, bucket, key, params=Params(upload=upload))
     asked = await body()
     head = await permit.objects.multipart.complete(
         bucket, key, upload, None if asked.parts is None else [_requested(one) for one in asked.parts],
@@ -226,7 +226,7 @@ async def _begin(call: Call, bucket: str, key: bytes) -> NewUpload:
     headers = call.request.headers
     content_type, metadata = content_type_of(headers, DEFAULT_TYPE), metadata_of(headers, METADATA_PREFIX)
     attributes = Attributes(content_type, metadata, tags_of(headers), cut_of(headers))
-    permit = await call.need(Action.PutObject, bucket, key, does=Does(tags=attributes.tags))
+    permit = await call.need(Action.PutObject, bucket, key, params=Params(tags=attributes.tags))
     return NewUpload(key.decode(), await permit.objects.multipart.create(bucket, key, attributes))
 
 
@@ -250,7 +250,7 @@ async def put_part(
 
     Parts may come in any order, at once and through any peers. A part that is sent again replaces the one before. Its
     Content-Digest is kept."""
-    permit = await call.need(Action.PutObject, bucket, key, does=Does(upload=upload))
+    permit = await call.need(Action.PutObject, bucket, key, params=Params(upload=upload))
     body = Body(call.request, call.context.transfers)
     try:
         sha256 = sha256_in(call.request.headers)
@@ -271,7 +271,7 @@ async def get_upload(
     limit: Limit = MAX_LIMIT,
 ) -> Parts:  # fmt: skip
     """What an upload's object will be, and the parts that have arrived."""
-    permit = await call.need(Action.ListMultipartUploadParts, bucket, key, does=Does(upload=upload))
+    permit = await call.need(Action.ListMultipartUploadParts, bucket, key, params=Params(upload=upload))
     page = await permit.objects.multipart.parts(bucket, key, upload, after=after, limit=limit)
     record = page.upload
     headers, own = split(record.metadata)
@@ -289,5 +289,5 @@ def _part(part: parts.Part) -> Part:
 @route(f"DELETE {_PATH}", "delete_object", Action.AbortMultipartUpload, by_handler=True, errors=[409])
 async def abort_upload(call: Call, bucket: str, key: bytes, *, upload: UploadId) -> None:
     """Forget an upload and its parts."""
-    permit = await call.need(Action.AbortMultipartUpload, bucket, key, does=Does(upload=upload))
+    permit = await call.need(Action.AbortMultipartUpload, bucket, key, params=Params(upload=upload))
     await permit.objects.multipart.abort(bucket, key, upload)

@@ -8,8 +8,8 @@ from typing import Annotated
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.facts import Does
-from peer.access.gate import Sight
+from peer.access.facts import Params
+from peer.access.gate import Visibility
 from peer.api.context import Call
 from peer.api.data.objects import After, Delimiter, ETag, Limit, Prefix, text_of
 from peer.api.declare import route
@@ -71,19 +71,19 @@ async def list_versions(
     limit: Limit = MAX_LIMIT,
 ) -> Versions:  # fmt: skip
     """A page of a bucket's versions, delete markers included: by key, and newest first within a key."""
-    does = Does(prefix=prefix, delimiter=delimiter, limit=limit)
-    permit = await call.need(Action.ListBucketVersions, bucket, does=does)
+    params = Params(prefix=prefix, delimiter=delimiter, limit=limit)
+    permit = await call.need(Action.ListBucketVersions, bucket, params=params)
     page = await permit.objects.versions(
         bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_version=after_version, limit=limit
     )
     key, version = page.next or (None, "")
-    sight = Sight(call.context.gate, call.principal, call)
+    sight = Visibility(call.context.gate, call.principal, call)
     versions = [await _version(one, sight) for one in page.entries]
     prefixes = [text_of(one) for one in page.prefixes]
     return Versions(versions, prefixes, None if key is None else text_of(key), version or None)
 
 
-async def _version(listed: Listed, sight: Sight) -> Version:
+async def _version(listed: Listed, sight: Visibility) -> Version:
     head = listed.head
 
     async def shown(names: Iterable[FormerName | Destination]) -> list[OtherName]:

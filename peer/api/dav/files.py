@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.api.context import Call
 from peer.api.dav import placeholders, quirks
 from peer.api.dav.dates import Unmodified, conditions_of, etag_as_date_s, translate_dates
@@ -99,7 +99,7 @@ async def put(call: Call, place: Place) -> web.Response:
     kept = await Kept.at(call, place, old)
     metadata = kept.with_time(mtime)
     if kept.tags:
-        permit = await call.need(Action.PutObject, bucket, key, does=Does(tags=kept.tags))
+        permit = await call.need(Action.PutObject, bucket, key, params=Params(tags=kept.tags))
     fills = old and placeholders.is_own(call, old)
 
     async def before_commit() -> list[bytes]:

@@ -13,14 +13,14 @@ from contextlib import suppress
 from typing import Final
 
 from peer.access.actions import Action
-from peer.access.facts import Does
-from peer.access.gate import Permit, apart
+from peer.access.facts import Params
+from peer.access.gate import Permit, separate_permits
 from peer.api.context import Call
 from peer.api.dav import visible
 from peer.api.dav.guard import Guard
 from peer.api.dav.places import Place
 from peer.api.headers import DEFAULT_TYPE
-from peer.api.sharing.parties import scene_of
+from peer.api.sharing.parties import link_context
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.http.accesslog import ACCESS_LOG
 from peer.moves import links
@@ -57,7 +57,7 @@ async def keep_parent(call: Call, gone: Place) -> None:
     """Give a folder that has lost its last key a marker, if possible: a mounted client goes on using it."""
     if (folder := gone.parent).is_top:
         return
-    with suppress(AtollError), apart():
+    with suppress(AtollError), separate_permits():
         for after in (gone.key, b""):  # clients delete in order, and deleted keys are slow to pass
             page = await page_of(call, folder, after, 1)
             if page.objects or page.next:
@@ -70,8 +70,8 @@ async def keep_parent(call: Call, gone: Place) -> None:
 async def page_of(call: Call, folder: Place, after: bytes, limit: int) -> Listing:
     """Keys at any depth in a folder."""
     bucket, prefix, replica = folder.bucket, folder.prefix, call.context.replica
-    with apart():
-        objects = (await call.need(Action.ListBucket, bucket, does=Does(prefix=prefix))).objects
+    with separate_permits():
+        objects = (await call.need(Action.ListBucket, bucket, params=Params(prefix=prefix))).objects
         return await list_objects(
             objects, replica, bucket, prefix=prefix, delimiter=b"", after=after, limit=limit
         )
@@ -80,8 +80,8 @@ async def page_of(call: Call, folder: Place, after: bytes, limit: int) -> Listin
 async def permit_copy(call: Call, source: Permit, head: Head, bucket: str, key: bytes) -> Permit:
     """The permit to store a copy of this version of the source."""
     await source.need_tags(head)
-    does = Does(source=(source.ask.bucket, source.ask.key), tags=head.tags or {}, copied=head)
-    target = await call.need(Action.PutObject, bucket, check_key(key), does=does)
+    params = Params(source=(source.ask.bucket, source.ask.key), tags=head.tags or {}, copied=head)
+    target = await call.need(Action.PutObject, bucket, check_key(key), params=params)
     if head.needs_key:
         refuse_if_blocked(await target.objects.buckets.find(bucket, fresh=True))
     return target
@@ -103,7 +103,7 @@ class Folder:
         checked = 0
         async for page in self._pages():
             for key, head in page:
-                with apart():
+                with separate_permits():
                     await judge(key, head)
             if (checked := checked + len(page)) >= MAX_CHECKED:
                 return
@@ -161,11 +161,11 @@ class Folder:
         await self._each(copy, COPIES_AT_ONCE)
 
     async def _announce_deletion(self, stage: links.Stage) -> None:
-        scene, sender, steps = scene_of(self._call), self._call.principal, {self._place.prefix: None}
-        with apart():
-            bucket = await links.reached(scene, sender, self._place.bucket)
-            await links.check(scene, sender, bucket, bucket, steps)
-            await links.announce(scene, sender, bucket, bucket, steps, stage)
+        ctx, sender, steps = link_context(self._call), self._call.principal, {self._place.prefix: None}
+        with separate_permits():
+            bucket = await links.reached(ctx, sender, self._place.bucket)
+            await links.check(ctx, sender, bucket, bucket, steps)
+            await links.announce(ctx, sender, bucket, bucket, steps, stage)
 
     async def _each(self, work: Callable[[bytes], Awaitable[None]], at_once: int) -> None:
         """Raises the first error, when no key is under way any more."""
@@ -176,7 +176,7 @@ class Folder:
                 try:
                     if not errors:
                         self._check_deadline()
-                        with apart():
+                        with separate_permits():
                             await work(key)
                 except AtollError as error:
                     if not (isinstance(error, NotFound) and error.code == "NoSuchKey"):

@@ -12,7 +12,7 @@ from typing import Final
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.gate import Permit, apart
+from peer.access.gate import Permit, separate_permits
 from peer.api.context import Call
 from peer.api.dav.dates import conditions_of
 from peer.api.dav.documents import DAV, document, element, malformed, propstat, read_document, response
@@ -108,7 +108,7 @@ async def _may_change(call: Call, permit: Permit, head: Head) -> bool:
         return is_new and not head.metadata
     if is_new or (await permit.objects.buckets.find(permit.ask.bucket)).versioning == NEVER:
         return True
-    with suppress(Denied), apart():
+    with suppress(Denied), separate_permits():
         await call.need(Action.DeleteObject, permit.ask.bucket, permit.ask.key, head.version)
         return True
     return False

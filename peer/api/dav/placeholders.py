@@ -10,8 +10,8 @@ from contextlib import suppress
 from typing import Final
 
 from peer.access.actions import Action
-from peer.access.facts import Does
-from peer.access.gate import Permit, apart
+from peer.access.facts import Params
+from peer.access.gate import Permit, separate_permits
 from peer.api.context import Call
 from peer.api.data.authors import author_of
 from peer.api.dav.folders import store_empty
@@ -42,7 +42,7 @@ async def create(call: Call, permit: Permit, kept: Kept = NOTHING) -> bool:
     """Store a placeholder at the key of a permit for PutObject. Return False if there is a file."""
     key = permit.ask.key
     if kept.tags:
-        permit = await call.need(Action.PutObject, permit.ask.bucket, key, does=Does(tags=kept.tags))
+        permit = await call.need(Action.PutObject, permit.ask.bucket, key, params=Params(tags=kept.tags))
     try:
         await store_empty(
             permit, Attributes(shown_type(key, ""), kept.metadata, kept.tags, mark(call, replaces=False))
@@ -72,10 +72,10 @@ async def drop(call: Call, bucket: str, key: bytes, head: Head) -> None:
     if head.is_null:
         return
     unchanged = Conditions(judged=head, old=True)
-    with suppress(AtollError), apart():
+    with suppress(AtollError), separate_permits():
         # As in a rename no content is lost, so editors may do it.
         objects = (
-            await call.need(Action.DeleteObject, bucket, key, head.version, Does(renames=True))
+            await call.need(Action.DeleteObject, bucket, key, head.version, Params(renames=True))
         ).objects
         await objects.in_bucket(
             bucket, lambda known: objects.history(known, key).remove(head.version, unchanged)

@@ -120,7 +120,7 @@ async def _need_to_know(call: Call, place: Place) -> None:
     """Raise Denied if a name may be hidden and not missing, or a client that syncs would delete its copy. On the way to
     an entrance, all other names count as missing."""
     if not await visible.entrances_below(call, place.bucket, place.parent.prefix):
-        await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
+        await call.need(Action.ListBucket, place.bucket, params=visible.listing(place.prefix))
 
 
 async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> AsyncIterator[str]:

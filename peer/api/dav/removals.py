@@ -12,14 +12,14 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.access.following import Follower, each
-from peer.access.gate import apart
+from peer.access.following import Follower, map_links
+from peer.access.gate import separate_permits
 from peer.accounts.links import id_text
 from peer.api.context import Call
 from peer.api.dav.guard import bucket_id
 from peer.api.dav.places import Place
 from peer.api.dav.spellings import Spellings
-from peer.api.sharing.parties import scene_of
+from peer.api.sharing.parties import link_context
 from peer.base.filetimes import MTIME, with_entry
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, NotFound
@@ -72,17 +72,17 @@ NOTHING: Final = Kept()
 @asynccontextmanager
 async def leaving(call: Call, place: Place, head: Head, to: Place | None = None) -> AsyncIterator[None]:
     """Remove a file in this block. Its links and shares follow it `to` another name, or end."""
-    scene, sender, reach = scene_of(call), call.principal, call.context.gate.reach
-    with apart():
+    ctx, sender, reach = link_context(call), call.principal, call.context.gate.reach
+    with separate_permits():
         source, _ = await reach(sender, place.bucket, call, fresh=True)
         target = (await reach(sender, to.bucket, call))[0] if to else source
         steps = {place.key: to.key if to else None}
-        followers = [one for one, _ in await links.announce(scene, sender, source, target, steps, "begin")]
+        followers = [one for one, _ in await links.announce(ctx, sender, source, target, steps, "begin")]
     try:
         yield
     finally:
         with suppress(AtollError):  # a link also settles when it is used
-            await each(partial(Follower.settle, over=True), followers)
+            await map_links(partial(Follower.settle, over=True), followers)
     ended = [
         (one.link.user, id_text(one.link), one.link.moving.since_us) for one in followers if one.link.moving
     ]

@@ -8,7 +8,7 @@ from dataclasses import replace
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.api.context import Call
 from peer.api.dav import failures, folders, placeholders, saving, visible
 from peer.api.dav.dates import Unmodified, conditions_of
@@ -124,7 +124,7 @@ async def _replaced(call: Call, source: Entry, target: Place, overwrite: bool) -
     """What is at the destination, preferably of the source's kind. Raises if the source may not go there."""
     name = source.place.bucket, source.place.name
     to_key = target.prefix if source.is_folder else target.key
-    await call.need(Action.PutObject, target.bucket, to_key, does=Does(source=name, tags_later=True))
+    await call.need(Action.PutObject, target.bucket, to_key, params=Params(source=name, tags_later=True))
     old = await find(call, replace(target, slash=True)) if source.is_folder or target.slash else None
     if (old := old or await find(call, replace(target, slash=False))) is None:
         await need_parent(call, target)
@@ -216,7 +216,7 @@ async def _existing(call: Call, place: Place, action: Action) -> Entry:
         if not place.slash:
             await call.need(Action.GetObject, place.bucket, place.key)
         else:
-            await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
+            await call.need(Action.ListBucket, place.bucket, params=visible.listing(place.prefix))
         raise missing(place)
     if entry.is_folder:
         _check_conditions(call, entry)

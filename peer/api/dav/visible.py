@@ -14,13 +14,13 @@ from contextlib import suppress
 from typing import TypeAlias
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Does
+from peer.access.facts import PLAIN, Params
 from peer.access.folders import named_folders
 from peer.access.following import received
-from peer.access.gate import Permit, apart
+from peer.access.gate import Permit, separate_permits
 from peer.accounts.principal import WRITE
 from peer.api.context import Call
-from peer.api.sharing.parties import scene_of
+from peer.api.sharing.parties import link_context
 from peer.errors import Denied, Invalid, NotFound
 from peer.objects.heads import Bucket, Head
 from peer.objects.listing import Listing, list_objects
@@ -36,13 +36,13 @@ async def drives(call: Call) -> AsyncIterator[Bucket]:
     """The buckets of the sender's tenant, then those in which something is shared with it."""
     after: str | None = ""
     while after is not None:
-        with apart():
+        with separate_permits():
             permit = await _permit(call, Action.ListAllMyBuckets, "")
             buckets, after = await permit.objects.buckets.list(after, knows=permit.shows)
         for bucket in buckets:
             yield bucket
     caller = call.principal.caller
-    shares = await received(scene_of(call), caller) if caller.user else []
+    shares = await received(link_context(call), caller) if caller.user else []
     for name in sorted({share.link.bucket for share in shares}):
         with suppress(Denied, NotFound):
             bucket = await drive(call, name)
@@ -52,7 +52,7 @@ async def drives(call: Call) -> AsyncIterator[Bucket]:
 
 async def drive(call: Call, name: str) -> Bucket:
     """A bucket that the sender may know of, perhaps from the cache. Raises Denied or NotFound."""
-    with apart():
+    with separate_permits():
         await _permit(call, Action.DescribeBucket, name)
         return (await call.context.gate.reach(call.principal, name, call))[0]
 
@@ -61,7 +61,7 @@ async def file_at(call: Call, bucket: str, key: bytes) -> Head | None:
     """The head of a file; None if it is missing, or if the sender may neither read nor list it."""
     if not 0 < len(key) <= MAX_KEY_BYTES:
         return None
-    with suppress(Denied, NotFound), apart():
+    with suppress(Denied, NotFound), separate_permits():
         with suppress(Denied):
             permit = await _permit(call, Action.GetObject, bucket, key)
             return (await permit.objects.find(bucket, key, inline=False)).head
@@ -72,7 +72,7 @@ async def file_at(call: Call, bucket: str, key: bytes) -> Head | None:
 async def was_deleted(call: Call, bucket: str, key: bytes) -> bool:
     """Whether a key that the sender may read has only old versions."""
     try:
-        with apart():
+        with separate_permits():
             permit = await _permit(call, Action.GetObject, bucket, key)
             await permit.objects.find(bucket, key, inline=False)
     except Invalid as error:
@@ -118,14 +118,14 @@ async def listed(call: Call, bucket: str, prefix: bytes, limit: int = MAX_LIMIT)
 
 
 async def may_list(call: Call, bucket: str, prefix: bytes) -> bool:
-    with suppress(Denied), apart():
-        await _permit(call, Action.ListBucket, bucket, does=listing(prefix))
+    with suppress(Denied), separate_permits():
+        await _permit(call, Action.ListBucket, bucket, params=listing(prefix))
         return True
     return False
 
 
-def listing(prefix: bytes, limit: int = MAX_LIMIT) -> Does:
-    return Does(prefix=prefix, delimiter=b"/", limit=limit)
+def listing(prefix: bytes, limit: int = MAX_LIMIT) -> Params:
+    return Params(prefix=prefix, delimiter=b"/", limit=limit)
 
 
 async def entrances_below(call: Call, bucket: str, prefix: bytes) -> list[bytes]:
@@ -146,7 +146,7 @@ async def _entrances(call: Call, name: str, prefix: bytes) -> AsyncIterator[byte
     starts = {grant.prefix.encode() for grant in sender.grants or () if grant.bucket in ("", name)}
     starts.update(named_folders(sender))
     if not own:
-        starts.update(share.link.key for share in await received(scene_of(call), sender.caller, bucket))
+        starts.update(share.link.key for share in await received(link_context(call), sender.caller, bucket))
     for start in sorted(start for start in starts if start.startswith(prefix)):
         takes_uploads = own and sender.grants and start.endswith(b"/") and sender.may(WRITE, name, start)
         if takes_uploads or await may_list(call, name, start):
@@ -154,8 +154,8 @@ async def _entrances(call: Call, name: str, prefix: bytes) -> AsyncIterator[byte
 
 
 async def _page(call: Call, bucket: str, prefix: bytes, after: bytes, limit: int) -> Listing:
-    with apart():
-        permit = await _permit(call, Action.ListBucket, bucket, does=listing(prefix, limit))
+    with separate_permits():
+        permit = await _permit(call, Action.ListBucket, bucket, params=listing(prefix, limit))
         return await list_objects(
             permit.objects,
             call.context.replica,
@@ -167,6 +167,8 @@ async def _page(call: Call, bucket: str, prefix: bytes, after: bytes, limit: int
         )
 
 
-async def _permit(call: Call, action: Action, bucket: str, key: bytes = b"", does: Does = PLAIN) -> Permit:
+async def _permit(
+    call: Call, action: Action, bucket: str, key: bytes = b"", params: Params = PLAIN
+) -> Permit:
     """As `call.need`, but the key does not become the request's subject in the access log."""
-    return await call.context.gate.permit(call.principal, action, bucket, key, None, call, does)
+    return await call.context.gate.permit(call.principal, action, bucket, key, None, call, params)

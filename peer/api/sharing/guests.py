@@ -22,7 +22,7 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.following import SKEW_S, settled
 from peer.access.gate import Forbidden, Permit
 from peer.accounts.intake import Intake
@@ -36,7 +36,7 @@ from peer.api.data.objects import BYTES, Listing, listing_of, permitted_page, te
 from peer.api.data.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.api.declare import JSON, OPERATION, Answer, Raw, Reply, route
 from peer.api.headers import CONTENT, DIGESTS, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
-from peer.api.sharing.parties import scene_of
+from peer.api.sharing.parties import link_context
 from peer.api.sharing.receiving import Arrival
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
@@ -186,7 +186,7 @@ async def send_to_link(
     link = await _link(call, token)
     if not link.receives:
         raise MethodNotAllowed(call.method, ("GET", "HEAD", "POST"))
-    arrival = Arrival(call, scene_of(call), link, key)
+    arrival = Arrival(call, link_context(call), link, key)
     await arrival.store()
     return Received(arrival.size, arrival.left)
 
@@ -290,7 +290,7 @@ async def _link(call: Call, token: str) -> Link:
     call.link_id = id_of_token(token)
     password = _password(call.request.headers.get("Authorization"))
     proof, links = call.request.cookies.get(_cookie(token), ""), call.context.accounts.links
-    return await links.open(token, password, call.origin.network, proof, partial(settled, scene_of(call)))
+    return await links.open(token, password, call.origin.network, proof, partial(settled, link_context(call)))
 
 
 async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
@@ -559,7 +559,7 @@ async def _whole(call: Call, link: Link, prefix: bytes, title: str) -> web.Strea
     call.operation = "get_archive"
     links, network = call.context.accounts.links, call.origin.network
     await links.check(link, network)  # refuse before all objects are looked up
-    permit = await call.need(Action.ListBucket, link.bucket, does=Does(prefix=prefix))
+    permit = await call.need(Action.ListBucket, link.bucket, params=Params(prefix=prefix))
 
     async def count() -> None:
         await _still_shared(call, permit, link)

@@ -7,14 +7,14 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.following import Follower, Obstacle, each
-from peer.access.gate import Sight
+from peer.access.following import Follower, Obstacle, map_links
+from peer.access.gate import Visibility
 from peer.accounts.links import id_text
 from peer.api.context import Call
 from peer.api.data.objects import text_of
 from peer.api.declare import route
 from peer.api.sharing.bodies import SharedWith, is_folder
-from peer.api.sharing.parties import maker_of, recipient_of, scene_of
+from peer.api.sharing.parties import link_context, maker_of, recipient_of
 from peer.errors import invalid_argument
 from peer.moves import links
 
@@ -71,17 +71,17 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted. The
     answer has the links to names that you may list; none in what is shared with you. There, they follow only within
     one shared folder, and you cannot rename what is itself shared with you."""
-    scene, sender = scene_of(call), call.principal
+    ctx, sender = link_context(call), call.principal
     call.subject = body.bucket, b"", None
-    source = await links.reached(scene, sender, body.bucket)
-    target = await links.reached(scene, sender, body.to_bucket or body.bucket)
+    source = await links.reached(ctx, sender, body.bucket)
+    target = await links.reached(ctx, sender, body.to_bucket or body.bucket)
     steps = {step.key.encode(): None if step.to_key is None else step.to_key.encode() for step in body.steps}
-    await links.check(scene, sender, source, target, steps)
+    await links.check(ctx, sender, source, target, steps)
     if body.stage != "end":
         folders = [(source.id, step.key.encode()) for step in body.steps if is_folder(step.key)]
         await call.context.mover.refuse_if_moving(folders)
-    obstacles = dict(await links.announce(scene, sender, source, target, steps, body.stage))
-    sight, is_own = Sight(call.context.gate, sender, call), source.tenant == sender.caller.tenant
+    obstacles = dict(await links.announce(ctx, sender, source, target, steps, body.stage))
+    sight, is_own = Visibility(call.context.gate, sender, call), source.tenant == sender.caller.tenant
     seen = {
         key for key in {one.link.key for one in obstacles} if is_own and await sight.has(source.name, key)
     }
@@ -94,5 +94,5 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
         return Concerned(id_text(link), maker_of(call, one), text_of(link.key), obstacles[one], to)
 
     return AllConcerned(
-        await each(shown, [one for one in obstacles if one.link.key in seen and one.opens(source)])
+        await map_links(shown, [one for one in obstacles if one.link.key in seen and one.opens(source)])
     )

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec import UNSET, UnsetType
 
-from peer.access.following import Follower, Scene
+from peer.access.following import Follower, LinkContext
 from peer.accounts.records import ROOT_USER, Link
 from peer.api.context import Call
 from peer.api.sharing.bodies import SharedWith
 
 
-def scene_of(call: Call) -> Scene:
-    return Scene(call.context.gate, call.context.accounts, call.context.replica, call)
+def link_context(call: Call) -> LinkContext:
+    return LinkContext(call.context.gate, call.context.accounts, call.context.replica, call)
 
 
 def maker_of(call: Call, follower: Follower) -> str | None:

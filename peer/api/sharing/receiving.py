@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Final
 
 from peer.access.actions import Action
-from peer.access.following import Scene, settled
+from peer.access.following import LinkContext, settled
 from peer.access.gate import Permit
 from peer.accounts.intake import Arrived, Room
 from peer.accounts.links import no_link, without_files
@@ -75,9 +75,9 @@ async def keep_folder(permit: Permit, link: Link) -> None:
 class Arrival:
     """One file on its way. It is also the body that is stored, and renews its room as it is read."""
 
-    def __init__(self, call: Call, scene: Scene, link: Link, name: bytes) -> None:
+    def __init__(self, call: Call, ctx: LinkContext, link: Link, name: bytes) -> None:
         self._call = call
-        self._scene = scene
+        self._ctx = ctx
         self._link = link
         self._names = names_for(name)
         headers, size = call.request.headers, call.request.content_length
@@ -88,7 +88,7 @@ class Arrival:
         self.size = size
         operation = operation_of(headers) or secrets.token_bytes(8)
         mark = hashlib.sha256(b"%b%d/%b" % (operation, size, name)).digest()[:8]
-        self._room = Room(scene.replica.env, scene.accounts.tables.links, link, size, mark)
+        self._room = Room(ctx.replica.env, ctx.accounts.tables.links, link, size, mark)
         self._keys: list[bytes] = []
         self._commits = False
 
@@ -108,7 +108,7 @@ class Arrival:
             raise _for_guest(error) from None
         else:
             await self._room.end(stored=True)
-            self._scene.accounts.notices.arrived(self._link)
+            self._ctx.accounts.notices.arrived(self._link)
 
     async def _put(self) -> None:
         request = self._call.request
@@ -138,11 +138,11 @@ class Arrival:
     async def _enter(self, link: Link) -> Permit:
         """Act for the link's user, who must be allowed both names (DROP-1), and choose the keys to try."""
         call = self._call
-        self._link = link = await settled(self._scene, link)
+        self._link = link = await settled(self._ctx, link)
         if link.lost_files:
             raise without_files()
         granted = Grant(link.bucket, link.key.decode(), False, True)
-        principal = await self._scene.accounts.credentials.without_session(link.user, (granted,), link)
+        principal = await self._ctx.accounts.credentials.without_session(link.user, (granted,), link)
         if principal is None:
             raise no_link()
         call.act_for(principal)
@@ -162,7 +162,7 @@ class Arrival:
         for spelling in {name, unicodedata.normalize("NFD", name)}:
             key = link.key + spelling.encode()
             below = await list_objects(
-                permit.objects, self._scene.replica, link.bucket, prefix=key + b"/", delimiter=b"", after=b"", limit=1
+                permit.objects, self._ctx.replica, link.bucket, prefix=key + b"/", delimiter=b"", after=b"", limit=1
             )  # fmt: skip
             try:
                 await permit.objects.find(link.bucket, key, inline=False)

@@ -9,9 +9,9 @@ from msgspec import UNSET, UnsetType
 
 from peer.access import following
 from peer.access.actions import Action
-from peer.access.facts import Does
-from peer.access.following import Follower, all_settled, each
-from peer.access.gate import Sight
+from peer.access.facts import Params
+from peer.access.following import Follower, all_settled, map_links
+from peer.access.gate import Visibility
 from peer.accounts.intake import Intake
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
@@ -32,7 +32,7 @@ from peer.api.sharing.moves import Moves as Moves
 from peer.api.sharing.moves import Step as Step
 from peer.api.sharing.moves import announce_moves as announce_moves
 from peer.api.sharing.news import with_news
-from peer.api.sharing.parties import maker_of, recipient_of, scene_of, sender_id
+from peer.api.sharing.parties import link_context, maker_of, recipient_of, sender_id
 from peer.api.sharing.receiving import keep_folder
 from peer.base.shapes import about
 from peer.base.times import SECOND_US, iso_time
@@ -76,7 +76,7 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     if name or asked.key is not None:
         check_key(name)
     if asked.key is None:
-        permit = await call.need(Action.ListBucket, asked.bucket, does=Does(prefix=name, delimiter=b"/"))
+        permit = await call.need(Action.ListBucket, asked.bucket, params=Params(prefix=name, delimiter=b"/"))
     else:
         permit = await call.need(Action.GetObject, asked.bucket, name, asked.version)
         found = await permit.objects.find(asked.bucket, name, inline=False, version=asked.version)
@@ -127,7 +127,7 @@ async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us:
         own = [
             one for one in await accounts.links.of(user) if one.to == to and is_within(one, call.principal)
         ]
-        for known in (one.link for one in await all_settled(scene_of(call), own)):
+        for known in (one.link for one in await all_settled(link_context(call), own)):
             is_same = (known.bucket_id, known.key, known.is_prefix) == (target.bucket.id, *target[1:3])
             if is_same and not known.lost_files:
                 keeps_end = asked.expires is None and not asked.forever
@@ -171,13 +171,13 @@ async def list_shares(
         return Shares([one for one in await _received(call) if bucket in (None, one.bucket)])
     if bucket is None:
         found = await all_settled(
-            scene_of(call), [one for one in await links.of(user) if is_within(one, call.principal)]
+            link_context(call), [one for one in await links.of(user) if is_within(one, call.principal)]
         )
     else:
         known = await _bucket(call, bucket)
-        found = await all_settled(scene_of(call), await links.into(known, user, fresh=False))
+        found = await all_settled(link_context(call), await links.into(known, user, fresh=False))
         found = [one for one in found if one.link.bucket_id == known.id and one.opens(known)]
-        sight = Sight(call.context.gate, call.principal, call)
+        sight = Visibility(call.context.gate, call.principal, call)
         found = [
             one
             for one in found
@@ -202,7 +202,7 @@ async def list_shares(
         return share
 
     own = [one.link for one in found if one.link.user == user]
-    return Shares(await with_news(call, await each(described, found), own))
+    return Shares(await with_news(call, await map_links(described, found), own))
 
 
 async def _buckets_named(call: Call, names: set[str]) -> dict[str, Bucket]:
@@ -223,7 +223,7 @@ def _has_lost_bucket(call: Call, link: Link, buckets: dict[str, Bucket]) -> bool
 
 
 async def _received(call: Call) -> list[Share]:
-    found = await following.received(scene_of(call), call.principal.caller)
+    found = await following.received(link_context(call), call.principal.caller)
     found.sort(key=lambda one: one.link.created_us, reverse=True)
     permit = await call.need(Action.Authenticated, "")
     buckets = await _buckets_named(call, {one.link.bucket for one in found if permit.shows(one.link.bucket)})
@@ -260,7 +260,7 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
         raise Denied(
             "this lasts longer than your access key; sign in to change it, or also give an earlier end"
         )
-    known = await following.settled(scene_of(call), known)
+    known = await following.settled(link_context(call), known)
     if _has_lost_bucket(call, known, await _buckets_named(call, {known.bucket})):
         raise Conflict(
             "this has ended, because its bucket was removed or is another tenant's; share the files again",
@@ -309,11 +309,11 @@ async def _could_make(call: Call, share: Link) -> bool:
     if call.principal.makers:  # a key with policies manages only what it binds
         return False
     try:
-        share = await following.settled(scene_of(call), share)
+        share = await following.settled(link_context(call), share)
         if (await _bucket(call, share.bucket)).id != share.bucket_id:
             return False
         if share.is_prefix:
-            await call.need(Action.ListBucket, share.bucket, does=Does(prefix=share.key, delimiter=b"/"))
+            await call.need(Action.ListBucket, share.bucket, params=Params(prefix=share.key, delimiter=b"/"))
         else:
             await call.need(Action.GetObject, share.bucket, share.key)
     except (Denied, NotFound):

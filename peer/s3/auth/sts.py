@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl
 
 from aiohttp import hdrs, web
 
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.identity import check_policy, need_level
 from peer.access.vocabulary import ASSUME, ASSUME_BY_TOKEN
 from peer.accounts.credentials import Holder
@@ -89,7 +89,7 @@ async def answer(call: S3Call, query: str) -> web.Response:
 async def _assume_role(call: S3Call, given: Parameters, body: str) -> Content:
     parent = await _sender(call, body)
     life_s, session = _life_s(given, MOST_S), _session_name(given)
-    call.context.gate.need_undenied(parent.principal, ASSUME, call, Does(life_s=life_s))
+    call.context.gate.need_undenied(parent.principal, ASSUME, call, Params(life_s=life_s))
     issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(call, given))
     return _described(call, issued, session)
 
@@ -103,7 +103,7 @@ async def _assume_role_with_web_identity(call: S3Call, given: Parameters, body: 
     identity = await _identity(call, token)  # first, so that no policy of a stranger is parsed
     issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(call, given))
     call.signed_in = issued.principal.name
-    call.context.gate.need_undenied(issued.principal, ASSUME_BY_TOKEN, call, Does(life_s=life_s))
+    call.context.gate.need_undenied(issued.principal, ASSUME_BY_TOKEN, call, Params(life_s=life_s))
     return (
         *_described(call, issued, session),
         element("SubjectFromWebIdentityToken", identity.subject),

@@ -10,7 +10,7 @@ from functools import wraps
 from typing import Any, ClassVar
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Params
 from peer.access.gate import Gate, Permit
 from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of
 from peer.accounts.principal import Principal
@@ -88,9 +88,9 @@ class Scene:
 
     def permit(
         self, who: Principal, action: Action, key: bytes = b"", version: str | None = None, *,
-        by: Api | None = None, bucket: str = "box", **does: Any,
+        by: Api | None = None, bucket: str = "box", **params: Any,
     ) -> Awaitable[Permit]:  # fmt: skip
-        return self.gate.permit(who, action, bucket, key, version, by or Api(), Does(**does))
+        return self.gate.permit(who, action, bucket, key, version, by or Api(), Params(**params))
 
     async def answer(self, *arguments: Any, **options: Any) -> str:
         return await request(self.permit(*arguments, **options))

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Ask
-from peer.access.gate import Sight, need_to_open
+from peer.access.gate import Visibility, need_grantable
 from peer.access.identity import check_policy
 from peer.access.layers import layers_of, opened_by, opened_by_acl
 from peer.access.policy import Policy
@@ -264,7 +264,7 @@ async def test_a_sender_opens_only_what_it_has(scene: Scene) -> None:
             policy = Policy.parse(
                 json.dumps({"Statement": rule("Allow", action or "*", on=on or "box")}), "box", {}
             )
-            need_to_open("box", opened_by_acl(acl) if acl else opened_by(policy, "box"))
+            need_grantable("box", opened_by_acl(acl) if acl else opened_by(policy, "box"))
 
         return await request(change()) == OK
 
@@ -303,7 +303,7 @@ async def test_lists_show_the_names_that_the_policies_reach(scene: Scene) -> Non
         (home, "box", ""),
     ):
         assert (await shown(who, Api()), await shown(who, S3())) == (at_api, at_s3)
-    sight = Sight(scene.gate, home, Api())
+    sight = Visibility(scene.gate, home, Api())
     names = (("box", b"d/a"), ("box", b"e/a"), ("second", b"d/a"), ("gone", b"d/a"))
     assert [await sight.has(*name) for name in names] == [True, False, False, False]
 
