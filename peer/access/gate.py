@@ -212,9 +212,7 @@ class Gate:
         known = self.cached(bucket)
         if known is None or not (shares := await self._shares(principal, known, facts)):
             return await self._with_cause(forbidden(action, bucket, key, version, params), ask)
-        if any(
-            one.allows(ask, replace(known, versioning=ENABLED)) != one.allows(ask, known) for one in shares
-        ):
+        if any(s.allows(ask, replace(known, versioning=ENABLED)) != s.allows(ask, known) for s in shares):
             return unversioned(known)
         return await self._with_cause(not_shared(ask), ask)
 
@@ -429,8 +427,7 @@ class Gate:
 
 
 class Visibility:
-    """Decides, for one request, which further names its response may reveal: those that the sender could list. Opens
-    nothing."""
+    """Decides which further names one response may reveal: those that the sender could list. Opens nothing."""
 
     def __init__(self, gate: Gate, principal: Principal, facts: Facts) -> None:
         self._gate = gate
@@ -617,25 +614,20 @@ class Permit(Judged):
     async def judged_by(self, bucket: Bucket, rights: Mapping[str, str], *, alone: bool) -> bool:
         """Whether these rights allow this permit and, unless `alone`, the earlier ones. If so, adopt them."""
         judge, verdicts = self._gate._judge_by(bucket, rights), []
-        permit: Permit | None = self
-        while permit is not None:
-            if (verdict := await judge.verdict(permit.ask)) is Verdict.REFUSED:
+        p: Permit | None = self
+        while p is not None:
+            if (verdict := await judge.verdict(p.ask)) is Verdict.REFUSED:
                 return False
-            verdicts.append((permit, verdict, judge.share if verdict is Verdict.SHARED else None))
-            permit = None if alone else permit._earlier
-        for permit, verdict, share in verdicts:
-            permit.bucket, permit.rights, permit.rights_id, permit._verdict = (
-                bucket,
-                rights,
-                rights_id(bucket),
-                verdict,
-            )
-            permit.share = share
+            verdicts.append((p, verdict, judge.share if verdict is Verdict.SHARED else None))
+            p = None if alone else p._earlier
+        for p, verdict, share in verdicts:
+            p.bucket, p.rights, p.rights_id, p._verdict = (bucket, rights, rights_id(bucket), verdict)
+            p.share = share
             if share is not None:
-                self._depend_on(permit.ask, bucket)
-                if permit.ask.action in LISTING and not share.is_prefix:
+                self._depend_on(p.ask, bucket)
+                if p.ask.action in LISTING and not share.is_prefix:
                     # Always include `share.key`: the share may be revoked by now, and an empty tuple would hide nothing.
-                    self.lone_keys += (share.key, *await judge.lone_keys(permit.ask))
+                    self.lone_keys += (share.key, *await judge.lone_keys(p.ask))
         return True
 
     def _depend_on(self, ask: Ask, bucket: Bucket) -> None:

@@ -65,12 +65,12 @@ class Judge:
         self,
         objects: Objects,
         replica: Replica,
-        matching: FindShares,
+        shares: FindShares,
         bucket: Bucket,
         rights: Mapping[str, str],
     ) -> None:
         self._objects = objects
-        self._matching_shares = matching
+        self._matching_shares = shares
         self._replica = replica
         self._bucket = bucket
         self._rights = rights
@@ -172,7 +172,7 @@ class Judge:
         matching = await self._matching_shares(ask, self._bucket)
         if not matching or await self._is_beyond_shares(ask):
             return False
-        for share in sorted(matching, key=lambda one: (one.is_prefix, len(one.key)), reverse=True):
+        for share in sorted(matching, key=lambda s: (s.is_prefix, len(s.key)), reverse=True):
             if await self.verdict(ask._replace(principal=share.maker)) is Verdict.ALLOWED:  # PEOPLE-2
                 self.share = share
                 return True

@@ -120,13 +120,13 @@ class Layers:
         for view in views(ask, self.keys, now_s, encrypted=encrypted):
             why = self._refusal(action, resource, view, undecided, allowing)
             if why is None and has_parts:
-                why = self._parts_refusal(ask, resource, view, undecided)
+                why = self._part_refusal(ask, resource, view, undecided)
             if why is None:
                 return None
             first = first or why
         return first
 
-    def _parts_refusal(
+    def _part_refusal(
         self, ask: Ask, resource: str, view: Fact, undecided: tuple[str, ...]
     ) -> Refusal | None:
         for part, needs_allow in _parts(ask):
@@ -167,20 +167,22 @@ class Layers:
     # --- names of buckets
 
     def knows(self, ask: Ask, bucket: str, now_s: float) -> bool:
-        """Whether the sender may learn that a bucket exists: each layer allows LIST_ALL, or one of FINDING in the bucket.
-        At the API any Allow in the bucket will do, so that people find their folders, unless all of FINDING are denied."""
+        """Whether the sender may learn that a bucket exists: each layer allows LIST_ALL, or one of DISCOVERY in the bucket.
+        At the API any Allow in the bucket will do, so that users find their folders, unless all of DISCOVERY are denied."""
         ask = ask._replace(params=Params(prefix=b"", delimiter=b"/"))
         view = next(views(ask, frozenset(), now_s, encrypted=False))
         for at, (_, cited) in enumerate(self._layers):
-            discovery = [self._rules_for(one)[at] for one in DISCOVERY]
+            discovery = [self._rules_for(rule)[at] for rule in DISCOVERY]
             if self._rules_for(LIST_ALL)[at].allows("", view) or any(
-                one.allows(bucket, view) for one in discovery
+                rule.allows(bucket, view) for rule in discovery
             ):
                 continue
             if (
                 ask.facts.is_s3
-                or all(_any_reaches(one.denying, bucket, view) for one in discovery)
-                or not any(one.statement.effect == ALLOW and _touches(one.statement, bucket) for one in cited)
+                or all(_any_reaches(rule.denying, bucket, view) for rule in discovery)
+                or not any(
+                    rule.statement.effect == ALLOW and _touches(rule.statement, bucket) for rule in cited
+                )
             ):
                 return False
         return True
@@ -209,12 +211,12 @@ def account_refusal(ask: Ask, actions: str, now_s: float) -> Refusal | None:
     """The statement, if any, that denies one of these DENIABLE actions. Session policies are skipped: they apply only
     to their temporary key, which can take none of these actions."""
     view = next(views(ask, frozenset(SIGNED_BY_HEADER), now_s, encrypted=False))
-    for layer in (one for one in ask.principal.limits if one.of != "session"):
+    for layer in (item for item in ask.principal.limits if item.of != "session"):
         for policy in layer.policies:
-            for one in _account_denials(policy.text, ask.principal.name):
-                named = next(filter(one.statement.names, actions.split()), None)
-                if named and one.statement.reaches("", view, ()):
-                    return Refusal(named, layer, Cited(layer.of, policy, *one))
+            for item in _account_denials(policy.text, ask.principal.name):
+                named = next(filter(item.statement.names, actions.split()), None)
+                if named and item.statement.reaches("", view, ()):
+                    return Refusal(named, layer, Cited(layer.of, policy, *item))
     return None
 
 

@@ -380,8 +380,7 @@ class Policy:
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
         """`principals` maps each name from `names_in` to its id in `RequestedAction.sender`. Raises PolicyError.
-        Whether actions exist and can apply is left to `check_actions` and `Statement.check_applies`, for new policies
-        only."""
+        Whether actions exist and can apply is left to `check_actions` and `Statement.check_applies` (new policies)."""
         document = _document(text)
         return Policy(tuple(_statement(raw, bucket, principals) for raw in _statements(document)))
 

@@ -74,8 +74,7 @@ FindShares: TypeAlias = Callable[[Ask, Bucket], Awaitable[list[Share]]]
 
 
 def _is_plain(ask: Ask, part: Action) -> bool:
-    """Whether this part of a put neither locks the object nor publishes it. Many clients send a private ACL with every
-    put."""
+    """Whether this part of a put neither locks nor publishes the object. Many clients always send a private ACL."""
     if part is Action.PutObjectAcl:
         return ask.facts.fact(ACL_KEY) in ("private", *SAME)
     return part is Action.PutObjectTagging

@@ -1,36 +1,39 @@
-"""Accounts: who sends a request, and what the sender may do. All records are registers, so every peer can serve every
-account.
+"""Accounts and authentication. Start at `principal`.
 
-principal     the sender of a request, and what it may do: start here
-builtin       the policies that every tenant has
+Every record is a register, so any peer can serve any account. Reading or changing one may raise Unavailable. A page of
+results may be short or empty although more follow.
+
+A *tenant* owns buckets, which its users share. An access key may be limited by *grants* (read or write on a prefix) and
+by policies. The policies of a user, a key or a temporary key each form a *layer*. A key with policies is the *maker* of
+the keys and links that it creates, and limits them too. A *given* key has an id and secret that an operator chose. A
+*link* admits anybody with its token; a *share* admits a user or group. *Sealed* means encrypted under the cluster key,
+and a *mark* is a hash or HMAC that is stored in place of a value.
+
+principal     the sender of a request, and its grants
 credentials   finds the principal of a header, access key or token
-fresh         caches records of accounts for a few seconds
-tenants       the owners of buckets
-users         the people who can sign in
-keys          access keys, for programs
-policies      the policies of tenants, and the layers that they make for a sender
-groups        users who share policies
-shelf         what policies and groups have in common
-providers     the issuers of OpenID Connect, and their rules
-applied       what the cluster has applied of the files of `atoll apply`
-removal       deletes tenants, and users with their own tenants
-machine       the pass by which a peer's machine acts as the root key
-tokens        the keys of sessions and links by their tokens
-links         share links, for people without an account
-intake        how much a link that receives files has taken
-shares        shares with users and groups
+fresh         caches records for a few seconds
+tenants, users, groups, keys, links, shares   create, find and change these
+policies      stores policies, and builds a sender's layers
+builtin       the policies that every tenant has
+shelf         the base class of policies and groups
+providers     OpenID Connect providers, and their mapping rules
+applied       tracks what `atoll apply` has applied
+removal       deletes tenants, and users with their personal tenants
+machine       root access for whoever can read the cluster key
+tokens        maps session and link tokens to row keys
+intake        enforces the size limit of upload links
 sweep         the worker that removes expired records
-names         names and e-mail addresses, each of which belongs to one owner
-finding       finds users and tenants by a part of their names
-audit         the log of who changed what, and from where
-wording       the rows of that log as sentences
-networks      the network from which a request comes
-passes        short-lived credentials, for pages and downloads
-temporary     temporary keys, which no peer stores
+names         validates names and e-mail addresses, and keeps them unique
+finding       substring search for users and tenants
+audit         the audit log
+wording       renders its rows as sentences
+networks      a request's source network
+passes        short-lived credentials for the web UI and downloads
+temporary     temporary (STS) keys
 sealing       encrypts secrets that peers must be able to read again
-schema        the fields of users, tenants, keys and groups, from which the API and `atoll apply` derive
-records       what is stored
-tables        where it is stored
+schema        the API's types for users, tenants, keys and groups
+records       the stored records
+tables        their row keys
 service       creates all of this for one peer
 signin/       passwords, second factors, sessions, registration
 mail/         sends mails and codes

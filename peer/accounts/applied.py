@@ -1,4 +1,4 @@
-"""What the cluster has applied of the files of `atoll apply`, so that a machine's start undoes nothing.
+"""Tracks which entries of `atoll apply` files were applied, so that restarting a machine reverts nothing.
 
 Files are numbered in the order in which they are first seen. Each entry, such as one bucket, has a note: its content when
 it was last applied, and the number of that file.
@@ -18,9 +18,9 @@ from peer.accounts.records import Applied
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Tables
 
-ENTRIES_MOST: Final = 2000
-"""Of one file."""
-NOTES_KEPT: Final = 2 * ENTRIES_MOST
+MAX_ENTRIES: Final = 2000
+"""Per file."""
+NOTES_KEPT: Final = 2 * MAX_ENTRIES
 FILES_KEPT: Final = 1000
 MARK_BYTES: Final = 8
 ROW: Final = b"files"
@@ -28,7 +28,7 @@ _UNKNOWN: Final = (b"", 0)
 
 
 class AppliedFiles:
-    """The notes. `file` is a digest of a whole file; `entries` maps the names of entries to digests of their content."""
+    """`file` is a digest of a whole file; `entries` maps the names of entries to digests of their content."""
 
     def __init__(self, tables: Tables, sealer: Sealer) -> None:
         self._table = tables.applied
@@ -43,14 +43,14 @@ class AppliedFiles:
         names = {self._mark(name): name for name in entries}
         contents = {marked: self._mark(entries[name]) for marked, name in names.items()}
         noted = partial(_noted, file=mark, contents=contents, done=done, newest=newest)
-        stands = await self._table.get(ROW)
-        if noted(stands) != stands:  # most starts only read, and so work with full disks
-            stands = await self._table.change(ROW, noted)
-        assert stands is not None, "the row is never deleted"
-        return [names[marked] for marked in _due(stands, mark, names)]
+        stored = await self._table.get(ROW)
+        if noted(stored) != stored:  # most starts only read, and so work with full disks
+            stored = await self._table.change(ROW, noted)
+        assert stored is not None, "the row is never deleted"
+        return [names[marked] for marked in _due(stored, mark, names)]
 
     def _mark(self, text: str) -> bytes:
-        """A digest covers secrets, so guesses must not be testable against what is stored."""
+        """Use an HMAC: a digest covers secrets, so guesses must not be testable against what is stored."""
         return self._sealer.mark(text, ROW, self._sealer.first_marking)[:MARK_BYTES]
 
 
@@ -79,7 +79,7 @@ def _noted(
         elif done:
             # A newer file was applied at the same time, and may have been overwritten: it is due again.
             notes[name] = content, by - 1
-    entries = sorted(((name, *note) for name, note in notes.items()), key=lambda one: (one[2], one[0]))
+    entries = sorted(((name, *note) for name, note in notes.items()), key=lambda item: (item[2], item[0]))
     return now._replace(
-        files=tuple(sorted(files.items(), key=lambda one: one[1])[-FILES_KEPT:]), entries=tuple(entries[-NOTES_KEPT:])
+        files=tuple(sorted(files.items(), key=lambda item: item[1])[-FILES_KEPT:]), entries=tuple(entries[-NOTES_KEPT:])
     )  # fmt: skip

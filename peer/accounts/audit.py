@@ -2,7 +2,7 @@
 
 AUDIT-1  A change is answered after its row was written. If the row cannot be written, the peer's own log gets it, and the
     change is answered as usual: it was made, so an error would be wrong.
-AUDIT-2  Failures cannot fill the log. For each network, a peer writes at most FAILURES_MOST an hour. The last of them has
+AUDIT-2  Failures cannot fill the log. For each network, a peer writes at most MAX_FAILURES an hour. The last of them has
     MORE as its result.
 AUDIT-3  The log names no file of another tenant. A row of a kind `share.*` is about BUCKET/PATH or an id, and has no path in
     its detail. Only who made the row reads or finds its path; the operators' tenant also those of the root key.
@@ -27,22 +27,19 @@ KEPT_S: Final = 400 * 86_400
 MEMBER_BYTES: Final = 8
 OK: Final = "ok"
 MORE: Final = "more failures are left out for an hour"
-FAILURES_MOST: Final = 1000
+MAX_FAILURES: Final = 1000
 HOUR_S: Final = 3600.0
-NETWORKS_MOST: Final = 10_000
+MAX_NETWORKS: Final = 10_000
 """Networks whose failures are counted at a time."""
-MOST_CHARACTERS: Final = 300
-READ_MOST: Final = 10_000
-ROWS_A_READ: Final = 500
+MAX_CHARACTERS: Final = 300
+MAX_SCANNED: Final = 10_000
+ROWS_PER_READ: Final = 500
 log = logging.getLogger(__name__)
 
 
 class Audit:
-    """The audit log, as one peer writes and reads it."""
-
     def __init__(self, env: Env, tables: Tables, me: str) -> None:
-        """`me`: the member id of this peer. It distinguishes its rows from those that other peers write in the same
-        microsecond."""
+        """`me`: this peer's member id, which keeps apart the rows that peers write in the same microsecond."""
         self._env = env
         self._table = tables.audit
         self._me = me.encode()[:MEMBER_BYTES].ljust(MEMBER_BYTES, b"\0")
@@ -54,21 +51,19 @@ class Audit:
         self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK,
         access_key: str = "", detail: str = "",
     ) -> None:  # fmt: skip
-        """Write a row. `kind`: subject and verb, as in `user.create`; `who` and `user`: the name and the id of the user
-        who did it, with `access_key`; `about`: the name of what was changed, and `detail`: how; `result`: OK, or the
-        code of the error. Texts are cut to MOST_CHARACTERS. Failures beyond a network's limit are left out (AUDIT-2). If
-        the row cannot be stored, it is logged and nothing is raised."""
+        """Write a row (AUDIT-1, AUDIT-2). `kind`: such as `user.create`; `who`, `user` and `access_key`: the actor;
+        `about`: the target; `detail`: how it changed; `result`: OK or an error code."""
         if result != OK:
             failures = self._count(network)
-            if failures > FAILURES_MOST:
+            if failures > MAX_FAILURES:
                 return
-            result = MORE if failures == FAILURES_MOST else result
+            result = MORE if failures == MAX_FAILURES else result
         self._number = (self._number + 1) % (1 << 16)
         time_us = self._env.wall_us()
-        more = {ACTING_KEY: access_key, DETAIL: detail[:MOST_CHARACTERS]}
+        more = {ACTING_KEY: access_key, DETAIL: detail[:MAX_CHARACTERS]}
         row = Audited(
-            time_us, kind[:MOST_CHARACTERS], who[:MOST_CHARACTERS], user, about[:MOST_CHARACTERS],
-            network[:MOST_CHARACTERS], result[:MOST_CHARACTERS], {name: text for name, text in more.items() if text} or None,
+            time_us, kind[:MAX_CHARACTERS], who[:MAX_CHARACTERS], user, about[:MAX_CHARACTERS],
+            network[:MAX_CHARACTERS], result[:MAX_CHARACTERS], {name: text for name, text in more.items() if text} or None,
         )  # fmt: skip
         key = time_us.to_bytes(8, "big") + self._me + self._number.to_bytes(2, "big")
         try:
@@ -77,37 +72,34 @@ class Audit:
             log.warning("audit row not stored (%s): %r", error, row)
 
     def _count(self, network: str) -> int:
-        """Count a failure of a network, and return the network's count, which runs for an hour from its first failure.
-        Above NETWORKS_MOST networks, the count of the one that failed longest ago is forgotten."""
+        """Count a failure, and return the network's total in the hour that began with its first failure."""
         now_s = self._env.now()
         count, until_s = self._failures.pop(network, (0, 0.0))
         if now_s >= until_s:
             count, until_s = 0, now_s + HOUR_S
-        remember(self._failures, network, (count + 1, until_s), NETWORKS_MOST)
+        remember(self._failures, network, (count + 1, until_s), MAX_NETWORKS)
         return count + 1
 
     async def search(
         self, since_us: int, until_us: int, who: str = "", kind: str = "", *, start: bytes = b"", limit: int = 1000,
         reader: Caller = ROOT.caller,
     ) -> Page[Audited]:  # fmt: skip
-        """Return up to `limit` rows from `since_us` to before `until_us`, oldest first. `who`: only rows in which this
-        name did something, or was changed; `kind`: only rows whose kind begins with it; `start`: `next` of the page
-        before; `reader`: see AUDIT-3. At most READ_MOST rows are read for a page, so it may be empty although there is a
-        next one. Raises Unavailable."""
-        found: list[Audited] = []
+        """Return rows in [since_us, until_us), oldest first. `who` matches the actor or the target, and `kind` is a
+        prefix. `start`: the previous page's `next`. `reader`: see AUDIT-3."""
+        hits: list[Audited] = []
         begin: bytes | None = max(start, since_us.to_bytes(8, "big"))
-        for _ in range(READ_MOST // ROWS_A_READ):
+        for _ in range(MAX_SCANNED // ROWS_PER_READ):
             assert begin is not None
-            page = await self._table.page(b"", begin, min(limit - len(found), ROWS_A_READ))
-            rows = [_as_read_by(reader, row) for row in page.records if row.time_us < until_us]
-            found += [row for row in rows if row.kind.startswith(kind) and (not who or is_about(row, who))]
+            page = await self._table.page(b"", begin, min(limit - len(hits), ROWS_PER_READ))
+            rows = [_redacted(reader, row) for row in page.records if row.time_us < until_us]
+            hits += [row for row in rows if row.kind.startswith(kind) and (not who or is_about(row, who))]
             begin = page.next if len(rows) == len(page.records) else None
-            if begin is None or len(found) >= limit:
+            if begin is None or len(hits) >= limit:
                 break
-        return Page(found, begin)
+        return Page(hits, begin)
 
 
-def _as_read_by(reader: Caller, row: Audited) -> Audited:
+def _redacted(reader: Caller, row: Audited) -> Audited:
     """The row, without a path that the reader may not know (AUDIT-3)."""
     own = row.user == reader.user if row.user else (row.who, reader.tenant) == (ROOT.name, OPERATORS)
     return (

@@ -1,4 +1,4 @@
-"""The policies that every tenant has. None denies anything, so a user with several has the sum of them."""
+"""The policies that every tenant has. None denies anything, so a user with several has their union."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 
 def _allowing(*actions: str) -> str:
-    statement = {"Effect": "Allow", "Action": [f"s3:{one}" for one in actions], "Resource": "arn:aws:s3:::*"}
+    statement = {"Effect": "Allow", "Action": [f"s3:{op}" for op in actions], "Resource": "arn:aws:s3:::*"}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
 
 

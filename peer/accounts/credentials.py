@@ -45,11 +45,11 @@ from peer.objects.callers import NOBODY, Caller
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
 
-HOLDERS_KEPT = 10_000
+MAX_HOLDERS = 10_000
 
 
 class Holder(NamedTuple):
-    """The principal of an access key, with the rights of the key, and the key's secret."""
+    """An access key's principal and secret."""
 
     principal: Principal
     secret: str
@@ -67,7 +67,7 @@ class Credential(NamedTuple):
     """Changes with a key's secret."""
 
 
-class _KeptHolder(NamedTuple):
+class _CachedHolder(NamedTuple):
     """A holder, and the records from which it was made."""
 
     holder: Holder
@@ -78,8 +78,6 @@ class _KeptHolder(NamedTuple):
 
 
 class Credentials:
-    """Finds the senders of the requests to one peer."""
-
     def __init__(
         self,
         replica: Replica,
@@ -101,15 +99,13 @@ class Credentials:
         self._providers = providers
         self._epoch: Epoch | None = None
         self._root = b""
-        self._holders: OrderedDict[str, _KeptHolder] = OrderedDict()
-        """By access key. An entry spares each request the decryption of the secret. It is used only while its records are
-        trusted and unchanged."""
+        self._holders: OrderedDict[str, _CachedHolder] = OrderedDict()
+        """By access key, to save decrypting the secret for each request. Valid while its records are fresh and unchanged."""
 
     # --- the Authorization header of the HTTP API
 
     def is_root(self, header: str | None) -> bool:
-        """Whether the header carries the root key: as Bearer ACCESS:SECRET, or as `curl -u` sends it. Raises
-        Unavailable before this peer has joined."""
+        """Whether the header carries the root key, as Bearer ACCESS:SECRET or as Basic authentication."""
         epoch = self._replica.epoch
         if self._epoch is not epoch:
             self._epoch, self._root = epoch, f"{epoch.root_access_key}:{epoch.root_secret_key}".encode()
@@ -118,9 +114,8 @@ class Credentials:
         return hmac.compare_digest(_credentials_in(header), self._root)
 
     async def check(self, header: str | None) -> Principal:
-        """Return the sender of a request with this Authorization header. Raises Denied (401) for missing credentials,
-        an ended session or an invalid pass. Raises Denied (403) for malformed credentials, or an access key that is
-        wrong or cannot be used now. Also raises Unavailable."""
+        """Authenticate an Authorization header. Raises Denied: 401 for missing credentials, an ended session or an
+        invalid pass; 403 for malformed credentials or an unusable access key."""
         if not header:
             raise Denied(
                 "this needs credentials: sign in, send Authorization: Bearer ACCESS:SECRET, or use curl -u ACCESS:SECRET",
@@ -129,10 +124,10 @@ class Credentials:
             )
         if self.is_root(header):
             return ROOT
-        words = _credentials_in(header).decode("utf-8", "replace")
-        access_key, colon, secret = words.partition(":")
+        text = _credentials_in(header).decode("utf-8", "replace")
+        access_key, colon, secret = text.partition(":")
         if not colon:
-            return await (self.of_pass if words.startswith(PREFIX) else self.of_token)(words)
+            return await (self.of_pass if text.startswith(PREFIX) else self.of_token)(text)
         if access_key == MACHINE and self._passes.is_of_machine(secret):
             return ROOT
         if access_key == ROOT_OFF and self._replica.epoch.root_access_key:
@@ -142,48 +137,45 @@ class Credentials:
             )  # fmt: skip
         holder = await self.of_key(access_key)
         if holder is None or not hmac.compare_digest(holder.secret.encode(), secret.encode()):
-            raise _wrong(access_key)
+            raise _invalid_credentials(access_key)
         return holder.principal
 
     # --- access keys, also for signatures of S3
 
     def known(self, access_key: str) -> Holder | None:
-        """Return the principal and secret of an access key from caches, without waiting. None if the key cannot be
-        used, or if the caches cannot tell: the caller then asks `of_key`. The root key is always known. Records that
-        are about to age out are read again in the background. Raises Unavailable before this peer has joined."""
+        """Look up an access key in the caches only. On None, the caller must ask `of_key`."""
         epoch = self._replica.epoch
         if access_key and access_key == epoch.root_access_key:
             return Holder(ROOT, epoch.root_secret_key)
-        kept = self._holders.get(access_key)
-        key = None if kept is None else self._keys.fresh.known(kept.key.user + kept.key.number)
+        cached = self._holders.get(access_key)
+        key = None if cached is None else self._keys.fresh.known(cached.key.user + cached.key.number)
         user = None if key is None else self._users.fresh.known(key.user)
         tenant = None if user is None else self._tenants.fresh.known(user.tenant)
         if (
-            kept is None
-            or (kept.key, kept.user, kept.tenant) != (key, user, tenant)
-            or self._is_over(kept.holder.until_us)
+            cached is None
+            or (cached.key, cached.user, cached.tenant) != (key, user, tenant)
+            or self._is_past(cached.holder.until_us)
         ):
             return None
-        return kept.holder if not kept.sources or are_current(kept.sources) else None
+        return cached.holder if not cached.sources or are_current(cached.sources) else None
 
-    def _is_over(self, until_us: int) -> bool:
+    def _is_past(self, until_us: int) -> bool:
         return bool(until_us) and self._replica.env.wall_us() >= until_us
 
     async def _makers(self, record: AccessKey | Link, sources: Sources) -> list[AccessKey] | None:
-        """The keys that bind a key or link, the earliest first; None if one has ended (INHERIT-1)."""
-        found = []
+        """The makers of a key or link, earliest first; None if one is no longer valid (INHERIT-1)."""
+        makers = []
         for maker in reversed(record.narrowing.makers):
             row = record.user + maker.number
             key = await self._keys.fresh.get(row)
-            if key is None or self._is_over(key.until_us) or self._keys.as_maker(key) != maker:
+            if key is None or self._is_past(key.until_us) or self._keys.as_maker(key) != maker:
                 return None
             sources.append((self._keys.fresh, row, key))
-            found.append(key)
-        return found
+            makers.append(key)
+        return makers
 
     async def of_key(self, access_key: str) -> Holder | None:
-        """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises
-        Unavailable, Corrupt."""
+        """None if there is no such key, or it cannot be used now."""
         if (known := self.known(access_key)) is not None:
             return known
         self._holders.pop(access_key, None)
@@ -191,78 +183,67 @@ class Credentials:
         if key is None:
             return None
         user, tenant = await self._user(key.user)
-        if user is None or tenant is None or self._is_over(key.until_us):
+        if user is None or tenant is None or self._is_past(key.until_us):
             return None
         sources: Sources = []
         lapses_us = await self._providers.lapses_us(user, sources)
-        if self._is_over(lapses_us) or (makers := await self._makers(key, sources)) is None:
+        if self._is_past(lapses_us) or (makers := await self._makers(key, sources)) is None:
             return None
         keys = [*makers, key]
         limits = await self._policies.limits(user, keys, sources)
-        handed_on = (self._keys.as_maker(key), *key.narrowing.makers) if has_policies(key) else ()
+        lineage = (self._keys.as_maker(key), *key.narrowing.makers) if has_policies(key) else ()
         until_us = min(filter(None, [lapses_us, *(one.until_us for one in keys)]), default=0)
-        holder = Holder(
-            _principal(user, tenant, limits, keys, handed_on), self._keys.secret_of(key), until_us
-        )
-        remember(self._holders, access_key, _KeptHolder(holder, key, user, tenant, sources), HOLDERS_KEPT)
+        holder = Holder(_principal(user, tenant, limits, keys, lineage), self._keys.secret_of(key), until_us)
+        remember(self._holders, access_key, _CachedHolder(holder, key, user, tenant, sources), MAX_HOLDERS)
         return holder
 
     # --- sessions
 
     async def of_token(self, token: str) -> Principal:
-        """Return the user who has this session token, and note the session's use. Raises Denied (401 if the session has
-        ended, 403 for a malformed token), Unavailable."""
+        """Authenticate a session token, and record the session's use."""
         row = row_of_token(token, TOKEN_BYTES)
         if row is None:
-            raise _wrong()
-        found = await self._signed_in(row)
-        if found is None:
+            raise _invalid_credentials()
+        records = await self._signed_in(row)
+        if records is None:
             raise Denied("this session has ended; sign in again", code="SessionEnded", status=401)
-        self._sessions.note_use(found[0])
-        return await self._of_session(*found)
+        self._sessions.note_use(records[0])
+        return await self._of_session(*records)
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
-        """Return the principal of the session for which the pass `text` was made, and note the session's use.
-
-        `path`: the request's path if `text` is the signature of a signed address; "" for an ordinary pass. `renews`:
-        accept a pass until `passes.RENEWED_S` after its end, to exchange it for a new one.
-
-        Raises Denied (401) if the pass is invalid, has expired or was made for another path, or if the session has
-        ended; Unavailable.
-        """
+        """Authenticate a pass, and record its session's use. `path`: the request's path for a signed address, else "".
+        `renews`: accept a recently expired pass, to exchange it for a new one (PASS-1)."""
         given = self._passes.open(text, renews=renews)
-        found = await self._signed_in(given.row) if given.path == path else None
-        if found is None:
+        records = await self._signed_in(given.row) if given.path == path else None
+        if records is None:
             raise Denied(
                 "this session has ended, or the address was changed; sign in again",
                 code="SessionEnded",
                 status=401,
             )
-        self._sessions.note_use(found[0])
-        return await self._of_session(*found)
+        self._sessions.note_use(records[0])
+        return await self._of_session(*records)
 
     def of_views(self, text: str) -> Principal:
-        """Return an anonymous viewer for a pass for VIEWS, without looking up its session. It is used while `check`
-        raises Unavailable (PASS-3). The caller must let it see the cluster and do nothing else. Raises Denied unless
-        `text` is a valid pass for VIEWS."""
+        """Return an anonymous viewer for a VIEWS pass, without looking up its session. Used while `check` raises
+        Unavailable (PASS-3). The caller must let it view the cluster and do nothing else."""
         given = self._passes.open(text)
         if given.path != VIEWS:
-            raise _wrong()
+            raise _invalid_credentials()
         return Principal(NOBODY, "a viewer", operator=False, session=given.session, viewer=True)
 
     async def has_same_rights(self, principal: Principal) -> bool:
-        """Whether the access key or session of a running request is still valid and gives an equal principal. The
-        expiry of a pass is not checked. Always True for the root key. Raises Unavailable."""
+        """Whether a running request's key or session still gives an equal principal. A pass's expiry is not checked."""
         if principal is ROOT:
             return True
         if principal.access_key:
             holder = await self.of_key(principal.access_key)
             return holder is not None and holder.principal == principal
-        found = await self._signed_in(principal.caller.user + principal.session)
-        return found is not None and await self._of_session(*found) == principal
+        records = await self._signed_in(principal.caller.user + principal.session)
+        return records is not None and await self._of_session(*records) == principal
 
     async def reference_to(self, principal: Principal) -> Credential:
-        """The credential of a request's sender. That of a temporary key or a link has no holder."""
+        """The sender's credential. `holder_of` refuses that of a temporary key or a link."""
         holder = None if principal.session else await self._of_key_or_root(principal.access_key)
         mark = mark_of(holder.secret) if holder and (principal.access_key or principal is ROOT) else b""
         return Credential(principal.caller.user, principal.session, principal.access_key, mark)
@@ -270,8 +251,8 @@ class Credentials:
     async def holder_of(self, credential: Credential) -> Principal:
         """The present rights of a credential. Raises Denied if it has ended."""
         if credential.session:
-            if (found := await self._signed_in(credential.user + credential.session)) is not None:
-                return await self._of_session(*found)
+            if (records := await self._signed_in(credential.user + credential.session)) is not None:
+                return await self._of_session(*records)
         elif holder := await self._of_key_or_root(credential.access_key):
             user = holder.principal.caller.user
             if user == credential.user and mark_of(holder.secret) == credential.mark:
@@ -290,8 +271,7 @@ class Credentials:
         return _principal(user, tenant, await self._policies.limits(user), session=session)
 
     async def _signed_in(self, row: bytes) -> tuple[Session, User, Tenant] | None:
-        """Return the session whose record has the key `row`, with its user and tenant; None if it has ended, or if the
-        user or tenant is gone or not ACTIVE."""
+        """None if the session has ended, or its user or tenant is gone or not ACTIVE."""
         for _ in range(2):
             session = await self._sessions.fresh.get(row)
             user, tenant = (None, None) if session is None else await self._user(session.user)
@@ -307,20 +287,19 @@ class Credentials:
     async def without_session(
         self, user: bytes, grants: tuple[Grant, ...], link: Link | None = None
     ) -> Principal | None:
-        """Return a principal that acts for a user without a session, as share links do; with ROOT_USER, for the root
-        key. It is limited to `grants` and by the user's policies and the link's makers, and is never an operator or
-        viewer. None if the user or its tenant is gone or not ACTIVE, or a maker has ended. Raises Unavailable."""
+        """Return a principal that acts for a user (or ROOT_USER), as links do. It is limited by `grants`, the user's
+        policies and the link's makers, and is never an operator or viewer. None if user, tenant or maker is unusable."""
         if user == ROOT_USER:
             if not self._replica.epoch.root_access_key:
                 return None
             return Principal(ROOT.caller, ROOT.name, False, grants)
-        found, tenant = await self._user(user)
+        record, tenant = await self._user(user)
         makers = [] if link is None else await self._makers(link, [])
-        if found is None or tenant is None or makers is None:
+        if record is None or tenant is None or makers is None:
             return None
-        limits = await self._policies.limits(found, makers)
+        limits = await self._policies.limits(record, makers)
         return Principal(
-            Caller(tenant.id, found.id), found.name, False, _granted(makers, grants), limits=limits
+            Caller(tenant.id, record.id), record.name, False, _granted(makers, grants), limits=limits
         )
 
     async def _user(self, id: bytes) -> tuple[User | None, Tenant | None]:
@@ -335,7 +314,7 @@ class Credentials:
         return (None, None) if tenant is None or tenant.state != ACTIVE else (user, tenant)
 
     async def has_lapsed(self, user: User) -> bool:
-        return user.sso and self._is_over(await self._providers.lapses_us(user, []))
+        return user.sso and self._is_past(await self._providers.lapses_us(user, []))
 
 
 def _principal(
@@ -347,39 +326,37 @@ def _principal(
     *,
     session: Session | None = None,
 ) -> Principal:
-    """The principal of a user with a session, or with the last of `keys`. Grants and policies take away the rights of its
-    role."""
+    """The principal for a session, or for the last of `keys`. Any grant or policy cancels the rights of the user's role."""
     grants = _granted(keys)
-    whole = grants is None and not limits
+    unlimited = grants is None and not limits
     return Principal(
-        Caller(tenant.id, user.id), user.name, user.role == OPERATOR and whole, grants,
-        keys[-1].id if keys else "", b"" if session is None else session.id, user.role == VIEWER and whole,
+        Caller(tenant.id, user.id), user.name, user.role == OPERATOR and unlimited, grants,
+        keys[-1].id if keys else "", b"" if session is None else session.id, user.role == VIEWER and unlimited,
         bool(keys) and all(key.unlock for key in keys), limits=limits, makers=makers,
     )  # fmt: skip
 
 
 def _granted(keys: Sequence[AccessKey], grants: tuple[Grant, ...] | None = None) -> tuple[Grant, ...] | None:
-    """What `grants` and those of all keys allow. Only the earliest maker can have any, given to it afterwards."""
+    """Intersect `grants` with those of all keys. Of the makers, only the earliest can have grants, added to it later."""
     for key in keys:
         if grants is None:
             grants = key.grants
         elif key.grants is not None:
-            grants = tuple(both for one in grants for other in key.grants if (both := _common(one, other)))
+            grants = tuple(both for one in grants for other in key.grants if (both := _overlap(one, other)))
     return grants
 
 
-def _common(one: Grant, other: Grant) -> Grant | None:
-    shorter, longer = sorted((one.prefix, other.prefix), key=len)
-    both = Grant(one.bucket or other.bucket, longer, one.read and other.read, one.write and other.write)
+def _overlap(grant: Grant, other: Grant) -> Grant | None:
+    shorter, longer = sorted((grant.prefix, other.prefix), key=len)
+    both = Grant(grant.bucket or other.bucket, longer, grant.read and other.read, grant.write and other.write)
     overlap = other.bucket in ("", both.bucket) and longer.startswith(shorter)
     return both if overlap and (both.read or both.write) else None
 
 
 def _credentials_in(header: str) -> bytes:
-    """The credentials in a header with the scheme Bearer or Basic, decoded; b"" for another scheme, or for invalid
-    base64."""
-    scheme, _, words = header.partition(" ")
-    given = words.strip().encode("utf-8", "surrogateescape")
+    """Decode a Bearer or Basic header; b"" for another scheme or invalid base64."""
+    scheme, _, text = header.partition(" ")
+    given = text.strip().encode("utf-8", "surrogateescape")
     if scheme.lower() == "bearer":
         return given
     if scheme.lower() != "basic":
@@ -390,7 +367,7 @@ def _credentials_in(header: str) -> bytes:
         return b""
 
 
-def _wrong(access_key: str = "") -> Denied:
+def _invalid_credentials(access_key: str = "") -> Denied:
     """The error for credentials that are not valid. It does not reveal whether there is such a key."""
     if is_temporary(access_key):
         why = f"{access_key} is a temporary key, and works only at the S3 port; sign in, or use an access key"

@@ -23,32 +23,31 @@ from peer.replication.env import Env
 
 TRUSTED_S: Final = 4.0
 RENEWED_S: Final = 2.5
-MOST: Final = 10_000
+MAX_CACHED: Final = 10_000
 
 R = TypeVar("R")
 
 
-class _Known(NamedTuple, Generic[R]):
+class _Entry(NamedTuple, Generic[R]):
     record: R
     sent_s: float
     stamp: int
 
 
 class Fresh(Generic[R]):
-    """The records of one kind that are in use; one for each peer."""
+    """A peer's cache of one kind of record."""
 
     def __init__(self, env: Env, read: Callable[[bytes], Awaitable[R | None]]) -> None:
         """`read(key)` asks the record's owners."""
         self._env = env
         self._read = read
-        self._known: OrderedDict[bytes, _Known[R]] = OrderedDict()
+        self._known: OrderedDict[bytes, _Entry[R]] = OrderedDict()
         self._reading: dict[bytes, asyncio.Task[R | None]] = {}
         self.stamps: memoryview | None = None
         """Counts that the peers of a machine share (`Board.stamps`). A record is outdated once its count has risen."""
 
     def known(self, key: bytes) -> R | None:
-        """Return the record if the cache has it and it is younger than TRUSTED_S; None if it has to be read (`get`).
-        From the age RENEWED_S on, this also starts a read in the background (FRESH-2)."""
+        """Return the cached record, or None if `get` must read it. May start a background refresh (FRESH-2)."""
         known = self._known.get(key)
         if known is None:
             return None
@@ -56,18 +55,18 @@ class Fresh(Generic[R]):
         if age_s >= TRUSTED_S or (self.stamps is not None and known.stamp != self._stamp(key)):
             return None
         if age_s >= RENEWED_S and key not in self._reading:
-            self._begin(key).add_done_callback(_seen)
+            self._begin(key).add_done_callback(_ignore_error)
         return known.record
 
     async def get(self, key: bytes) -> R | None:
-        """Return the record as it was at most TRUSTED_S ago; None if there is none. Raises Unavailable."""
+        """Return the record as it was at most TRUSTED_S ago; None if there is none."""
         known = self.known(key)
         if known is not None:
             return known
-        under_way = self._reading.get(key)
-        found = None if under_way is None else await asyncio.shield(under_way)
-        if found is not None and (self.stamps is None or self.known(key) is not None):
-            return found
+        pending = self._reading.get(key)
+        record = None if pending is None else await asyncio.shield(pending)
+        if record is not None and (self.stamps is None or self.known(key) is not None):
+            return record
         return await asyncio.shield(self._begin(key))  # the record may be newer than the other read
 
     def forget(self, key: bytes) -> None:
@@ -86,8 +85,7 @@ class Fresh(Generic[R]):
         return task
 
     async def _renew(self, key: bytes) -> R | None:
-        """Read a record, and cache it unless `forget` or `_begin` was called for it meanwhile. Return it; None if there
-        is none. Raises Unavailable, also if the answer took TRUSTED_S or longer."""
+        """Read a record, and cache it unless `forget` or `_begin` was called for it meanwhile."""
         mine = asyncio.current_task()
         sent_s, stamp = self._env.now(), self._stamp(key)
         try:
@@ -98,15 +96,14 @@ class Fresh(Generic[R]):
                 return record  # it was changed meanwhile, so this may be the old value
             self._known.pop(key, None)
             if record is not None:
-                remember(self._known, key, _Known(record, sent_s, stamp), MOST)
+                remember(self._known, key, _Entry(record, sent_s, stamp), MAX_CACHED)
             return record
         finally:
             if self._reading.get(key) is mine:
                 del self._reading[key]
 
 
-def _seen(task: asyncio.Task[R | None]) -> None:
-    """Retrieve and drop the AtollError of a finished read in the background. A request that needs the record later
-    reads it again."""
+def _ignore_error(task: asyncio.Task[R | None]) -> None:
+    """Ignore a failed background refresh: the next request that needs the record reads it again."""
     if not task.cancelled() and task.exception() is not None:
         assert isinstance(task.exception(), AtollError)

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from peer.accounts.records import Group, User
-from peer.accounts.shelf import Shelf
+from peer.accounts.shelf import NamedRecords
 from peer.accounts.tables import Tables
 from peer.accounts.tenants import Tenants
 from peer.replication.env import Env
 
 
-class Groups(Shelf[Group]):
-    """The groups, as one peer sees and changes them."""
-
+class Groups(NamedRecords[Group]):
     word, words = "group", "groups"
 
     def __init__(self, env: Env, tables: Tables, tenants: Tenants) -> None:

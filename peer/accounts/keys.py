@@ -45,54 +45,52 @@ from ring.levels import GIVEN_LEVEL, IDENTITY_LEVEL
 
 MOST: Final = 100
 """Keys of one user."""
-ROWS_MOST: Final = 100_000
+MAX_ROWS: Final = 100_000
 """Records of one user, with those of revoked keys."""
-GRANTS_MOST: Final = 50
+MAX_GRANTS: Final = 50
 PREFIX_BYTES: Final = 1024
 LABEL_CHARACTERS: Final = 100
 SECRET_CHARACTERS: Final = 40
 _LETTERS: Final = string.ascii_letters + string.digits
 ID: Final = re.compile("[A-Za-z0-9][A-Za-z0-9._+@~-]{2,127}")
 """The ids that can be given. Other characters separate the parts of Authorization headers and of paths."""
-SECRET_LEAST, SECRET_MOST = 8, 256
+MIN_SECRET, MAX_SECRET = 8, 256
 TEMPORARY: Final = "ATMP"
 """Begins the ids of temporary keys (`peer.accounts.temporary`)."""
 _TEMPORARY_ID: Final = re.compile(f"{TEMPORARY}[A-Z2-7]{{24}}")
 
 
 def is_temporary(access_key: str) -> bool:
-    """Whether an id has the form of a temporary key's."""
     return access_key[:4] == TEMPORARY and _TEMPORARY_ID.fullmatch(access_key) is not None
 
 
 def mark_of(secret: str) -> bytes:
-    """Tells whether a key still has this secret."""
+    """A fingerprint that shows whether a key's secret has changed."""
     return hashlib.sha256(secret.encode()).digest()[:16]
 
 
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
-    """Raise Invalid unless a key can have this label and these rights."""
     if len(label) > LABEL_CHARACTERS or not is_one_line(label):
         raise invalid_argument(
             f"a label is one line of up to {LABEL_CHARACTERS} characters, without control characters"
         )
-    if grants is not None and not 1 <= len(grants) <= GRANTS_MOST:
-        raise invalid_argument(f"a key can have 1 to {GRANTS_MOST} grants")
+    if grants is not None and not 1 <= len(grants) <= MAX_GRANTS:
+        raise invalid_argument(f"a key can have 1 to {MAX_GRANTS} grants")
     if grants is None and unlock is False:
         raise invalid_argument("a key without grants may always unlock; give it grants")
-    if grants is not None and unlock and not any(one.write for one in grants):
+    if grants is not None and unlock and not any(grant.write for grant in grants):
         raise invalid_argument("a key unlocks only where it may write; give it a grant to write")
-    for one in grants or ():
-        if one.bucket:
-            check_bucket_name(one.bucket)
-        if len(one.prefix.encode()) > PREFIX_BYTES:
+    for grant in grants or ():
+        if grant.bucket:
+            check_bucket_name(grant.bucket)
+        if len(grant.prefix.encode()) > PREFIX_BYTES:
             raise invalid_argument(f"a prefix has at most {PREFIX_BYTES} bytes")
-        if not (one.read or one.write):
+        if not (grant.read or grant.write):
             raise invalid_argument("a grant allows something: set read, write or both to true")
 
 
 def check_given(access_key: str, secret: str) -> None:
-    """Raise Invalid unless a key can be given with this id and secret. The error does not show the secret."""
+    """Validate a given key's id and secret. The error does not show the secret."""
     if is_temporary(access_key):
         raise invalid_argument(f"{access_key} has the form of a temporary key; choose another id")
     if not ID.fullmatch(access_key):
@@ -102,14 +100,14 @@ def check_given(access_key: str, secret: str) -> None:
         )
     if not (secret.isascii() and secret.isprintable() and secret == secret.strip()):
         raise invalid_argument("a secret key is one line of printable ASCII, without blanks at its ends")
-    if not SECRET_LEAST <= len(secret) <= SECRET_MOST:
+    if not MIN_SECRET <= len(secret) <= MAX_SECRET:
         raise invalid_argument(
-            f"a secret key has {SECRET_LEAST} to {SECRET_MOST} characters; `openssl rand -hex 20` makes a good one"
+            f"a secret key has {MIN_SECRET} to {MAX_SECRET} characters; `openssl rand -hex 20` makes a good one"
         )
 
 
 class Given(NamedTuple):
-    """An access key as an operator wants it. None leaves a field of an existing key as it is."""
+    """The desired state of a given key. None leaves a field of an existing key as it is."""
 
     id: str
     user: bytes
@@ -123,11 +121,11 @@ class Given(NamedTuple):
     policy: str | None = None
     """The text of its own policy; "" for none."""
     tenant: bytes = b""
-    """Whose policies are meant."""
+    """The tenant that `policies` belong to."""
 
 
 class GivenKeyResult(NamedTuple):
-    """A given key as it stands, whether it is new, and which fields of an existing one have changed."""
+    """A given key as stored, whether it is new, and which fields of an existing one have changed."""
 
     key: AccessKey
     is_new: bool
@@ -144,8 +142,6 @@ class Issued(NamedTuple):
 
 
 class AccessKeys:
-    """The access keys, as one peer sees and changes them."""
-
     def __init__(self, replica: Replica, tables: Tables, sealer: Sealer) -> None:
         self._replica = replica
         self._env = replica.env
@@ -158,9 +154,8 @@ class AccessKeys:
         self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None, *,
         unlock: bool | None = None, narrowing: Narrowing = UNNARROWED,
     ) -> Issued:  # fmt: skip
-        """Create an access key. `until_us`: when it expires, 0: never; `grants`: all that it may do, None: everything
-        that the user may do; `unlock`: see `AccessKey.unlock`. Raises Invalid, Conflict (TooManyKeys; expired keys count
-        until the sweep removes them), Unavailable."""
+        """`until_us`: 0 for no expiry. `grants`: None for all of the user's rights. Expired keys count towards the
+        user's limit until the sweep removes them."""
         check_key(label, grants, unlock)
         if until_us and until_us <= self._env.wall_us():
             raise invalid_argument("the key would have expired already; give a time in the future")
@@ -170,8 +165,8 @@ class AccessKeys:
         sealed = self._sealer.seal(secret.encode(), user + number)
         key = AccessKey(user, number, sealed, label, self._env.wall_us(), until_us)
         key = updated(key, _rights(grants, unlock) | narrowing.fields)
-        stands = await self._table.change(user + number, lambda now: now or key)
-        if stands != key:  # the number is taken, which happens once in 2^32
+        stored = await self._table.change(user + number, lambda now: now or key)
+        if stored != key:  # the number is taken, which happens once in 2^32
             return await self.create(user, label, until_us, grants, unlock=unlock, narrowing=narrowing)
         return Issued(key, secret)
 
@@ -191,7 +186,7 @@ class AccessKeys:
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
         new = AccessKey(given.user, number, sealed, "", self._env.wall_us(), latest_us)
 
-        def judge(now: AccessKey | None) -> AccessKey | AtollError:
+        def update(now: AccessKey | None) -> AccessKey | AtollError:
             if now is not None and now.is_revoked:
                 return _revoked(given.id)
             wanted = _changed(now or new, given)
@@ -207,78 +202,76 @@ class AccessKeys:
 
         await self._check_owner(given, await self._tables.given.get(given.id.encode()))
         before = await self._table.get(row)
-        if isinstance(stands := judge(before), AtollError):
-            raise stands
+        if isinstance(stored := update(before), AtollError):
+            raise stored
         if before is None:
             await self._check_room(given.user)
-        if not plan and stands != before:
+        if not plan and stored != before:
             claim = Reference(given.user)
             await self._check_owner(
                 given, await self._tables.given.change(given.id.encode(), lambda now: now or claim)
             )
-            stands = await self._table.change(row, judge) or stands
+            stored = await self._table.change(row, update) or stored
             self.fresh.forget(row)
-            if before is not None and self.secret_of(before) == self.secret_of(stands):
-                before = before._replace(sealed=stands.sealed)  # it may have been sealed again meanwhile
+            if before is not None and self.secret_of(before) == self.secret_of(stored):
+                before = before._replace(sealed=stored.sealed)  # it may have been sealed again meanwhile
             elif before is not None:
                 await self._remove_made(before)
         if before is None:
-            return GivenKeyResult(stands, True, [])
+            return GivenKeyResult(stored, True, [])
         return GivenKeyResult(
-            stands, False, _differences(before, stands), has_policies(before) and not has_policies(stands)
+            stored, False, _differences(before, stored), has_policies(before) and not has_policies(stored)
         )
 
     async def of(self, user: bytes) -> list[AccessKey]:
         """The access keys of a user, including expired ones that the sweep has not removed."""
-        return [key for key in await self._table.all(user, ROWS_MOST) if not key.is_revoked]
+        return [key for key in await self._table.all(user, MAX_ROWS) if not key.is_revoked]
 
     async def get(self, access_key: str) -> AccessKey:
         """Return an access key by its public id, even if it has expired. Raises NotFound."""
-        found = await self._find(access_key, self._read)
-        if found is None:
+        key = await self._find(access_key, self._read)
+        if key is None:
             raise _no_key(access_key)
-        return found
+        return key
 
     async def cached(self, access_key: str) -> AccessKey | None:
         """As `get`, but as the key was a few seconds ago (FRESH-1); None if there is none."""
         return await self._find(access_key, self.fresh.get)
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[AccessKey]:
-        """One page of the keys of all users, in the order of the users' ids. It may be short or empty although more
-        follow."""
+        """One page of the keys of all users, ordered by user id."""
         page = await self._table.page(b"", start, limit)
         return Page([key for key in page.records if not key.is_revoked], page.next)
 
     async def revoke(self, access_key: str) -> None:
         """End an access key of any user. A few seconds later no peer accepts it. Raises NotFound."""
         key = await self.get(access_key)
-        left = (
+        tombstone = (
             AccessKey(key.user, key.number, b"", "", key.created_us, more={REVOKED: True})
             if key.is_given
             else None
         )
-        await self._table.change(key.user + key.number, lambda _: left)
+        await self._table.change(key.user + key.number, lambda _: tombstone)
         self.fresh.forget(key.user + key.number)
         await self._remove_made(key)
 
     async def _remove_made(self, key: AccessKey) -> None:
-        """Remove the keys and links that have ended with this one. If that fails, they are only still listed (INHERIT-1)."""
+        """Delete the keys and links that this key made. On failure they stay listed, but no longer work (INHERIT-1)."""
         may_have_made = has_policies(key) or key.is_given  # a given key can lose its policies
         if not may_have_made or self._replica.epoch.format_level < IDENTITY_LEVEL:
             return
         with suppress(AtollError):
             maker = self.as_maker(key)
-            keys, links = await self.of(key.user), await self._tables.links.all(key.user, ROWS_MOST)
-            rows = [one.user + one.number for one in keys if maker in one.narrowing.makers]
+            keys, links = await self.of(key.user), await self._tables.links.all(key.user, MAX_ROWS)
+            rows = [child.user + child.number for child in keys if maker in child.narrowing.makers]
             await in_batches(self._table.delete, rows)
-            rows = [one.user + one.id for one in links if maker in one.narrowing.makers]
+            rows = [child.user + child.id for child in links if maker in child.narrowing.makers]
             await in_batches(self._tables.links.delete, rows)
 
     def as_maker(self, key: AccessKey) -> Maker:
         return Maker(key.number, mark_of(self.secret_of(key)))
 
     def secret_of(self, key: AccessKey) -> str:
-        """Return the secret of a key. Raises Corrupt."""
         return self._sealer.open(key.sealed, key.user + key.number).decode()
 
     async def _read(self, row: bytes) -> AccessKey | None:
@@ -288,7 +281,7 @@ class AccessKeys:
     async def _find(
         self, access_key: str, read: Callable[[bytes], Awaitable[AccessKey | None]]
     ) -> AccessKey | None:
-        """The ids of AWS have the form of those that peers make, so both kinds are looked for."""
+        """A given id from AWS looks like a generated one, so look for both kinds."""
         if (parts := key_in(access_key)) is not None and (key := await read(b"".join(parts))) is not None:
             return key
         owner = await self._tables.given.get(access_key.encode()) if ID.fullmatch(access_key) else None
@@ -342,14 +335,14 @@ def _rights(grants: Sequence[Grant] | None, unlock: bool | None) -> dict[str, An
 
 
 def _differences(old: AccessKey, new: AccessKey) -> list[str]:
-    called = {
+    api_names = {
         "sealed": "secret_key",
         "label": "label",
         "until_us": "expires",
         "grants": "grants",
         "unlock": "unlock",
     }
-    changed = [name for field, name in called.items() if getattr(old, field) != getattr(new, field)]
+    changed = [name for field, name in api_names.items() if getattr(old, field) != getattr(new, field)]
     was, now = old.narrowing, new.narrowing
     if was.policies != now.policies or (now.policies and was.tenant != now.tenant):
         changed.append("policies")
@@ -369,7 +362,6 @@ def _revoked(access_key: str) -> Conflict:
 
 
 def _no_key(access_key: str) -> NotFound:
-    """The error for an access key that does not exist."""
     return NotFound(
         f"there is no access key {access_key[:80]!r}; `atoll key list` shows yours", code="NoSuchAccessKey"
     )

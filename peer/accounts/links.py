@@ -1,5 +1,4 @@
-"""Share links: anybody with the token can read an object, or all objects below a prefix, on behalf of the user who made
-the link.
+"""Share links: anybody with the token can read an object or a prefix, on behalf of the link's user.
 
 GUEST-1  A link has no more rights than its user. It stops working when the user is disabled or deleted, or loses the
     bucket.
@@ -58,25 +57,25 @@ from ring.levels import SEEKS_LEVEL
 
 SECRET_BYTES: Final = 16
 RECEIVING_BYTES: Final = 19
-"""Those of a link that receives (DROP-1)."""
+"""SECRET_BYTES for an upload link (DROP-1)."""
 ID_CHARACTERS: Final = 26
-MOST: Final = 1000
+MAX_LINKS: Final = 1000
 """Links and shares of one user, including those that ended within KEPT_S."""
-DOWNLOADS_MOST: Final = 1_000_000
+MAX_DOWNLOADS: Final = 1_000_000
 CONTINUED_S: Final = 3600
-RECENT_MOST: Final = 100
+MAX_RECENT: Final = 100
 """The last downloads of a link, which are remembered so that they can be continued."""
 COUNTED_S: Final = 5.0
-COUNTED_MOST: Final = 10_000
+MAX_PENDING: Final = 10_000
 """Links whose downloads one peer counts at a time."""
 KEPT_S: Final = 30 * 86_400
 """A link is listed for this long after its end."""
 TRIES: Final = 10
 """Wrong passwords an hour that one network may try at one link."""
-PROVEN_MOST: Final = 10_000
-INTO_MOST: Final = 20_000
+MAX_VERIFIED: Final = 10_000
+MAX_PER_BUCKET: Final = 20_000
 """Links into one bucket, of all users."""
-MAKERS_MOST: Final = 1_000_000
+MAX_MAKERS: Final = 1_000_000
 MAKERS_S: Final = 30.0
 """Below SEEKS_LEVEL: how long a peer remembers which users have links into which bucket, which takes a scan of all."""
 
@@ -98,8 +97,6 @@ class PasswordNeeded(Denied):
 
 
 class Links:
-    """The share links, as one peer sees and changes them."""
-
     def __init__(
         self, env: Env, tables: Tables, sealer: Sealer, hasher: Hasher, throttles: Throttles
     ) -> None:
@@ -113,9 +110,8 @@ class Links:
         self._hasher = hasher
         self.fresh = Fresh(env, self._table.get)
         self._own_key = secrets.token_bytes(32)
-        self._proven: OrderedDict[bytes, None] = OrderedDict()
-        """Keyed hashes of passwords that were right. Showing a page takes many requests, and only the first needs the
-        slow hash."""
+        self._verified: OrderedDict[bytes, None] = OrderedDict()
+        """HMACs of verified passwords. A page takes many requests, and only the first needs the slow hash."""
         self._counted: dict[bytes, int] = {}
         """Downloads of links without a limit that are still to be added to their records (GUEST-4)."""
         self._makers: dict[bytes, set[bytes]] = {}
@@ -129,11 +125,10 @@ class Links:
         self, user: bytes, target: LinkTarget, *, until_us: int = 0, password: str = "", most: int = 0,
         narrowing: Narrowing = UNNARROWED, receive: int = 0,
     ) -> Link:  # fmt: skip
-        """Create a link. `until_us`: when it ends, 0: never; `most`: the most downloads, 0: no limit. With `receive`, it
-        takes so many bytes, and opens nothing. Raises Invalid, Conflict (TooManyLinks), Unavailable."""
+        """`until_us`: the expiry; `most`: the download limit; 0 for none. `receive`: the byte limit of an upload link."""
         self.check_end(until_us)
-        if not 0 <= most <= DOWNLOADS_MOST:
-            raise invalid_argument(f"a link can be limited to 1 to {DOWNLOADS_MOST} downloads")
+        if not 0 <= most <= MAX_DOWNLOADS:
+            raise invalid_argument(f"a link can be limited to 1 to {MAX_DOWNLOADS} downloads")
         hashed = await self._hasher.hash(check_password(password)) if password else ""
         secret = user + secrets.token_bytes(RECEIVING_BYTES if receive else SECRET_BYTES)
         row = row_of(secret)
@@ -145,9 +140,11 @@ class Links:
 
     async def add(self, link: Link) -> Link:
         """Store a new link or share."""
-        if len(await self.of(link.user)) >= MOST:
+        if len(await self.of(link.user)) >= MAX_LINKS:
             raise Conflict(
-                f"a user has at most {MOST} links and shares; revoke one", code="TooManyLinks", status=409
+                f"a user has at most {MAX_LINKS} links and shares; revoke one",
+                code="TooManyLinks",
+                status=409,
             )
         async with self.entering(link):
             await self._table.change(link.user + link.id, lambda _: link)
@@ -156,13 +153,13 @@ class Links:
     async def change(
         self, user: bytes, named: str, *, until_us: int | None, password: str | None = None, edit: bool | None = None
     ) -> Link:  # fmt: skip
-        """Give a link of `user` another end (0: never) or password ("": none), or a share another `edit`; None leaves it.
-        Whoever has entered the former password must enter the new one."""
+        """Change a link's expiry (0: never) or password ("": none), or a share's `edit`; None leaves it. Guests who
+        entered the old password must enter the new one."""
         self.check_end(until_us or 0)
         row = user + (await self.find(user, named)).id
         hashed = password and await self._hasher.hash(check_password(password))
 
-        def judge(now: Link | None) -> Link | AtollError:
+        def update(now: Link | None) -> Link | AtollError:
             if now is None:
                 return no_link()
             if now.lost_files:
@@ -175,23 +172,23 @@ class Links:
                 password=now.password if hashed is None else hashed,
             )
 
-        return await self._changed(row, judge)
+        return await self._update(row, update)
 
     def check_end(self, until_us: int) -> None:
         if until_us and until_us <= self._env.wall_us():
             raise invalid_argument("the link would have expired already; give a time in the future")
 
-    async def _changed(self, row: bytes, judge: Change[Link]) -> Link:
+    async def _update(self, row: bytes, update: Change[Link]) -> Link:
         try:
-            link = await self._table.change(row, judge)
+            link = await self._table.change(row, update)
         finally:
             self.fresh.forget(row)
         assert link is not None
         return link
 
     async def of(self, user: bytes) -> list[Link]:
-        """Up to 2 * MOST links of a user, including expired ones that the sweep has not removed yet (KEPT_S)."""
-        return await self._table.all(user, 2 * MOST)
+        """A user's links, including expired ones that the sweep has not removed yet (KEPT_S)."""
+        return await self._table.all(user, 2 * MAX_LINKS)
 
     async def revoke(self, user: bytes, named: str) -> None:
         """Delete a link of `user`, given by its id or token. A few seconds later no peer opens it. Raises NotFound."""
@@ -219,33 +216,32 @@ class Links:
         return link
 
     def token_of(self, link: Link) -> str:
-        """Return the token of a link, which its address contains. Raises Corrupt."""
         return url_text(self._sealer.open(link.sealed, link.user + link.id))
 
     # --- for those who move or delete what is shared
 
     async def into(self, bucket: Bucket, user: bytes, *, fresh: bool) -> list[Link]:
-        """The links of all users that lead into a bucket, or are on their way to it. Below SEEKS_LEVEL and unless `fresh`,
-        those of another user than `user` may be missing for MAKERS_S after that user's first."""
+        """All links that point into a bucket, or are moving to it. Below SEEKS_LEVEL and unless `fresh`, the links of
+        anybody but `user` may be missing for MAKERS_S after that person's first link into the bucket."""
         if self._is_indexed:
             await self._complete_index()
-            users = [maker.id for maker in await self._index.all(bucket.id, MAKERS_MOST)]
+            users = [maker.id for maker in await self._index.all(bucket.id, MAX_MAKERS)]
         else:
             wanted_s = self._env.now() - (0 if fresh else MAKERS_S)
             async with self._scanning:
                 if self._makers_s <= wanted_s:
                     await self._scan()
             users = list({user, *self._makers.get(bucket.id, ())})
-        found: list[Link] = []
+        matching: list[Link] = []
         for at in range(0, len(users), READS_AT_ONCE):
             for links in await asyncio.gather(*map(self.of, users[at : at + READS_AT_ONCE])):
-                found += [link for link in links if bucket.id in _buckets_of(link)]
-            if len(found) > INTO_MOST:
+                matching += [link for link in links if bucket.id in _buckets_of(link)]
+            if len(matching) > MAX_PER_BUCKET:
                 raise Conflict(
-                    f"more than {INTO_MOST} links lead into bucket {bucket.name!r}; revoke some",
+                    f"more than {MAX_PER_BUCKET} links lead into bucket {bucket.name!r}; revoke some",
                     code="TooManyLinks", status=409,
                 )  # fmt: skip
-        return found
+        return matching
 
     @property
     def _is_indexed(self) -> bool:
@@ -253,21 +249,21 @@ class Links:
 
     @contextlib.asynccontextmanager
     async def entering(self, link: Link) -> AsyncIterator[None]:
-        """Store a link that may lead into another bucket than before in this block (GUEST-7)."""
+        """Maintain the indexes around a block that stores a link which may point into a new bucket (GUEST-7)."""
         entries = [(bucket, link.user) for bucket in _buckets_of(link)]
         was_indexed = self._is_indexed
-        await self._enter(entries)
-        await self._point_to(link)
+        await self._index_makers(entries)
+        await self._index_recipients(link)
         yield
-        await self._point_to(link)  # the sweep removes an entry whose share is not there yet
+        await self._index_recipients(link)  # the sweep removes an entry whose share is not there yet
         if not was_indexed:  # the level may have been raised meanwhile
-            await self._enter(entries)
+            await self._index_makers(entries)
 
-    async def _point_to(self, link: Link) -> None:
+    async def _index_recipients(self, link: Link) -> None:
         for key in recipient_keys(link):
             await self._recipients.change(key, lambda _: Reference(link.id))
 
-    async def _enter(self, entries: list[tuple[bytes, bytes]]) -> None:
+    async def _index_makers(self, entries: list[tuple[bytes, bytes]]) -> None:
         async def enter(entry: tuple[bytes, bytes]) -> None:
             bucket, user = entry
             if not self._is_indexed:
@@ -282,7 +278,7 @@ class Links:
         async with self._scanning:
             if self._mark != mark and await self._index.get(mark) is None:
                 await self._scan()
-                await self._enter(
+                await self._index_makers(
                     [(bucket, user) for bucket, users in self._makers.items() for user in users]
                 )
                 await self._index.change(mark, lambda _: Reference(ROOT_USER))
@@ -297,7 +293,7 @@ class Links:
         self._makers, self._makers_s = makers, began_s
 
     async def announce(self, link: Link, moving: Moving) -> None:
-        """Note that the link's files are about to go (GUEST-5)."""
+        """Record that the link's files are about to be moved or deleted (GUEST-5)."""
         async with self.entering(link.noting(moving)):
             now = await self.relocate(link, link.noting(moving))
         if now.moving != moving:
@@ -306,10 +302,9 @@ class Links:
             )
 
     async def relocate(self, link: Link, to: Link) -> Link:
-        """Give a link the target and note of `to`, unless these have changed since `link` was read. Return it as it is
-        then. Raises NotFound if it was revoked."""
+        """Compare and swap a link's target and `moving` from those of `link` to those of `to`. Return the stored link."""
 
-        def judge(now: Link | None) -> Link | NotFound:
+        def update(now: Link | None) -> Link | NotFound:
             if now is None:
                 return no_link()
             if _place(now) != _place(link):
@@ -318,10 +313,10 @@ class Links:
                 return now.ended(self._env.wall_us()) if to.lost_files else now.revived()
             return now.noting(to.moving)._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)
 
-        return await self._changed(link.user + link.id, judge)
+        return await self._update(link.user + link.id, update)
 
     async def has_moved(self, link: Link) -> bool:
-        """Whether a link from this peer's cache has another target or note by now."""
+        """Whether a link from this peer's cache has another target or `moving` by now."""
         row = link.user + link.id
         now = await self._table.get(row)
         if now is not None and _place(now) == _place(link):
@@ -352,100 +347,83 @@ class Links:
         if link.password and not hmac.compare_digest(
             proof.encode("utf-8", "replace"), self.proof_of(link).encode()
         ):
-            await self._check(link, password, network)
+            await self._verify_password(link, password, network)
         return link
 
     def proof_of(self, link: Link) -> str:
         """Return a text that `open` accepts in place of the link's password, at every peer."""
         return base64.urlsafe_b64encode(self._sealer.mark(link.password, link.user + link.id)).decode()
 
-    async def _check(self, link: Link, password: str | None, network: str) -> None:
-        """Check the password of a link, and count the try for this network. A right password resets the count. This
-        peer also caches it, so that it is neither counted nor hashed again. Raises PasswordNeeded if it is missing or
-        wrong, and Denied after TRIES wrong ones within an hour."""
+    async def _verify_password(self, link: Link, password: str | None, network: str) -> None:
+        """Verify a link's password, throttled per network. A correct one is cached, and not counted or hashed again."""
         if not password:
             raise PasswordNeeded("this link needs a password; with curl: -u :PASSWORD")
         given = link.user + link.id + link.password.encode() + password.encode("utf-8", "surrogateescape")
         proof = hmac.digest(self._own_key, given, "sha256")
-        if proof in self._proven:
+        if proof in self._verified:
             return
         check = partial(self._hasher.matches, link.password, password)
         if not await self._throttles.guess("share", link.id + network.encode(), TRIES, check):
             raise PasswordNeeded("this is not the password of this link", code="WrongPassword")
-        remember(self._proven, proof, None, PROVEN_MOST)
+        remember(self._verified, proof, None, MAX_VERIFIED)
 
     async def count(self, link: Link, network: str, content: bytes, *, continued: bool) -> None:
-        """Count a download, before its first byte (GUEST-2). `content` names the version of the object. `continued`:
-        the request has a Range header.
-
-        For a link with a limit, the count is stored before this returns. A `continued` request is not counted if this
-        network has begun a download of `content` within CONTINUED_S (GUEST-3), and that is among the link's last
-        RECENT_MOST. Raises NotFound if the limit is reached (410) or the link was revoked (404); Unavailable.
-
-        For a link without a limit, the count is stored later, a `continued` request is never counted, and nothing is
-        raised (GUEST-4).
-        """
+        """Count a download before its first byte (GUEST-2 to GUEST-4). `content` identifies the object's version.
+        `continued`: the request has a Range header. Only a link with a limit raises: 410 if used up, 404 if revoked."""
         if not link.most:
             if not continued:
                 self._count_later(link)
             return
         mark = _mark(link, network, content)
-        this = Download(secrets.token_bytes(8), mark, self._env.wall_us())
+        download = Download(secrets.token_bytes(8), mark, self._env.wall_us())
 
-        def judge(now: Link | None) -> Link | NotFound:
-            """Add this download to the link unless it is counted already or continues one; NotFound if revoked or used
-            up."""
+        def update(now: Link | None) -> Link | NotFound:
             if now is None:
                 return no_link()
             recent = self._recent(now)
-            if any(one.id == this.id or (continued and one.mark == mark) for one in recent):
+            if any(prior.id == download.id or (continued and prior.mark == mark) for prior in recent):
                 return now
             if now.used >= now.most:
                 return used_up()
-            return now._replace(used=now.used + 1, recent=(*recent[1 - RECENT_MOST :], this))
+            return now._replace(used=now.used + 1, recent=(*recent[1 - MAX_RECENT :], download))
 
-        await self._table.change(link.user + link.id, judge)
+        await self._table.change(link.user + link.id, update)
 
     async def check(self, link: Link, network: str, content: bytes | None = None) -> None:
-        """Check a link's limit of downloads, without counting one. Raises NotFound (410) if the limit is reached,
-        unless this network can continue a download of `content` (see `count`). Also raises NotFound (404) if the link
-        was revoked, and Unavailable. A link without a limit is not checked."""
+        """Raise like `count` for a `continued` request, but count nothing."""
         if not link.most:
             return
         now = await self._table.get(link.user + link.id)
         if now is None:
             raise no_link()
-        marks = [] if content is None else [one.mark for one in self._recent(now)]
+        marks = [] if content is None else [prior.mark for prior in self._recent(now)]
         if now.used >= now.most and _mark(now, network, content or b"") not in marks:
             raise used_up()
 
     def _recent(self, link: Link) -> list[Download]:
         """The downloads that may still be continued."""
         since_us = self._env.wall_us() - CONTINUED_S * SECOND_US
-        return [one for one in link.recent if one.at_us > since_us]
+        return [prior for prior in link.recent if prior.at_us > since_us]
 
     def _count_later(self, link: Link) -> None:
-        """Count a download of a link without a limit, to be stored with others (GUEST-4). It is dropped if COUNTED_MOST
-        other links wait."""
+        """Batch the count for a link without a limit (GUEST-4). It is dropped if too many links are pending."""
         row = link.user + link.id
         if not self._counted:
             self._env.spawn(self._write_counted(), "account")
-        if row in self._counted or len(self._counted) < COUNTED_MOST:
+        if row in self._counted or len(self._counted) < MAX_PENDING:
             self._counted[row] = self._counted.get(row, 0) + 1
 
     async def _write_counted(self) -> None:
-        """Wait COUNTED_S, then add the counted downloads to the records of their links. Counts that cannot be written
-        are lost."""
+        """Flush the pending counts after COUNTED_S. Counts that cannot be written are lost."""
         await self._env.sleep(COUNTED_S)
         counted, self._counted = self._counted, {}
         for row, count in counted.items():
 
-            def judge(now: Link | None, count: int = count) -> Link | NotFound:
-                """Add `count` downloads to the link's record; NotFound if the link is gone."""
+            def update(now: Link | None, count: int = count) -> Link | NotFound:
                 return no_link() if now is None else now._replace(used=now.used + count)
 
             with contextlib.suppress(AtollError):  # it was revoked, or its owners do not answer
-                await self._table.change(row, judge)
+                await self._table.change(row, update)
 
 
 def id_of_token(token: str) -> str:
@@ -491,7 +469,6 @@ def without_files() -> NotFound:
 
 
 def used_up() -> NotFound:
-    """The error for links that have reached their limit of downloads."""
     return NotFound(
         "this link has reached its limit of downloads; ask its sender for a new one",
         code="LinkUsedUp",

@@ -1,4 +1,4 @@
-"""The pass of a peer's machine: whoever can read DIR/cluster.key acts as the root key, even while that is off.
+"""The machine pass: whoever can read DIR/cluster.key acts as the root key, even while that is off.
 
 It gives no new right, because the cluster key already opens the peer port. It has the form of an access key, but only the
 API port takes it.

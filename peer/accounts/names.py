@@ -1,4 +1,4 @@
-"""Names and e-mail addresses: which are allowed, and how each belongs to one owner, regardless of capitals.
+"""Validates names and e-mail addresses, and keeps each unique, ignoring case.
 
 NAME-1  An owner's record has a name, or says that the owner wants it, before the owner claims the name. So if a reference
     points to an owner whose record does not mention the name, the reference is a leftover.
@@ -20,12 +20,12 @@ from peer.accounts.records import Reference
 from peer.accounts.tables import Table
 from peer.errors import Unavailable, invalid_argument
 
-MOST_CHARACTERS: Final = 64
+MAX_CHARACTERS: Final = 64
 EMAIL_BYTES: Final = 254
 TRIES: Final = 8
 CLAIM: Final = "claim"
 """In `Reference.more`: random bytes that tell claims apart (NAME-2)."""
-_ALIKE: Final = frozenset(("LATIN", "CYRILLIC", "GREEK"))
+_CONFUSABLE: Final = frozenset(("LATIN", "CYRILLIC", "GREEK"))
 _NAME = re.compile(r"[\w](?:[\w .-]*[\w])?")
 _MAILBOX = re.compile(r"[^\s@,;:<>()\[\]\\\"]+")
 _DOMAIN = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})+")
@@ -40,12 +40,12 @@ def folded(name: str) -> bytes:
 def check_name(name: str) -> str:
     """Return the name of a user or tenant with composed accents (NFC). Raises Invalid if it is not allowed."""
     name = unicodedata.normalize("NFC", name)
-    if len(name) > MOST_CHARACTERS or not _NAME.fullmatch(name):
+    if len(name) > MAX_CHARACTERS or not _NAME.fullmatch(name):
         raise invalid_argument(
-            f"{name[:80]!r} cannot be a name: use up to {MOST_CHARACTERS} letters, digits, and . - _ or blanks between them"
+            f"{name[:80]!r} cannot be a name: use up to {MAX_CHARACTERS} letters, digits, and . - _ or blanks between them"
         )
     alphabets = {unicodedata.name(letter, "").partition(" ")[0] for letter in name if letter.isalpha()}
-    if len(alphabets & _ALIKE) > 1:
+    if len(alphabets & _CONFUSABLE) > 1:
         raise invalid_argument(f"{name!r} mixes alphabets whose letters look alike; write it in one of them")
     return name
 
@@ -94,7 +94,7 @@ class Index(NamedTuple):
 
     table: Table[Reference]
     holds: Callable[[bytes, bytes], Awaitable[bool]]
-    """Gets a `folded` name and an owner. Whether the record of this owner has the name, or wants it."""
+    """(`folded` name, owner id) -> whether the owner's record has the name, or wants it."""
     prefix: bytes = b""
 
     async def owner(self, name: str) -> bytes | None:
@@ -104,25 +104,22 @@ class Index(NamedTuple):
         return None if reference is None else reference.id
 
     async def claim(self, name: str, owner: bytes) -> bool:
-        """Make `owner` the owner of a name, and return True. The owner's record must already have the name, or want it
-        (NAME-1). If the name points to another owner who still `holds` it, return False. Raises Unavailable."""
+        """Claim a name that the owner's record already has or wants (NAME-1). False if another owner still `holds` it."""
         key, mine = self.prefix + folded(name), Reference(owner, {CLAIM: secrets.token_bytes(8)})
         for _ in range(TRIES):
             seen = await self.table.get(key)
             if seen is not None and seen.id != owner and await self.holds(folded(name), seen.id):
                 return False
 
-            def judge(current: Reference | None, seen: Reference | None = seen) -> Reference | None:
-                """Take the name if its entry is absent or still equal to `seen`; otherwise leave the entry alone."""
+            def swap(current: Reference | None, seen: Reference | None = seen) -> Reference | None:
                 return mine if current is None or current == seen else current
 
-            if await self.table.change(key, judge) == mine:
+            if await self.table.change(key, swap) == mine:
                 return True
         raise Unavailable("several requests want the same name at once; try again")
 
     async def release(self, name: str, owner: bytes) -> None:
-        """Free a name that `owner` had, if any. Change nothing if it points to another owner, or if this one `holds` it
-        again. So the call can be repeated. Raises Unavailable."""
+        """Free a name, unless it points to another owner or this one `holds` it again. Idempotent."""
         key = self.prefix + folded(name)
         seen = await self.table.get(key) if name else None
         if seen is not None and seen.id == owner and not await self.holds(folded(name), owner):

@@ -6,19 +6,16 @@ import ipaddress
 from typing import Final, NamedTuple
 
 PREFIXES: Final = {4: 24, 6: 56}
-"""The length of a network's prefix, by IP version. Providers give a customer one IPv4 address, which changes within a
-small network, or a /56 of IPv6."""
+"""Prefix length by IP version. ISPs give a customer an IPv4 address that changes within a small network, or an IPv6 /56."""
 
 
 class Origin(NamedTuple):
-    """Where a request comes from: the network, and the program."""
+    """A request's source network and User-Agent."""
 
     network: str = ""
     agent: str = ""
-    """The User-Agent of the program."""
 
     def __str__(self) -> str:
-        """ "AGENT (NETWORK)", or the network alone if there is no agent."""
         return f"{self.agent} ({self.network})" if self.agent else self.network
 
 

@@ -51,8 +51,6 @@ class Pass(NamedTuple):
 
 
 class Passes:
-    """Makes and opens passes for one peer. Passes are valid at every peer."""
-
     def __init__(self, env: Env, sealer: Sealer) -> None:
         self._env = env
         self._sealer = sealer
@@ -61,26 +59,25 @@ class Passes:
         """Return a pass for the session of `principal`, valid for PASS_S. With VIEWS as `path` it only shows the
         cluster (PASS-3). With another path it is the signature of that address, valid for SIGNED_S."""
         life_s = PASS_S if path in ("", VIEWS) else SIGNED_S
-        made = Pass(principal.caller.user, principal.session, self._env.wall_us() + life_s * SECOND_US, path)
-        sealed = self._sealer.seal(bytes(msgpack.packb(tuple(made))), ABOUT)
+        new = Pass(principal.caller.user, principal.session, self._env.wall_us() + life_s * SECOND_US, path)
+        sealed = self._sealer.seal(bytes(msgpack.packb(tuple(new))), ABOUT)
         return PREFIX + url_text(sealed)
 
     def is_of_machine(self, secret: str) -> bool:
-        """Whether this is the secret of a valid pass of a machine (`machine`). One of this machine has its clock."""
+        """Whether this is a valid machine pass. One made on this machine carries its local time, so try both clocks."""
         times = self._env.wall_us(), self._env.own_us()
         return any(is_machine_secret(self._sealer, secret, now_us // SECOND_US) for now_us in times)
 
     def open(self, text: str, *, renews: bool = False) -> Pass:
-        """Return the content of a pass. With `renews`, accept it until RENEWED_S after its end. Raises Denied (401) if
-        it is not of this cluster, or has expired. The caller checks its session and path."""
+        """Decrypt a pass and check its expiry, extended by RENEWED_S if `renews`. The caller checks its session and path."""
         encoded = text.removeprefix(PREFIX)
         try:
             sealed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
-            found = Pass(*msgpack.unpackb(self._sealer.open_token(sealed, ABOUT)))
+            content = Pass(*msgpack.unpackb(self._sealer.open_token(sealed, ABOUT)))
         except (binascii.Error, ValueError, Corrupt):
             raise Denied(
                 "this is no pass of this cluster; sign in again", code="SessionEnded", status=401
             ) from None
-        if self._env.wall_us() >= found.until_us + (RENEWED_S * SECOND_US if renews else 0):
+        if self._env.wall_us() >= content.until_us + (RENEWED_S * SECOND_US if renews else 0):
             raise Denied("this pass has expired; load the page again", code="SessionEnded", status=401)
-        return found
+        return content

@@ -1,9 +1,9 @@
-"""The policies of tenants, and the layers that they make for users, keys and links. `peer.access` reads their texts.
+"""Stores the policies of tenants, and builds the layers of users, keys and links. `peer.access` parses them.
 
 INHERIT-1  A key or link that a key with policies has made refers to that key and its makers. Each use takes their present
     limits, and it ends when one of them is revoked, expires or gets another secret (FRESH-1).
 INHERIT-2  The names in a key mean the policies of the tenant in which it was made. Once its user is in another
-    tenant they are missing, whatever that tenant calls so.
+    tenant they are missing, even if that tenant has policies of the same names.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from peer.accounts.groups import Groups
 from peer.accounts.principal import Layer, Named, Principal
 from peer.accounts.providers import WHOLE_TENANT, Providers
 from peer.accounts.records import AccessKey, Link, Narrowing, Policy, User
-from peer.accounts.shelf import R, Shelf, row_of
+from peer.accounts.shelf import NamedRecords, R, row_of
 from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Denied, invalid_argument
 from peer.replication.env import Env
 
-MAKERS_MOST: Final = 6
+MAX_MAKERS: Final = 6
 OWN: Final = "(own)"
-"""The name of a policy whose text is in a key. No stored policy can be called so."""
+"""The name of a key's inline policy. No stored policy can have it."""
 
 Sources: TypeAlias = list[tuple[Fresh[Any], bytes, Any]]
-"""The cache, row and record of all that some layers were made from; None for a missing record."""
+"""(cache, row key, record) for each record that a cached result depends on; the record is None if it was missing."""
 
 
 def are_current(sources: Sources) -> bool:
@@ -40,15 +40,15 @@ def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), t
     """What limits a new key or link for a user of `tenant`."""
     if maker.temporary:
         raise Denied("a temporary key makes no keys and links, which could outlast it; use another key")
-    if len(maker.makers) > MAKERS_MOST:
+    if len(maker.makers) > MAX_MAKERS:
         raise invalid_argument(
-            f"at most {MAKERS_MOST} keys in a row can make one another; use an earlier one, or sign in"
+            f"at most {MAX_MAKERS} keys in a row can make one another; use an earlier one, or sign in"
         )
     return Narrowing(policies, text, maker.makers, tenant)
 
 
 def is_within(record: AccessKey | Link, sender: Principal) -> bool:
-    """Whether the sender may manage a key or link of its user. A key with policies has only itself and what it binds."""
+    """Whether the sender may manage its user's key or link. A key with policies manages only itself and its descendants."""
     if not sender.makers or sender.makers[0] in record.narrowing.makers:
         return True
     return isinstance(record, AccessKey) and record.id == sender.access_key
@@ -60,9 +60,7 @@ def need_within(record: AccessKey | Link, sender: Principal) -> None:
         raise Denied(f"a policy limits your access key, and it has not made this {what}; sign in instead")
 
 
-class Policies(Shelf[Policy]):
-    """The policies, as one peer sees and changes them. Layers are made from caches (FRESH-1)."""
-
+class Policies(NamedRecords[Policy]):
     word, words = "policy", "policies"
 
     def __init__(
@@ -82,13 +80,13 @@ class Policies(Shelf[Policy]):
         await super().delete(tenant, self._check_own(name))
 
     async def layer(self, tenant: bytes, names: Sequence[str], sources: Sources | None = None) -> Layer:
-        """The layer of a user with these policies. What it is made from is added to `sources`."""
+        """The layer of a user with these policies. Appends the records that it reads to `sources`."""
         return Layer("user", await self._named(tenant, names, [] if sources is None else sources))
 
     async def limits(
         self, user: User, keys: Sequence[AccessKey] = (), sources: Sources | None = None
     ) -> tuple[Layer, ...]:
-        """The layers of a user, and of these keys of it. What they are made from is added to `sources`."""
+        """The layers of a user and of these keys, from the caches (FRESH-1). Appends what it reads to `sources`."""
         sources = [] if sources is None else sources
         layers = [await self._of_user(user, sources)] if user.is_limited else []
         for narrowed in (key.narrowing for key in keys):
@@ -96,8 +94,8 @@ class Policies(Shelf[Policy]):
             own = (Named(OWN, narrowed.policy),) if narrowed.policy else ()
             if named := await self._named(tenant, narrowed.policies, sources) + own:
                 layers.append(Layer("key", named))
-        if len(keys) > 1 and not any(one.of == "key" for one in layers):
-            # The maker has lost its policies. What it made before does not become an operator by that.
+        if len(keys) > 1 and not any(layer.of == "key" for layer in layers):
+            # The maker has lost its policies. That must not give operator rights to the keys that it made earlier.
             layers.append(Layer("key", await self._named(None, [WHOLE_TENANT], sources)))
         return tuple(layers)
 
@@ -105,7 +103,7 @@ class Policies(Shelf[Policy]):
         named = await self._named(user.tenant, user.policies, sources)
         groups = await _read(self._groups.fresh, user.tenant, user.groups, sources)
         shared = _stored(name for group in groups.values() if group for name in group.policies)
-        await _read(self.fresh, user.tenant, shared, [])  # at once, instead of group by group
+        await _read(self.fresh, user.tenant, shared, [])  # prefetch for all groups at once
         for name, group in groups.items():
             via = f"group {name}"
             if group is None:
@@ -117,8 +115,8 @@ class Policies(Shelf[Policy]):
     async def _named(
         self, tenant: bytes | None, names: Sequence[str], sources: Sources, via: str = ""
     ) -> tuple[Named, ...]:
-        found = {} if tenant is None else await _read(self.fresh, tenant, _stored(names), sources)
-        texts = {name: policy.text for name, policy in found.items() if policy is not None}
+        records = {} if tenant is None else await _read(self.fresh, tenant, _stored(names), sources)
+        texts = {name: policy.text for name, policy in records.items() if policy is not None}
         return tuple(Named(name, BUILT_IN.get(name) or texts.get(name, ""), via) for name in names)
 
     def _check_own(self, name: str) -> str:
@@ -159,8 +157,8 @@ async def _read(
     fresh: Fresh[R], tenant: bytes, names: Sequence[str], sources: Sources
 ) -> dict[str, R | None]:
     rows = [row_of(tenant, name) for name in names]
-    found = [fresh.known(row) for row in rows]
-    if None in found:
-        found = await in_batches(fresh.get, rows)
-    sources += [(fresh, row, record) for row, record in zip(rows, found, strict=True)]
-    return dict(zip(names, found, strict=True))
+    records = [fresh.known(row) for row in rows]
+    if None in records:
+        records = await in_batches(fresh.get, rows)
+    sources += [(fresh, row, record) for row, record in zip(rows, records, strict=True)]
+    return dict(zip(names, records, strict=True))

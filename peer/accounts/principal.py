@@ -30,8 +30,7 @@ class Layer(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """The sender of a request: the root key, or a user with a session or an access key. `grants`: all that the access key
-    may do; None: everything that the user may do."""
+    """The root key, or a user with a session or an access key. `grants`: None if the sender is not limited by any."""
 
     caller: Caller
     name: str
@@ -48,9 +47,8 @@ class Principal:
     limits: tuple[Layer, ...] = ()
     """Each must allow a request. Only the gate reads them: `may` and `knows` do not."""
     temporary: bool = False
-    """Whether the request has a temporary key."""
     makers: tuple[Maker, ...] = field(default=(), repr=False)
-    """What binds the keys and links that it makes: its own key and that one's makers; () for a key without policies."""
+    """The makers that its new keys and links inherit: its own key and that key's makers; () for a key without policies."""
 
     def __post_init__(self) -> None:
         if self.operator and (self.limits or self.temporary):
@@ -62,16 +60,14 @@ class Principal:
         return self.temporary or any(layer.of != "user" for layer in self.limits)
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
-        """Whether READ or WRITE is allowed for a key; with None as `key`, for the bucket itself and everything in it. A
-        prefix as `key` asks for all keys that begin with it. Only the grants are checked, not the bucket's tenant or
-        rights."""
+        """Whether the grants allow READ or WRITE on a key or prefix; with None, on the whole bucket. Neither this nor
+        `knows` checks the bucket's tenant or rights."""
         if self.grants is None:
             return True
         return any(_covers(grant, action, bucket, key) for grant in self.grants)
 
     def knows(self, bucket: str) -> bool:
-        """Whether the sender's grants let it learn the name of this bucket: it is not limited by grants, or has one for
-        this bucket or for all. The bucket's tenant is not checked."""
+        """Whether the grants let the sender learn this bucket's name."""
         return self.grants is None or any(grant.bucket in ("", bucket) for grant in self.grants)
 
     def need(self, action: str, bucket: str, key: bytes | None = None) -> None:
@@ -100,11 +96,9 @@ class Principal:
 
     @property
     def sees_cluster(self) -> bool:
-        """Whether the sender may see the state of the cluster."""
         return self.operator or self.viewer
 
     def need_operator(self) -> None:
-        """Raise Denied unless the sender is an operator."""
         if self.operator:
             return
         why = f"{self.name} is none"
@@ -133,7 +127,6 @@ class Principal:
 
 
 def _covers(grant: Grant, action: str, bucket: str, key: bytes | None) -> bool:
-    """Whether a grant allows this action. The arguments are those of `Principal.may`."""
     if grant.bucket not in ("", bucket) or not (grant.read if action == READ else grant.write):
         return False
     return not grant.prefix if key is None else key.startswith(grant.prefix.encode())

@@ -1,4 +1,4 @@
-"""Providers of OpenID Connect as they are stored, and their rules for who gets which rights. `peer.oidc` talks to them.
+"""Stores OpenID Connect providers, and the rules that map their subjects to rights. `peer.oidc` talks to them.
 
 PROVIDER-1  Whom no rule matches gets nothing. A rule names its tenant by id, so a later tenant of the same name gets nobody.
 PROVIDER-2  A person who has not signed in for the provider's `lapse_s` counts as disabled until the next sign-in. The
@@ -26,7 +26,7 @@ from ring.levels import IDENTITY_LEVEL, LAPSE_LEVEL
 
 SPACE: Final = 23
 SUBJECTS_SPACE: Final = 24
-MOST: Final = 32
+MAX_PROVIDERS: Final = 32
 WHOLE_TENANT: Final = "readwrite"
 LAPSE: Final = "lapse_s"
 """The optional field of a provider, and of a user whose provider is gone (PROVIDER-2)."""
@@ -47,7 +47,7 @@ class Rule(NamedTuple):
     def matches(self, subject: str, groups: Collection[str]) -> bool:
         """A leading `/`, as Keycloak gives it, counts neither in a group nor in its pattern."""
         group = self.group.removeprefix("/")
-        in_group = not self.group or any(_like(one.removeprefix("/"), group) for one in groups)
+        in_group = not self.group or any(_like(name.removeprefix("/"), group) for name in groups)
         return in_group and (not self.subject or _like(subject, self.subject))
 
 
@@ -117,9 +117,9 @@ class Provider(NamedTuple):
         return bool(self.label) and user.sso and (user.more or {})[SSO][0] == self.issuer
 
     def marked(self) -> Provider:
-        judged = [self.issuer, self.audiences, self.groups_claim, self.rules, self.created_us]
+        inputs = [self.issuer, self.audiences, self.groups_claim, self.rules, self.created_us]
         return self._replace(
-            mark=hashlib.sha256(json.dumps(judged, default=bytes.hex).encode()).digest()[:16]
+            mark=hashlib.sha256(json.dumps(inputs, default=bytes.hex).encode()).digest()[:16]
         )
 
 
@@ -146,7 +146,7 @@ def subject_key(issuer: str, subject: str) -> bytes:
 
 
 class Providers:
-    """Reads and changes the providers; one for each peer. All are in one shard, and are cached together."""
+    """All providers are in one shard, and are cached together."""
 
     def __init__(self, replica: Replica, sealer: Sealer) -> None:
         self._replica = replica
@@ -156,17 +156,17 @@ class Providers:
         """The user of each issuer and subject."""
         self.fresh = Fresh(replica.env, self._by_name)
         self.last: Sequence[Provider] = ()
-        """As they were read last, however long ago."""
+        """The result of the last read, however old."""
 
     async def all(self) -> list[Provider]:
         """The providers as they are now, in the order of their names."""
         if self._replica.epoch.format_level < IDENTITY_LEVEL:
             return []
-        self.last = found = await self._table.all(b"", 2 * MOST)
-        return found
+        self.last = providers = await self._table.all(b"", 2 * MAX_PROVIDERS)
+        return providers
 
     async def _by_name(self, _: bytes) -> dict[str, Provider]:
-        return {one.name: one for one in await self.all()}
+        return {entry.name: entry for entry in await self.all()}
 
     async def cached(self) -> list[Provider]:
         """The providers as they were a few seconds ago (FRESH-1)."""
@@ -178,17 +178,17 @@ class Providers:
 
     async def get(self, name: str) -> Provider | None:
         """A provider as it was a few seconds ago; a new one is found at once."""
-        found = (await self.fresh.get(_ALL) or {}).get(name)
-        return found or next((one for one in await self.all() if one.name == name), None)
+        cached = (await self.fresh.get(_ALL) or {}).get(name)
+        return cached or next((entry for entry in await self.all() if entry.name == name), None)
 
     async def lapses_us(self, user: User, sources: list[tuple[Fresh[Any], bytes, Any]]) -> int:
         """When a user's last sign-in lapses (PROVIDER-2); 0: never. Adds the records that it used to `sources`."""
         if not user.sso:
             return 0
-        found = await self.fresh.get(_ALL) or {}
-        sources.append((self.fresh, _ALL, found))
+        providers = await self.fresh.get(_ALL) or {}
+        sources.append((self.fresh, _ALL, providers))
         kept_s = int((user.more or {}).get(LAPSE, 0))
-        lapse_s = next((one.lapse_s for one in found.values() if one.signs_in(user)), kept_s)
+        lapse_s = next((entry.lapse_s for entry in providers.values() if entry.signs_in(user)), kept_s)
         return signed_in_us(user) + lapse_s * SECOND_US if lapse_s else 0
 
     def seal(self, name: str, secret: str) -> bytes:
@@ -199,18 +199,18 @@ class Providers:
         return self._sealer.open(sealed, sealed_about(provider.name)).decode() if sealed else ""
 
     async def put(self, provider: Provider) -> None:
-        """Store a provider that was checked. Raises Conflict if there are MOST others."""
+        """Store a provider that was checked. Raises Conflict if there are too many others."""
         need(self._replica.epoch, LAPSE_LEVEL if provider.lapse_s else IDENTITY_LEVEL)
-        if sum(one.name != provider.name for one in await self.all()) >= MOST:
+        if sum(entry.name != provider.name for entry in await self.all()) >= MAX_PROVIDERS:
             raise Conflict(
-                f"there are {MOST} providers; delete one first", code="TooManyProviders", status=409
+                f"there are {MAX_PROVIDERS} providers; delete one first", code="TooManyProviders", status=409
             )
         await self._table.change(provider.name.encode(), lambda _: provider)
         self.fresh.forget(_ALL)
 
     async def delete(self, name: str) -> None:
         """Delete a provider. Its people keep their accounts."""
-        if all(one.name != name for one in await self.all()):
+        if all(entry.name != name for entry in await self.all()):
             raise NotFound(
                 f"there is no provider {name[:80]!r}; `atoll provider list` shows all", code="NoSuchProvider"
             )

@@ -18,13 +18,11 @@ from peer.objects.callers import ID_BYTES, OPERATORS
 from peer.objects.heads import LIMITS, Bucket, fields_in
 
 ACTIVE, NEW, DISABLED = "active", "new", "disabled"
-"""States of users and tenants. NEW: the names of a user are not all claimed yet, or its e-mail address is to be
-confirmed."""
+"""States of users and tenants. NEW: a user's names are not all claimed yet, or its e-mail address is unconfirmed."""
 DELETING = "deleting"
 """State of a tenant that is being deleted. It takes no more users and buckets (TENANT-1)."""
 USER, VIEWER, OPERATOR = "user", "viewer", "operator"
-"""Roles. VIEWER: a user that may also see the state of the cluster, but not change it. Peers of earlier versions treat a
-viewer as a user."""
+"""Roles. A VIEWER may also see the state of the cluster, but not change it. Earlier versions treat it as a USER."""
 ROLES: Final = (USER, VIEWER, OPERATOR)
 READ, WRITE = "read", "write"
 UNLOCK: Final = "unlock"
@@ -38,7 +36,7 @@ TO, EDIT = "to", "edit"
 RECEIVE: Final = "receive"
 """The optional field of a link that receives files and shows nothing (`peer.accounts.intake`)."""
 OF_SHARES_LEVEL: Final = (TO, RECEIVE)
-"""The optional fields of a `Link` that versions below SHARES_LEVEL must not meet, as they would pass over them."""
+"""The optional fields of a `Link` that versions below SHARES_LEVEL must not see, as they would ignore them."""
 POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
 """Optional fields of a user; `peer.accounts.schema` describes them."""
 NARROWING: Final = (POLICIES, GROUPS, CONFINED)
@@ -60,7 +58,6 @@ KEY_BYTES: Final = 4
 GIVEN: Final = b"given\0"
 """How the `number` of a given access key begins. Its public id follows."""
 NO_USER: Final = bytes(ID_BYTES)
-"""The id of no user."""
 ROOT_USER: Final = NO_USER
 """Stands for the root key in rows that belong to a user. The root key belongs to no user."""
 TOKEN_BYTES: Final = 32
@@ -79,7 +76,6 @@ UNLIMITED: Final = Limits()
 
 
 def limits_of(bucket: Bucket) -> Limits:
-    """What a bucket may hold."""
     limits = None if bucket.more is None else bucket.more.get(LIMITS)
     return UNLIMITED if limits is None else Limits(*limits)
 
@@ -168,7 +164,7 @@ class Narrowing(NamedTuple):
     makers: tuple[Maker, ...] = ()
     """The key that made it, then the one that made that, and so on."""
     tenant: bytes = b""
-    """Whose policies the names mean (INHERIT-2)."""
+    """The tenant that `policies` belong to (INHERIT-2)."""
 
     @classmethod
     def of(cls, more: dict[str, Any] | None) -> Narrowing:
@@ -211,7 +207,7 @@ def updated(record: R, fields: Mapping[str, Any]) -> R:
 
 
 def differing(record: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Those of the fields that the record lacks. Changing only these keeps what another request has changed meanwhile."""
+    """The fields whose values differ from the record's. Writing only these preserves concurrent changes to the others."""
     return {name: value for name, value in fields.items() if value != value_of(record, name)}
 
 
@@ -223,8 +219,7 @@ class Reference(NamedTuple):
 
 
 class Grant(NamedTuple):
-    """Allows reading, writing or both for all keys that begin with `prefix` in a bucket; "" as `bucket`: in all buckets
-    of the tenant."""
+    """Allows reading, writing or both below `prefix`. An empty `bucket` means all buckets of the tenant."""
 
     bucket: str
     prefix: str
@@ -293,8 +288,7 @@ class Session(NamedTuple):
 
 
 class Proof(NamedTuple):
-    """A code or secret by which users prove, in addition to the password, who they are: codes that were sent, the secret
-    of an authenticator app, recovery codes (`peer.accounts.signin.proofs`)."""
+    """A one-time code, a TOTP secret or a set of recovery codes (`peer.accounts.signin.proofs`)."""
 
     user: bytes
     kind: str
@@ -317,7 +311,6 @@ class Proof(NamedTuple):
 
     @property
     def key(self) -> bytes:
-        """The key of this record in its table: user, kind and id."""
         return self.user + self.kind.encode() + b"\0" + self.id
 
 
@@ -344,7 +337,7 @@ class Audited(NamedTuple):
 
     @property
     def access_key(self) -> str:
-        """The key of a user with which it was done; "" if none."""
+        """The access key that the user acted with; "" if none."""
         return str((self.more or {}).get(ACTING_KEY, ""))
 
     @property
@@ -359,13 +352,12 @@ class Download(NamedTuple):
     id: bytes
     """Random for each request. If the change that counts the download runs twice, it counts once."""
     mark: bytes
-    """A hash of the object's version and of the client's network. A request with the same hash can continue this
-    download."""
+    """A hash of the object's version and the client's network. A request with the same hash can resume this download."""
     at_us: int
 
 
 class Moving(NamedTuple):
-    """That the files of a share link are to be moved or deleted (GUEST-5)."""
+    """An announced move or deletion of a link's files (GUEST-5)."""
 
     since_us: int
     first: bytes
@@ -375,7 +367,7 @@ class Moving(NamedTuple):
     bucket_id: bytes = b""
     key: bytes = b""
     until_us: int | None = None
-    """Once the link has ended because they are gone: its own end, which holds again if they are restored."""
+    """Set once the files are gone: the link's original expiry, which applies again if they are restored."""
     stopped: bool = False
     """The client has stopped half way, so the new name may be in use as another folder."""
 
@@ -391,7 +383,7 @@ class Recipient(NamedTuple):
     tenant: bytes = b""
     group: str = ""
     created_us: int = 0
-    """That of the group, so that a new group of this name inherits nothing."""
+    """The group's creation time, so that a new group of the same name inherits nothing."""
 
     @classmethod
     def of_group(cls, group: Group) -> Recipient:
@@ -404,9 +396,7 @@ class Recipient(NamedTuple):
 
 
 class Link(NamedTuple):
-    """A share link. Anybody with its token can read an object, or all objects below a prefix, on behalf of a user.
-
-    With `to` it is a share with people, which has no token (`peer.accounts.shares`)."""
+    """A share link (`links`). With `to` it is a share with people, which has no token (`shares`)."""
 
     user: bytes
     """ROOT_USER if the root key made it."""
@@ -427,7 +417,7 @@ class Link(NamedTuple):
     password: str = ""
     """Its Argon2id hash, "" if none is needed."""
     most: int = 0
-    """The most downloads; 0: no limit."""
+    """The download limit; 0: none."""
     used: int = 0
     """Downloads so far. Without a limit, the number is not exact (GUEST-4)."""
     recent: tuple[Download, ...] = ()
@@ -505,13 +495,11 @@ class Applied(NamedTuple):
 
 
 def encode(record: tuple[Any, ...]) -> bytes:
-    """The payload of a record's row."""
     return bytes(msgpack.packb((1, *record)))
 
 
 def decode(kind: type[R], payload: bytes) -> R:
-    """Return the record in a payload. Raises Corrupt for an unknown format or a wrong number of fields; their types are
-    not checked."""
+    """Raises Corrupt for an unknown format or a wrong number of fields. Their types are not checked."""
     names: tuple[str, ...] = kind._fields  # type: ignore[attr-defined]
     fields = fields_in(payload, (len(names) + 1,), f"the record of a {kind.__name__.lower()}")
     parts = _PARTS.get(kind, {})
@@ -529,8 +517,7 @@ _PARTS: Final[dict[type, dict[str, Any]]] = {
 
 
 def _frozen(field: Any, part: Any) -> Any:
-    """Turn a decoded list into what `part` makes of it, or into a tuple if `part` is None. Other values, maps included,
-    stay as they are."""
+    """Convert a decoded list with `part`, or else to a tuple. Other values stay as they are."""
     if not isinstance(field, list):
         return field
     return part(field) if part is not None else tuple(field)
@@ -547,5 +534,5 @@ def key_in(access_key: str) -> tuple[bytes, bytes] | None:
     return raw[:ID_BYTES], raw[ID_BYTES:]
 
 
-FOUNDERS: Final = Tenant(OPERATORS, "operators", 0)
+OPERATORS_TENANT: Final = Tenant(OPERATORS, "operators", 0)
 """The operators' tenant. It has no row until it is given limits."""

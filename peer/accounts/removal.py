@@ -12,24 +12,20 @@ from peer.errors import AtollError, Conflict, Denied, NotFound
 from peer.objects.buckets import Buckets
 from peer.objects.callers import OPERATORS
 
-LOOK: Final = 100
+PAGE_SIZE: Final = 100
 
 
 async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
-    """Delete a tenant that has no users and buckets, with its policies and groups.
+    """Delete a tenant that has no users or buckets, with its policies and groups.
 
-    Raises Conflict (TenantNotEmpty) if it has any, Denied for the
-    operators' tenant, and NotFound if it is gone.
-
-    `tenant` is the record on which the caller based its decision. Raises Conflict (TenantChanged) if the field `more`
-    of the stored record differs, as it does once the tenant's creation has completed.
+    `tenant` is the record on which the caller based its decision. Raises Conflict (TenantChanged) if the stored `more`
+    differs, as it does once the tenant's creation has completed.
     """
     if tenant.id == OPERATORS:
         raise Denied("the operators' tenant cannot be deleted: it has the buckets of the root key")
-    await _check_empty(accounts, buckets, tenant)  # also first, as the mark locks out its users
+    await _check_empty(accounts, buckets, tenant)  # check before marking, too: that locks out its users
 
     def mark(now: Tenant) -> Tenant | AtollError:
-        """Mark the tenant as DELETING; Conflict if its field `more` differs from that of `tenant`."""
         if now.more != tenant.more:
             return Conflict("the tenant was changed meanwhile; try again", code="TenantChanged", status=409)
         return now._replace(state=DELETING)
@@ -54,8 +50,7 @@ async def delete_user(accounts: Accounts, buckets: Buckets, user: User) -> None:
 
 
 async def leave(accounts: Accounts, buckets: Buckets, user: User) -> None:
-    """Delete the tenant in which a user was, if it was made for this user and is empty now. `user` is the record from
-    before the change."""
+    """Delete the user's former tenant if it was made for this user and is now empty. `user`: the old record."""
     tenant = await accounts.tenants.get(user.tenant)
     if tenant is None or (tenant.more or {}).get(MADE_FOR) != user.id:
         return
@@ -68,28 +63,26 @@ async def leave(accounts: Accounts, buckets: Buckets, user: User) -> None:
 async def left_behind(accounts: Accounts, buckets: Buckets, user: User) -> list[Tenant]:
     """The tenants with buckets that a deleted user of this name may have had, the latest first."""
     tenants = []
-    for tenant in await accounts.tenants.named_after(user, LOOK):
+    for tenant in await accounts.tenants.named_after(user, PAGE_SIZE):
         with contextlib.suppress(NotFound):
             if (owner := (tenant.more or {}).get(MADE_FOR)) and await accounts.users.get(owner):
                 continue
-        if (await buckets.page_of(tenant.id, "", LOOK))[0]:
+        if (await buckets.page_of(tenant.id, "", PAGE_SIZE))[0]:
             tenants.append(tenant)
     return sorted(tenants, key=lambda tenant: -tenant.created_us)
 
 
 async def _check_empty(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
-    """Raise Conflict (TenantNotEmpty) if a tenant has a bucket or a user."""
     after: str | None = ""
     while after is not None:
-        found, after = await buckets.page_of(tenant.id, after, LOOK)
-        if found:
-            raise _not_empty(tenant, f"bucket {found[0].name!r}")
+        page, after = await buckets.page_of(tenant.id, after, PAGE_SIZE)
+        if page:
+            raise _not_empty(tenant, f"bucket {page[0].name!r}")
     async for user in accounts.groups.users(tenant.id):
         raise _not_empty(tenant, f"user {user.name!r}")
 
 
 def _not_empty(tenant: Tenant, what: str) -> Conflict:
-    """The error for deleting a tenant that still has `what`, such as "bucket 'photos'"."""
     return Conflict(
         f"tenant {tenant.name!r} has {what}; move or delete its users and buckets first",
         code="TenantNotEmpty",

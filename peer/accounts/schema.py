@@ -14,17 +14,17 @@ from typing import Annotated, Any, Final, Literal, TypeAlias, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType, convert, structs
 
 from peer.accounts import records
-from peer.accounts.keys import GRANTS_MOST, ID, SECRET_LEAST, SECRET_MOST
+from peer.accounts.keys import ID, MAX_GRANTS, MAX_SECRET, MIN_SECRET
 from peer.accounts.names import check_email, check_phone
 from peer.accounts.records import ACTIVE, DELETING, DISABLED, NEW, ROLES, USER
-from peer.accounts.shelf import ATTACHED_MOST
+from peer.accounts.shelf import MAX_ATTACHED
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 
-LIMIT_MOST: Final = 1 << 60
-LIFETIME_MOST_S: Final = 100 * 366 * 86_400
+MAX_LIMIT: Final = 1 << 60
+MAX_LIFETIME_S: Final = 100 * 366 * 86_400
 CHECKS: Final[Mapping[str, Callable[[Any], Any]]] = {"email": check_email, "phone": check_phone}
-"""For fields whose type does not say all: returns the value as it is stored, or raises Invalid."""
+"""Validators for fields whose type is not enough. Each returns the value to store, or raises Invalid."""
 
 S = TypeVar("S", bound=Struct)
 Role: TypeAlias = Annotated[str, about(enum=ROLES)]
@@ -38,7 +38,7 @@ NewPassword: TypeAlias = Annotated[str, about(minLength=8, maxLength=1024)]
 Factors: TypeAlias = Annotated[
     list[str], about("Kinds of second factors, of which one is needed to sign in.")
 ]
-Names: TypeAlias = Annotated[list[str], about(maxItems=ATTACHED_MOST)]
+Names: TypeAlias = Annotated[list[str], about(maxItems=MAX_ATTACHED)]
 Text: TypeAlias = Annotated[
     str, about("A policy in IAM's language, without principals: its JSON, as a text.")
 ]
@@ -47,8 +47,8 @@ Text: TypeAlias = Annotated[
 class Limits(Struct, frozen=True):
     """The most that may be held; 0: no limit. In a request, what is missing stays as it is."""
 
-    bytes: Annotated[int, Meta(ge=0, le=LIMIT_MOST)] | UnsetType = UNSET
-    objects: Annotated[int, Meta(ge=0, le=LIMIT_MOST)] | UnsetType = UNSET
+    bytes: Annotated[int, Meta(ge=0, le=MAX_LIMIT)] | UnsetType = UNSET
+    objects: Annotated[int, Meta(ge=0, le=MAX_LIMIT)] | UnsetType = UNSET
 
     def over(self, now: records.Limits = records.UNLIMITED) -> records.Limits:
         """These limits, and those of `now` where none is given."""
@@ -213,7 +213,7 @@ class KeyToCreate(Struct):
     label: Annotated[str, about(maxLength=100)] = ""
     expires: Annotated[str, about(format="date-time")] | None = None
     """With a time zone. Without it the key does not expire; one that is made by a key which does expires with that."""
-    grants: Annotated[list[Grant], Meta(min_length=1, max_length=GRANTS_MOST)] | None = None
+    grants: Annotated[list[Grant], Meta(min_length=1, max_length=MAX_GRANTS)] | None = None
     """All that the key allows. Without it: whatever the user may."""
     unlock: bool | None = None
     """Lets a key with grants lift legal holds and bypass governance where it may write. Other keys always may."""
@@ -224,11 +224,11 @@ class KeyToCreate(Struct):
 
 class KeyToGive(Struct):
     user: str
-    secret_key: Annotated[str, about("Printable ASCII.", minLength=SECRET_LEAST, maxLength=SECRET_MOST)]
+    secret_key: Annotated[str, about("Printable ASCII.", minLength=MIN_SECRET, maxLength=MAX_SECRET)]
     label: Annotated[str, about(maxLength=100)] | None = None
-    lifetime_s: Annotated[float, Meta(ge=1, le=LIFETIME_MOST_S)] | None = None
+    lifetime_s: Annotated[float, Meta(ge=1, le=MAX_LIFETIME_S)] | None = None
     """Counted from the key's creation."""
-    grants: Annotated[list[Grant], Meta(min_length=1, max_length=GRANTS_MOST)] | UnsetType | None = UNSET
+    grants: Annotated[list[Grant], Meta(min_length=1, max_length=MAX_GRANTS)] | UnsetType | None = UNSET
     """All that the key allows. null: whatever the user may, as for a new key without it."""
     unlock: bool | None = None
     """With `grants`: lets the key lift legal holds and bypass governance where it may write."""
@@ -283,12 +283,11 @@ def _settable(create: type[Struct], change: type[Struct]) -> tuple[str, ...]:
 
 
 USER_FIELDS: Final = _settable(UserToCreate, UserChange)
-"""What can be given both at the creation and later, like the next."""
+"""The fields that can be set both at creation and later."""
 TENANT_FIELDS: Final = _settable(TenantToCreate, TenantChange)
 
 
 def checked(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields after their CHECKS."""
     return {name: CHECKS[name](value) if name in CHECKS else value for name, value in fields.items()}
 
 
@@ -301,7 +300,7 @@ def requested(
 
 
 def shown(kind: type[S], record: Any, **own: Any) -> S:
-    """The answer about a record. It has the fields in `own`, and the record's of the same names.
+    """Build a response of type `kind` from `own` and the record's fields of the same names.
 
     Their types are checked, so a field that means something else in the record, such as a password's hash, is never sent.
     """

@@ -51,27 +51,25 @@ class Sealer:
         self._ciphers = [AESGCM(_derived(key)) for key in (cluster_key, *reversed(former))]
         self.marking = _derived(cluster_key, b", marks")
         self.first_marking = _derived(former[0], b", marks") if former else self.marking
-        """For stored marks that name no key of their own. They cannot be made anew, so it never changes."""
+        """The HMAC key for stored marks that name none of their own. They cannot be recomputed, so it never changes."""
 
     def seal(self, secret: bytes, about: bytes) -> bytes:
-        """Encrypt a secret. `about` names what it belongs to. `open` needs the same value, so a sealed secret cannot be
-        moved to another record."""
+        """Encrypt a secret. `about` is the associated data, so that a sealed secret cannot be moved to another record."""
         nonce = os.urandom(NONCE_BYTES)
         return FORMAT + nonce + self._ciphers[0].encrypt(nonce, secret, about)
 
     def mark(self, code: str, about: bytes, marking: bytes = b"") -> bytes:
-        """Return an HMAC of a code, which is stored in place of the code. Without the cluster key, codes cannot be tried
-        against it. `marking`: that of another cluster or an earlier key; without it the mark ends with the cluster key."""
+        """Return an HMAC to store in place of a code, so that guessing offline needs the cluster key. `marking`: the
+        HMAC key of another cluster or an earlier cluster key. Without it, a key rotation invalidates the mark."""
         return hmac.digest(marking or self.marking, about + b"\0" + code.encode(), "sha256")
 
     def open(self, sealed: bytes, about: bytes) -> bytes:
-        """Decrypt a secret from a row, which a former key may have sealed (CKEY-2). Raises Corrupt if it was sealed with
-        another key or another `about`, or was changed."""
-        return _opened(self._ciphers, sealed, about)
+        """Decrypt a stored secret with the current or a former key (CKEY-2). Raises Corrupt if authentication fails."""
+        return _decrypt(self._ciphers, sealed, about)
 
     def open_token(self, sealed: bytes, about: bytes) -> bytes:
-        """As `open`, for what a client sends: whoever has a former key could have made it, so none counts."""
-        return _opened(self._ciphers[:1], sealed, about)
+        """Like `open`, for what a client sends. Former keys are not accepted: whoever has one could forge tokens."""
+        return _decrypt(self._ciphers[:1], sealed, about)
 
     def resealed(self, sealed: bytes, about: bytes) -> bytes:
         """The secret, sealed with the key in use; `sealed` itself if it is. Raises as `open`."""
@@ -82,7 +80,7 @@ class Sealer:
         return sealed
 
 
-def _opened(ciphers: Sequence[AESGCM], sealed: bytes, about: bytes) -> bytes:
+def _decrypt(ciphers: Sequence[AESGCM], sealed: bytes, about: bytes) -> bytes:
     nonce, content = sealed[1 : 1 + NONCE_BYTES], sealed[1 + NONCE_BYTES :]
     if sealed[:1] == FORMAT and len(content) >= 16:
         for cipher in ciphers:

@@ -42,8 +42,6 @@ from peer.replication.replica import Replica
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccountOptions:
-    """Settings of accounts that operators choose."""
-
     session_idle_s: float = 7 * 86_400.0
     session_most_s: float = 30 * 86_400.0
     sign_in_tries: int = 10
@@ -57,15 +55,12 @@ class AccountOptions:
 
 
 class Accounts:
-    """The accounts, as one peer sees and changes them."""
-
     def __init__(
         self, replica: Replica, sealer: Sealer, hasher: Hasher, options: AccountOptions = AccountOptions(), *,
         carrier: Carrier | None = None, hook: Hook | None = None,
         lacks: Callable[[], MissingRows] = lambda: MissingRows(False, ()),
     ) -> None:  # fmt: skip
-        """`carrier` sends mails, and `hook` sends codes in another way, such as SMS; None: this peer cannot. `lacks()`
-        says which members may lack rows, as far as this peer knows."""
+        """`carrier` sends mails, and `hook` sends codes in another way, such as SMS; None if not configured."""
         env = replica.env
         self.public_url = options.public_url
         """Links in answers and mails begin with it."""
@@ -74,7 +69,7 @@ class Accounts:
         self.tenants = Tenants(env, self.tables)
         self.users = Users(env, self.tables, self.tenants, hasher)
         self.needs_first = Fresh[bool](env, lambda _: needs_first(self.users))
-        """Its only key is empty."""
+        """Caches whether the cluster needs its first operator, under the key b""."""
         self.groups = Groups(env, self.tables, self.tenants)
         self.providers = Providers(replica, sealer)
         self.policies = Policies(env, self.tables, self.tenants, self.groups, self.providers)

@@ -28,15 +28,13 @@ from ring.levels import SHARES_LEVEL
 
 INTO_MOST: Final = 100
 """Shares with one user or group in one bucket. Each of their requests for the bucket reads them all."""
-READ_MOST: Final = 5000
+MAX_SCANNED: Final = 5000
 """Entries of the index that are read for one user or group."""
 NAMES_TRIED: Final = 30
 """Wrong names of recipients that a user may try in an hour."""
 
 
 class Shares:
-    """The shares with people, as one peer sees and changes them."""
-
     def __init__(
         self, env: Env, tables: Tables, links: Links, users: Users, groups: Groups, tenants: Tenants
     ) -> None:
@@ -51,8 +49,8 @@ class Shares:
     # --- for recipients
 
     async def to(self, caller: Caller) -> list[Link]:
-        """What is shared with a user or its groups. A share with a note (`Link.moving`) may lead elsewhere or have ended:
-        see `peer.access.following.received`. Makers are not checked."""
+        """What is shared with a user or its groups. A share that is `moving` may lead elsewhere or have ended: see
+        `peer.access.following.received`. Makers are not checked."""
         return await self._read(await self._recipients(caller), b"")
 
     async def into(self, caller: Caller, bucket: Bucket) -> list[Link]:
@@ -64,12 +62,12 @@ class Shares:
             return []
         if (user := await self._users.fresh.get(caller.user)) is None:
             return []
-        groups = await in_batches(self._groups.fresh.get, [row_of(user.tenant, one) for one in user.groups])
+        groups = await in_batches(self._groups.fresh.get, [row_of(user.tenant, name) for name in user.groups])
         return [Recipient(user.id), *(Recipient.of_group(group) for group in groups if group)]
 
     async def _read(self, recipients: list[Recipient], bucket_id: bytes) -> list[Link]:
-        entries = await in_batches(lambda to: self._index.all(to.id + bucket_id, READ_MOST), recipients)
-        rows = sorted({row_of_share(entry.id) for some in entries for entry in some})
+        entries = await in_batches(lambda to: self._index.all(to.id + bucket_id, MAX_SCANNED), recipients)
+        rows = sorted({row_of_share(entry.id) for batch in entries for entry in batch})
         now_us = self._env.wall_us()
         return [
             share

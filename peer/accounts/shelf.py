@@ -1,4 +1,4 @@
-"""What policies and groups have in common: records of a tenant to which others refer by name.
+"""The base class of policies and groups: records of a tenant to which others refer by name.
 
 SHELF-1  A record that is in use is not deleted. If a use is added during the deletion, its name is missing afterwards,
     and a missing name denies everything. So no race widens a right.
@@ -24,11 +24,11 @@ from peer.replication.env import Env
 
 MOST: Final = 1000
 """Policies, and groups, of one tenant."""
-ATTACHED_MOST: Final = 20
+MAX_ATTACHED: Final = 20
 """Policies of one user, group or key, and groups of one user."""
 NAME_BYTES: Final = 128
 USES_NAMED: Final = 5
-SEARCHED_MOST: Final = 2000
+MAX_SEARCHED: Final = 2000
 _NAME: Final = re.compile(r"\w([\w +=.@:-]*[\w+=.@:-])?")
 
 R = TypeVar("R", Policy, Group)
@@ -39,9 +39,7 @@ def row_of(tenant: bytes, name: str) -> bytes:
     return tenant.ljust(ID_BYTES, b"\0") + name.encode()
 
 
-class Shelf(ABC, Generic[R]):
-    """The records of one kind, of all tenants."""
-
+class NamedRecords(ABC, Generic[R]):
     word: ClassVar[str]
     words: ClassVar[str]
 
@@ -53,7 +51,7 @@ class Shelf(ABC, Generic[R]):
 
     @classmethod
     def check_name(cls, name: str) -> str:
-        """Return the name with composed accents. Capitals count."""
+        """Validate a name, and return it in NFC. Names are case-sensitive."""
         name = unicodedata.normalize("NFC", name)
         if not _NAME.fullmatch(name) or len(name.encode()) > NAME_BYTES:
             raise invalid_argument(
@@ -64,8 +62,8 @@ class Shelf(ABC, Generic[R]):
 
     async def get(self, tenant: bytes, name: str) -> R:
         """Raises NotFound."""
-        found = await self._table.get(row_of(tenant, self.check_name(name)))
-        if found is None:
+        record = await self._table.get(row_of(tenant, self.check_name(name)))
+        if record is None:
             known = await self._tenants.get(tenant)
             owner = known.name if known else ""
             raise NotFound(
@@ -73,32 +71,31 @@ class Shelf(ABC, Generic[R]):
                 f" `atoll {self.word} list --tenant {shlex.quote(owner)}` shows all",
                 code=f"NoSuch{self.word.title()}",
             )
-        return found
+        return record
 
     async def has(self, tenant: bytes, name: str) -> bool:
         return await self._table.get(row_of(tenant, self.check_name(name))) is not None
 
     async def elsewhere(self, record: R) -> str:
-        """The name of another tenant that has a record of this name, among the first SEARCHED_MOST; else ""."""
+        """The name of another tenant that has a record of this name, among the first MAX_SEARCHED; else ""."""
         seen = 0
         async for other in self._table.each():
             is_twin = other.name == record.name and other.tenant != record.tenant
             if is_twin and (tenant := await self._tenants.get(other.tenant)):
                 return tenant.name
-            if (seen := seen + 1) == SEARCHED_MOST:
+            if (seen := seen + 1) == MAX_SEARCHED:
                 break
         return ""
 
     async def of(self, tenant: bytes) -> list[R]:
-        """Those of a tenant, in the order of their names."""
+        """A tenant's records, ordered by name."""
         return await self._table.all(row_of(tenant, ""), 2 * MOST)
 
     async def checked(self, tenant: bytes | None, names: Sequence[str]) -> tuple[str, ...]:
-        """The names as they are stored when attached: sorted, each once. Raises NotFound unless all exist. None as
-        `tenant`: one that is yet to be made."""
+        """Return the names sorted and deduplicated; NotFound unless all exist. `tenant` is None if not yet created."""
         unique = sorted({self.check_name(name) for name in names})
-        if len(unique) > ATTACHED_MOST:
-            raise invalid_argument(f"name at most {ATTACHED_MOST} {self.words}")
+        if len(unique) > MAX_ATTACHED:
+            raise invalid_argument(f"name at most {MAX_ATTACHED} {self.words}")
         stored = [name for name in unique if not self._is_built_in(name)]
         if stored and tenant is None:
             raise NotFound(
@@ -128,7 +125,7 @@ class Shelf(ABC, Generic[R]):
             self.fresh.forget(row_of(tenant, name))
 
     async def clear(self, tenant: bytes) -> None:
-        """Delete all of a tenant that is gone."""
+        """Delete all records of a deleted tenant."""
         for record in await self.of(tenant):
             await self._table.delete(row_of(tenant, record.name))
 
@@ -140,7 +137,7 @@ class Shelf(ABC, Generic[R]):
                 f"a tenant has at most {MOST} {self.words}; delete one", code="TooMany", status=409
             )
         try:
-            stands = await self._table.change(row, lambda now: new if now is None else change(now))
+            stored = await self._table.change(row, lambda now: new if now is None else change(now))
         finally:
             self.fresh.forget(row)
         try:
@@ -149,7 +146,7 @@ class Shelf(ABC, Generic[R]):
             if before is None:
                 await self._table.delete(row)
             raise
-        return stands or new
+        return stored or new
 
     def _is_built_in(self, name: str) -> bool:
         return False

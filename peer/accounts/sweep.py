@@ -1,8 +1,6 @@
-"""The worker that removes records which have expired, or whose user is gone. Such records have no effect any more, so
-this is not urgent.
+"""The worker that removes expired and orphaned records. They have no effect any more, so this is not urgent.
 
-Once an hour (`--upkeep-every`) each peer looks at its own copies of the records, in the shards whose first living owner
-it is.
+Hourly (`--upkeep-every`), each peer scans its own copies in the shards of which it is the first living owner.
 
 SWEEP-1  A record is removed only if its value in the register has expired. So an outdated copy does no harm.
 SWEEP-2  A record is also removed if its user is gone. Such records are left when a peer dies while it deletes or creates
@@ -57,23 +55,19 @@ class Rule(Generic[R]):
     over: Callable[[int, R], bool] = lambda now_us, record: False
     """Whether a record has expired at this time, in µs since 1970."""
     owner: Callable[[bytes, R], tuple[Table[Any], bytes] | None] = lambda key, record: None
-    """Gets the key and the record. Returns the table and key of the record's owner, such as its user. If the owner is
-    gone, the record is removed (SWEEP-2)."""
+    """(key, record) -> the table and key of its owner, such as its user. Without that owner it is removed (SWEEP-2)."""
     remove: Callable[[R], Awaitable[None]] | None = None
     """How a record is removed, if deleting it is not enough. May raise Conflict; then the record stays."""
     in_order: bool = False
-    """Whether the records of a shard are in the order in which they expire. Then the search of a shard ends at the first
-    valid one."""
+    """Whether a shard's records are sorted by expiry, so that its scan can stop at the first valid one."""
 
 
 def ended(kept_s: float = 0.0) -> Callable[[int, Any], bool]:
-    """Return a function for `Rule.over`: whether a record's `until_us` is at least `kept_s` ago; a record whose
-    `until_us` is 0 never ends."""
+    """A `Rule.over` that holds from `kept_s` after a record's `until_us`, unless that is 0."""
     return lambda now_us, record: bool(0 < record.until_us <= now_us - kept_s * SECOND_US)
 
 
 def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
-    """Return a rule for each table of accounts, which says when its records are removed."""
     tables, users = accounts.tables, accounts.users
     expired = ended(KEY_SHOWN_S)
 
@@ -82,11 +76,9 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         return None if record[0] == ROOT_USER else (tables.users, record[0])
 
     def named(key: bytes, reference: Reference) -> tuple[Table[Any], bytes]:
-        """The table and id of the user or tenant to which a name points."""
         return tables.users if key.startswith(KIND) else tables.tenants, reference.id
 
     def made_for(key: bytes, tenant: Tenant) -> tuple[Table[Any], bytes] | None:
-        """The table and id of the user for whom a tenant was made; None if it was made for none."""
         user = (tenant.more or {}).get(MADE_FOR)
         return None if user is None else (tables.users, user)
 
@@ -142,8 +134,6 @@ class Sweep(PassWorker):
         self.detail |= dict.fromkeys(("records", "removed"), 0)
 
     async def step(self) -> bool:
-        """Examine the next records, and remove those that have expired or lost their owner. Do nothing unless a pass is
-        due, the ring is not changing, and its format level allows accounts. Return whether to go on at once."""
         epoch = self._replica.epoch
         if epoch.previous is not None or epoch.format_level < ACCOUNTS_LEVEL or not self._enter_pass():
             return False  # while owners change, a new one may not have its rows yet
@@ -162,20 +152,18 @@ class Sweep(PassWorker):
             next(self._own.live(rule.table.space.prefix(shard), row if shard == first else b""), None)
 
     def _end(self) -> None:
-        """End the pass. The next one looks for records of deleted users in other shards (`_turn`)."""
         self._end_pass()
         self._rule = 0
         self._turn = (self._turn + 1) % PASSES
 
     def _examine(self, rule: Rule[Any]) -> list[Job]:
-        """Look at the next records of a rule's table in the shards that this peer sweeps, and return the removals that
-        may be needed. The position of the pass advances; after the table's last shard it moves to the next rule."""
+        """Scan the next records of a rule's table, advance the cursor, and return the removals that may be needed."""
         jobs: list[Job] = []
         space = rule.table.space
         for _ in range(SHARDS_A_STEP):
             prefix = space.prefix(self._shard)
             if self._own.is_mine(prefix):
-                self._row = self._judge(rule, prefix, jobs)
+                self._row = self._scan_page(rule, prefix, jobs)
                 if self._row:
                     return jobs
             self._shard += 1
@@ -184,10 +172,8 @@ class Sweep(PassWorker):
                 return jobs
         return jobs
 
-    def _judge(self, rule: Rule[Any], prefix: bytes, jobs: list[Job]) -> bytes:
-        """Look at the next records of a shard, and add removals that may be needed to `jobs`. A record that cannot be
-        decoded is reported (`_failed`) and skipped. Return the row to go on with; b"" at the end, and with
-        `rule.in_order` at the first valid record."""
+    def _scan_page(self, rule: Rule[Any], prefix: bytes, jobs: list[Job]) -> bytes:
+        """Scan one page of a shard, and add removals to `jobs`. Return the row to resume at; b"" if the shard is done."""
         now_us, seen = self.env.clocks.cautious_us(), 0
         for row, payload in self._own.live(prefix, self._row):
             if seen == ROWS_A_PAGE:
@@ -205,28 +191,25 @@ class Sweep(PassWorker):
             elif rule.in_order:
                 return b""
             elif self._shard % PASSES == self._turn and (owner := rule.owner(key, record)) is not None:
-                jobs.append(partial(self._remove_stray, rule, key, owner))
+                jobs.append(partial(self._remove_orphan, rule, key, owner))
         return b""
 
-    async def _remove_stray(self, rule: Rule[Any], key: bytes, owner: tuple[Table[Any], bytes]) -> None:
-        """Remove a record if its owner is gone. That is safe, because an owner's record is written before those that
-        belong to it."""
+    async def _remove_orphan(self, rule: Rule[Any], key: bytes, owner: tuple[Table[Any], bytes]) -> None:
+        """Remove a record if its owner is gone. That is safe, because an owner is written before its records."""
         owners, id = owner
         if await owners.get(id) is None:
             await self._remove(rule, key, lambda now: rule.owner(key, now) == owner)
 
     async def _remove(self, rule: Rule[Any], key: bytes, over: Callable[[Any], bool]) -> None:
-        """Remove a record if `over` is true of its present value in the register (SWEEP-1); by `rule.remove` if the
-        rule has one."""
+        """Remove a record if `over` holds for its current value in the register (SWEEP-1)."""
         if rule.remove is not None:
             now = await rule.table.get(key)
             if now is not None and over(now):
                 await rule.remove(now)
-                self._did()
+                self._count_removal()
         elif await rule.table.change(key, lambda now: None if now is None or over(now) else now) is None:
-            self._did()
+            self._count_removal()
 
-    def _did(self) -> None:
-        """Count a removed record."""
+    def _count_removal(self) -> None:
         self.detail["removed"] += 1
         self.did()

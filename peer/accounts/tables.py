@@ -74,10 +74,10 @@ error is raised. The function must be pure, because it may run several times."""
 
 async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> list[T]:
     """Do `work` for each item, READS_AT_ONCE at a time, and return the results in the same order."""
-    done: list[T] = []
+    results: list[T] = []
     for at in range(0, len(items), READS_AT_ONCE):
-        done += await asyncio.gather(*map(work, items[at : at + READS_AT_ONCE]))
-    return done
+        results += await asyncio.gather(*map(work, items[at : at + READS_AT_ONCE]))
+    return results
 
 
 def level_of(record: object) -> int:
@@ -114,18 +114,15 @@ class Table(Generic[R]):
         self._level = level
 
     async def get(self, key: bytes) -> R | None:
-        """Return a record; None if there is none. Raises Unavailable, Corrupt."""
         current = await self._replica.registers.read(self.row(key))
         return None if current.payload is None else self.decode(current.payload)
 
     async def change(self, key: bytes, change: Change[R]) -> R | None:
-        """Replace a record by what `change` returns for its present value; None means that there is no record. Return
-        the new value. Raises the error that `change` returns, Unavailable, UnknownOutcome, Full, Corrupt, and 501 below
-        the table's level, or the record's (`level_of`)."""
+        """Apply `change` atomically, and return the new record, or None. Raises the error that `change` returns, the
+        register's errors (such as UnknownOutcome), and 501 below the table's or the record's format level."""
         need(self._replica.epoch, self._level)
 
-        def judge(current: Current) -> Assign | type[Keep] | AtollError:
-            """Apply `change` to the register's decoded value; assign the result, unless it is an error or the same."""
+        def update(current: Current) -> Assign | type[Keep] | AtollError:
             known = None if current.payload is None else self.decode(current.payload)
             wanted = change(known)
             if isinstance(wanted, AtollError):
@@ -136,41 +133,38 @@ class Table(Generic[R]):
                 return error
             return Keep if wanted == known else Assign(None if wanted is None else encode(wanted))
 
-        stands = await self._replica.registers.change(self.row(key), judge)
-        return None if stands.payload is None else self.decode(stands.payload)
+        stored = await self._replica.registers.change(self.row(key), update)
+        return None if stored.payload is None else self.decode(stored.payload)
 
     async def delete(self, key: bytes) -> None:
-        """Delete a record, if there is one. Raises as `change`."""
         await self.change(key, lambda _: None)
 
     async def page(self, prefix: bytes = b"", start: bytes = b"", limit: int = 1000) -> Page[R]:
-        """Up to `limit` records whose keys begin with `prefix`, from the key `start` on. A page may be short or empty
-        although more follow. Raises Unavailable, and Corrupt if any of the records cannot be decoded."""
-        entries, following = await self.entries(prefix, start, limit)
-        return Page([record for _, record in entries], following)
+        """Up to `limit` records under `prefix`, from the key `start` on. Raises Corrupt if any cannot be decoded."""
+        entries, cursor = await self.entries(prefix, start, limit)
+        return Page([record for _, record in entries], cursor)
 
     async def entries(
         self, prefix: bytes, start: bytes, limit: int
     ) -> tuple[list[tuple[bytes, R]], bytes | None]:
         """As `page`, but return pairs (key, record), and the start of the next page, None at the end."""
         space = self.space
-        whole = self._first is not None and len(prefix) >= self._first
+        one_shard = self._first is not None and len(prefix) >= self._first
         page = await self._replica.scans.page(
             space, max(start, prefix), prefix_end(prefix) if prefix else b"", limit, NO_GATE,
-            shard=space.shard_of(prefix[: self._first]) if whole else None,
+            shard=space.shard_of(prefix[: self._first]) if one_shard else None,
         )  # fmt: skip
-        found = [(key, self.decode(payload)) for key, payload in page.entries]
-        return found, None if page.bound is None else page.bound + b"\0"
+        entries = [(key, self.decode(payload)) for key, payload in page.entries]
+        return entries, None if page.bound is None else page.bound + b"\0"
 
-    async def all(self, prefix: bytes, most: int) -> list[R]:
-        """Return the records whose keys begin with `prefix`, at most `most`. Raises as `page`."""
-        found: list[R] = []
+    async def all(self, prefix: bytes, limit: int) -> list[R]:
+        records: list[R] = []
         start: bytes | None = prefix
-        while start is not None and len(found) < most:
-            page = await self.page(prefix, start, most - len(found))
-            found += page.records
+        while start is not None and len(records) < limit:
+            page = await self.page(prefix, start, limit - len(records))
+            records += page.records
             start = page.next
-        return found
+        return records
 
     async def each(self) -> AsyncIterator[R]:
         """All records, read a page at a time."""
@@ -185,7 +179,6 @@ class Table(Generic[R]):
         return self._replica.epoch
 
     def decode(self, payload: bytes) -> R:
-        """The record that a row holds. Raises Corrupt."""
         return decode(self.kind, payload)
 
     @property
@@ -200,10 +193,7 @@ class Table(Generic[R]):
 
 
 class Tables:
-    """All kinds of records; one for each peer."""
-
     def __init__(self, replica: Replica) -> None:
-        """Make the `Table` of each kind; no row is read or written."""
         self.tenants = Table(replica, 2, Tenant)
         self.users = Table(replica, 3, User)
         self.emails = Table(replica, 4, Reference, None)

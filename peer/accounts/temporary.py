@@ -38,12 +38,12 @@ from peer.objects.levels import need
 from peer.replication.replica import Replica
 from ring.levels import IDENTITY_LEVEL
 
-LEAST_S: Final = 900
-USUAL_S: Final = 3600
-MOST_S: Final = 12 * 3600
+MIN_LIFE_S: Final = 900
+DEFAULT_LIFE_S: Final = 3600
+MAX_LIFE_S: Final = 12 * 3600
 KEPT_BYTES: Final = 16 << 20
 ENTRY_BYTES: Final = 1500
-"""What a cached key takes besides its token and policy."""
+"""The memory of a cache entry, besides its token and policy."""
 ABOUT: Final = b"temporary key 1"
 log = logging.getLogger(__name__)
 
@@ -70,15 +70,13 @@ class Opened(NamedTuple):
 
 
 class Issued(NamedTuple):
-    """A new temporary key."""
-
     principal: Principal
     secret: str
     token: str
     until_us: int
 
 
-class _Kept(NamedTuple):
+class _CacheEntry(NamedTuple):
     """A holder, and what it was made from: the holder of the parent key, or the records of a web identity."""
 
     holder: Holder
@@ -105,8 +103,8 @@ class TemporaryKeys:
         self._policies = policies
         self._providers = providers
         self._users = users
-        self._kept: OrderedDict[str, _Kept] = OrderedDict()
-        self._kept_bytes = 0
+        self._cache: OrderedDict[str, _CacheEntry] = OrderedDict()
+        self._cache_bytes = 0
 
     # --- issuing; the caller has checked `policy` and its size, and None means no session policy
 
@@ -135,10 +133,10 @@ class TemporaryKeys:
 
     async def _person(self, identity: WebIdentity) -> bytes:
         provider = await self._providers.get(identity.provider)
-        found = provider and await self._providers.subjects.get(
+        reference = provider and await self._providers.subjects.get(
             subject_key(provider.issuer, identity.subject)
         )
-        user = await self._users.fresh.get(found.id) if found else None
+        user = await self._users.fresh.get(reference.id) if reference else None
         return b"" if user is None else user.id
 
     def _issue(
@@ -169,10 +167,10 @@ class TemporaryKeys:
 
     def known(self, access_key: str, token: str) -> Holder | None:
         """Return the holder of a temporary key from caches. None: the caller asks `open` and `holder`."""
-        kept = self._kept.get(access_key)
-        if kept is None:
+        entry = self._cache.get(access_key)
+        if entry is None:
             return None
-        holder, opened, parent, sources = kept
+        holder, opened, parent, sources = entry
         # The time of this comparison may reveal the token, which URLs show anyway, and which is nothing without the secret.
         if opened.token != token or self._replica.env.wall_us() >= opened.until_us:
             return None
@@ -233,7 +231,7 @@ class TemporaryKeys:
                 code="InvalidAccessKeyId",
             )
         holder = Holder(_narrowed(principal, opened.access_key, opened.policy), opened.secret)
-        self._keep(_Kept(holder, opened, parent, sources))
+        self._remember(_CacheEntry(holder, opened, parent, sources))
         return holder
 
     async def _of_identity(self, identity: WebIdentity, person: bytes, sources: Sources) -> Principal | None:
@@ -244,25 +242,25 @@ class TemporaryKeys:
             return None
         sources.append((self._tenants.fresh, tenant.id, tenant))
         if person:
-            found = await self._users.fresh.get(person)
-            if found is None or found.state != ACTIVE:
+            record = await self._users.fresh.get(person)
+            if record is None or record.state != ACTIVE:
                 return None
-            sources.append((self._users.fresh, person, found))
+            sources.append((self._users.fresh, person, record))
         names = identity.policies
         limits = (await self._policies.layer(tenant.id, names, sources=sources),) if names else ()
         user = hashlib.sha256(f"{identity.provider}\0{identity.subject}".encode()).digest()[:ID_BYTES]
         return Principal(Caller(tenant.id, user, has_record=False), identity.name, False, limits=limits)
 
-    def _keep(self, kept: _Kept) -> None:
-        self._forget(kept.opened.access_key)
-        self._kept[kept.opened.access_key] = kept
-        self._kept_bytes += kept.size
-        while self._kept_bytes > KEPT_BYTES:
-            self._forget(next(iter(self._kept)))
+    def _remember(self, entry: _CacheEntry) -> None:
+        self._forget(entry.opened.access_key)
+        self._cache[entry.opened.access_key] = entry
+        self._cache_bytes += entry.size
+        while self._cache_bytes > KEPT_BYTES:
+            self._forget(next(iter(self._cache)))
 
     def _forget(self, access_key: str) -> None:
-        if (kept := self._kept.pop(access_key, None)) is not None:
-            self._kept_bytes -= kept.size
+        if (entry := self._cache.pop(access_key, None)) is not None:
+            self._cache_bytes -= entry.size
 
 
 def _narrowed(parent: Principal, access_key: str, policy: str | None) -> Principal:

@@ -18,8 +18,8 @@ from peer.accounts.fresh import Fresh
 from peer.accounts.names import Index, check_name, folded
 from peer.accounts.records import (
     DELETING,
-    FOUNDERS,
     NO_USER,
+    OPERATORS_TENANT,
     Tenant,
     User,
     updated,
@@ -34,16 +34,12 @@ from peer.replication.env import Env
 KIND = b"tenant\0"
 TRIES = 5
 MADE_FOR: Final = "made for"
-"""In `Tenant.more`: the id of the user for whom the tenant was made. The tenant is deleted when it is empty and that user
-has left it. While an operator creates a tenant, it has the id of no user here until its name is claimed. So it is deleted
-if the peer dies before that."""
+"""In `Tenant.more`: the id of the user whose personal tenant this is. It is deleted once it is empty and that user has
+left. An operator's new tenant has NO_USER here until its name is claimed, so it is swept after a crash."""
 
 
 class Tenants:
-    """Creates, finds and changes tenants; one for each peer."""
-
     def __init__(self, env: Env, tables: Tables) -> None:
-        """Set up `fresh`, which caches the results of `get` for a few seconds."""
         self._env = env
         self._tables = tables
         self._names = Index(tables.names, self._holds, KIND)
@@ -51,14 +47,14 @@ class Tenants:
 
     async def get(self, tenant: bytes) -> Tenant | None:
         """Return a tenant; None if there is none. The operators' tenant always exists."""
-        found = await self._tables.tenants.get(tenant)
-        return FOUNDERS if found is None and tenant == OPERATORS else found
+        record = await self._tables.tenants.get(tenant)
+        return OPERATORS_TENANT if record is None and tenant == OPERATORS else record
 
     async def find(self, name: str) -> Tenant:
-        """Return the tenant with this name, regardless of capitals. Raises NotFound."""
+        """Return the tenant with this name, ignoring case. Raises NotFound."""
         name = name.strip()
-        if folded(name) == folded(FOUNDERS.name):
-            return await self.get(OPERATORS) or FOUNDERS
+        if folded(name) == folded(OPERATORS_TENANT.name):
+            return await self.get(OPERATORS) or OPERATORS_TENANT
         owner = await self._names.owner(name)
         tenant = None if owner is None else await self._tables.tenants.get(owner)
         if tenant is None or folded(tenant.name) != folded(name):
@@ -69,8 +65,8 @@ class Tenants:
 
     async def check_open(self, tenant: bytes) -> None:
         """Raise NotFound if a tenant is gone or being deleted (TENANT-1)."""
-        found = await self.get(tenant)
-        if found is None or found.state == DELETING:
+        record = await self.get(tenant)
+        if record is None or record.state == DELETING:
             raise NotFound(
                 "the tenant was deleted meanwhile; `atoll tenant list` shows all", code="NoSuchTenant"
             )
@@ -83,12 +79,8 @@ class Tenants:
         operation: bytes = b"",
         more: dict[str, Any] | None = None,
     ) -> tuple[Bucket, bool]:
-        """Create a bucket for the caller's tenant (`Buckets.create`). Return it, and whether it was created: a bucket
-        that the tenant has already is returned as it is.
-
-        If the tenant turns out to be gone or being deleted, remove the new bucket again and raise NotFound (TENANT-1).
-        That can happen because peers accept the requests of its users for some more seconds.
-        """
+        """Like `Buckets.create`, but undo it and raise NotFound if the tenant is gone or being deleted (TENANT-1). That
+        can happen because peers accept its users' requests for a few more seconds."""
         bucket, created = await buckets.create(name, shards, operation, more)
         if created and bucket.tenant != OPERATORS:
             try:
@@ -100,18 +92,16 @@ class Tenants:
         return bucket, created
 
     async def create(self, name: str, *, user: User | None = None, **fields: Any) -> Tenant:
-        """Create a tenant with these `fields`, and return it. With `user`, it gets the id `user.tenant`, and is marked as
-        made for this user (MADE_FOR).
-
-        Raises Invalid for a name that is not allowed, and Conflict for one that is taken. Raises Conflict or NotFound
-        if the sweep deletes the unfinished tenant.
-        """
+        """With `user`, the tenant gets the id `user.tenant`, and is MADE_FOR that user. Raises Conflict if the name is
+        taken, and Conflict or NotFound if the sweep deletes the unfinished tenant."""
         name = check_name(name)
         id, made_for = (secrets.token_bytes(ID_BYTES), NO_USER) if user is None else (user.tenant, user.id)
         tenant = updated(Tenant(id, name, self._env.wall_us()), fields | {MADE_FOR: made_for})
         await self._tables.tenants.change(tenant.id, lambda _: tenant)
         try:
-            claimed = folded(name) != folded(FOUNDERS.name) and await self._names.claim(name, tenant.id)
+            claimed = folded(name) != folded(OPERATORS_TENANT.name) and await self._names.claim(
+                name, tenant.id
+            )
         except AtollError:
             with contextlib.suppress(AtollError):
                 await self.delete(tenant)  # without a name it could not be found
@@ -123,8 +113,7 @@ class Tenants:
             )
 
         def finish(now: Tenant) -> Tenant | AtollError:
-            """Remove the mark by which the sweep finds unfinished creations (MADE_FOR). Conflict if the sweep is
-            deleting the tenant already."""
+            """Remove the marker by which the sweep finds unfinished tenants."""
             if now.state == DELETING:
                 return Conflict(
                     "the tenant was removed during its creation; try again", code="TenantChanged", status=409
@@ -134,8 +123,7 @@ class Tenants:
         return tenant if user else await self.change(tenant.id, finish)
 
     async def create_for(self, user: User) -> Tenant:
-        """Create a tenant that a user owns, with the id that the user's record already names. The tenant has the user's
-        name, with a random suffix if that is taken. After TRIES taken names it gets a random one."""
+        """Create a user's personal tenant. It gets the user's name, with a random suffix if that is taken."""
         name = user.name
         for _ in range(TRIES):
             try:
@@ -145,50 +133,42 @@ class Tenants:
         return await self.create(f"tenant-{secrets.token_hex(8)}", user=user)
 
     async def change(self, tenant: bytes, change: Callable[[Tenant], Tenant | AtollError]) -> Tenant:
-        """Change a tenant's record, and return the new one. `change` must not alter the name. Raises NotFound, and the
-        error that `change` returns."""
+        """Like `Table.change`, but raises NotFound for a missing tenant. `change` must not alter the name."""
 
-        def judge(now: Tenant | None) -> Tenant | AtollError:
-            """Apply `change`. A missing record gives NotFound, except that the operators' tenant starts as FOUNDERS."""
+        def update(now: Tenant | None) -> Tenant | AtollError:
             if now is None and tenant != OPERATORS:
                 return NotFound("the tenant was deleted meanwhile", code="NoSuchTenant")
-            return change(now or FOUNDERS)
+            return change(now or OPERATORS_TENANT)
 
-        stands = await self._tables.tenants.change(tenant, judge)
+        stored = await self._tables.tenants.change(tenant, update)
         self.fresh.forget(tenant)
-        assert stands is not None
-        return stands
+        assert stored is not None
+        return stored
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[Tenant]:
-        """One page of the tenants that have a record, in the order of their ids. The operators' tenant has none until
-        it is changed. A page may be short or empty although more follow."""
+        """One page of tenants, ordered by id. The operators' tenant is absent until it is first changed."""
         return await self._tables.tenants.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[Tenant]:
-        """Up to `limit` tenants whose name contains `text`, in the order of names; not the operators'. `start`: b"" at
-        the beginning, else `next` of the page before. A page may be short or empty although more follow. Raises
-        Unavailable."""
+        """One page of the tenants whose name contains `text`, ordered by name; never the operators' tenant."""
         hits = await find([self._names], text, start, limit)
         tenants = await in_batches(self._tables.tenants.get, [hit.id for hit in hits.found])
         known = zip(tenants, hits.found, strict=True)
         return Page([one for one, hit in known if one and folded(one.name) == hit.name], hits.next)
 
     async def named_after(self, user: User, limit: int) -> list[Tenant]:
-        """The tenants with names that `create_for` could give this user's, among the first `limit` that begin so."""
+        """The tenants that `create_for` may have named after this user, among the first `limit` matches."""
         stem = user.name[:50]
         names = re.compile(rf"{re.escape(user.name)}|{re.escape(stem)}-[0-9a-f]{{4}}", re.IGNORECASE)
         page = await self.search(stem, b"\0" + KIND + folded(stem), limit)
         return [tenant for tenant in page.records if names.fullmatch(tenant.name)]
 
     async def delete(self, tenant: Tenant) -> None:
-        """Delete a tenant's record, then free its name. If the tenant may be in use, the caller must first mark it
-        DELETING and then check that it has no users or buckets (TENANT-1). Raises as `Table.change`; the call can be
-        repeated."""
+        """Delete a tenant's record, then free its name. Idempotent. If it may be in use, the caller must follow TENANT-1."""
         await self._tables.tenants.delete(tenant.id)
         await self._names.release(tenant.name, tenant.id)
         self.fresh.forget(tenant.id)
 
     async def _holds(self, name: bytes, tenant: bytes) -> bool:
-        """Whether this tenant exists and has the `folded` name `name`."""
-        found = await self._tables.tenants.get(tenant)
-        return found is not None and folded(found.name) == name
+        record = await self._tables.tenants.get(tenant)
+        return record is not None and folded(record.name) == name

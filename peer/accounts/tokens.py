@@ -18,8 +18,7 @@ def row_of(secret: bytes) -> bytes:
 
 
 def row_of_token(token: str, secret_bytes: int) -> bytes | None:
-    """Return the key of the session or link that a token names; None if the text is not in the form of a token with
-    `secret_bytes` random bytes. Nothing is looked up."""
+    """The row key for a token with `secret_bytes` random bytes; None if it is malformed. Nothing is looked up."""
     if len(token) != -(-(ID_BYTES + secret_bytes) * 4 // 3):
         return None
     try:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from peer.accounts.finding import Hit, find, searched
+from peer.accounts.finding import Hit, find, unaccented
 from peer.accounts.fresh import Fresh
 from peer.accounts.names import Index, check_email, check_name, check_phone, folded
 from peer.accounts.principal import ROOT
@@ -59,14 +59,13 @@ MADE_BY: Final = "made by"
 
 
 def check_role(role: str) -> str:
-    """Return the role. Raises Invalid if there is no such role."""
     if role not in ROLES:
         raise invalid_argument(f"the role is {', '.join(ROLES[:-1])} or {ROLES[-1]}, not {role[:80]!r}")
     return role
 
 
 def need_local(user: User) -> None:
-    """Raise Denied for a user of a provider: any other way in would pass by the provider and its rules."""
+    """Raise Denied for a user of a provider: any other way in would bypass the provider and its rules."""
     if user.sso:
         raise Denied(
             f"{user.name} signs in through a provider, and has no password, link or second factor here; use the provider's",
@@ -75,8 +74,7 @@ def need_local(user: User) -> None:
 
 
 class NewUser(NamedTuple):
-    """What a user is created with. With None as `tenant`, the user gets a tenant of its own; an operator gets the
-    operators' tenant."""
+    """With None as `tenant`, a user gets a personal tenant, and an operator joins the operators' tenant."""
 
     name: str
     email: str = ""
@@ -91,14 +89,11 @@ class NewUser(NamedTuple):
 
 
 class Users:
-    """The users, as one peer sees and changes them."""
-
     def __init__(self, env: Env, tables: Tables, tenants: Tenants, hasher: Hasher) -> None:
-        """Set up `fresh`, which caches the records of users for a few seconds."""
         self._env = env
         self._tables = tables
         self._tenants = tenants
-        self._names = Index(tables.names, partial(self._holds, _is_called), KIND)
+        self._names = Index(tables.names, partial(self._holds, _has_name), KIND)
         self._emails = Index(tables.emails, partial(self._holds, _has_email))
         self.hasher = hasher
         self.fresh = Fresh(env, tables.users.get)
@@ -106,22 +101,20 @@ class Users:
     # --- finding
 
     async def get(self, user: bytes) -> User:
-        """Return a user. Raises NotFound, Unavailable."""
-        found = await self._tables.users.get(user)
-        if found is None:
+        record = await self._tables.users.get(user)
+        if record is None:
             raise _no_user("")
-        return found
+        return record
 
     async def find(self, login: str) -> User:
-        """Return the user with this name or e-mail address, regardless of capitals. Raises NotFound, Unavailable."""
+        """Like `of_login`, but raises NotFound."""
         user = await self.of_login(login)
         if user is None:
             raise _no_user(login)
         return user
 
     async def of_login(self, login: str) -> User | None:
-        """Return the user with this name or e-mail address, regardless of capitals; None if there is none. As many rows
-        are read in both cases, so the duration does not reveal whether the user exists. Raises Unavailable."""
+        """Look up a name or e-mail address, ignoring case. A miss reads as many rows as a hit, so timing reveals nothing."""
         login = login.strip()
         by_email = "@" in login
         owner = await (self._emails if by_email else self._names).owner(login)
@@ -131,37 +124,28 @@ class Users:
         return user
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[User]:
-        """One page of all users, in whatever state, in the order of their ids. A page may be short or empty although
-        more follow."""
+        """One page of all users, in any state, ordered by id."""
         return await self._tables.users.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[User]:
-        """Return up to `limit` users whose name contains `text`, in the order of names, then those who match only by
-        their e-mail address. A user that `is_stale` is left out. `start`: b"" at the beginning, else `next` of the page
-        before. A page may be short or empty although more follow. Raises Unavailable."""
+        """One page of the users whose name contains `text`, ordered by name, then of those who match only by address."""
         hits = await find([self._names, self._emails] if text.strip() else [self._names], text, start, limit)
         users = await in_batches(self._tables.users.get, [hit.id for hit in hits.found])
         known = zip(users, hits.found, strict=True)
         return Page([user for user, hit in known if user and self._is_hit(user, hit, text)], hits.next)
 
     def _is_hit(self, user: User, hit: Hit, text: str) -> bool:
-        """Whether a user still has the name or address that was found. A match of the address does not count if the
-        name matches as well, so that a user is listed once. False for a user that `is_stale`."""
+        """Whether an index hit is still valid. An address hit is dropped if the name matches too, to list a user once."""
         if self.is_stale(user):
             return False
-        name, wanted = folded(user.name), searched(folded(text.strip()))
-        return name == hit.name or (folded(user.email) == hit.name and wanted not in searched(name))
+        name, wanted = folded(user.name), unaccented(folded(text.strip()))
+        return name == hit.name or (folded(user.email) == hit.name and wanted not in unaccented(name))
 
     # --- creating
 
     async def create(self, new: NewUser, *, activate: bool = True) -> User:
-        """Create a user, and return it. It is ACTIVE if `activate`, else NEW until `Users.activate` is called. It may
-        get a new tenant (`NewUser`). If an earlier request with the same `operation` has created the user, return that
-        one.
-
-        Raises Invalid, Conflict (NameTaken, EmailTaken), Unavailable, and NotFound if the given tenant is gone or being
-        deleted. A failed creation is undone as far as possible (`_undo`).
-        """
+        """Create a user (USER-1), which stays NEW unless `activate`. Raises Conflict (NameTaken, EmailTaken), and
+        NotFound if the given tenant is gone or being deleted. A failed creation is undone as far as possible."""
         name, email, phone = check_name(new.name), check_email(new.email), check_phone(new.phone)
         check_role(new.role)
         if folded(name) == folded(ROOT.name):  # the audit log names both alike
@@ -187,36 +171,28 @@ class Users:
             return await self._activate(user.id) if activate else user
         except AtollError as error:
             await self._undo(user)
-            made = await self.of_login(name) if new.operation and error.code == "NameTaken" else None
-            if made is None or (made.more or {}).get(MADE_BY) != new.operation:
+            earlier = await self.of_login(name) if new.operation and error.code == "NameTaken" else None
+            if earlier is None or (earlier.more or {}).get(MADE_BY) != new.operation:
                 raise
-            return await self.activate(made.id) if activate else made
+            return await self.activate(earlier.id) if activate else earlier
 
     async def activate(self, user: bytes) -> User:
-        """Let a NEW user sign in from now on, and create its tenant if that is missing. Other users are returned
-        unchanged. Raises NotFound, also if the user has been NEW for too long (USER-3)."""
-        found = await self.get(user)
-        if found.state == NEW and await self._tenants.get(found.tenant) is None:
-            await self._tenants.create_for(
-                found
-            )  # the peer that made the user died before it had made the tenant
+        """Make a NEW user ACTIVE; return others unchanged. Raises NotFound if it has been NEW for too long (USER-3)."""
+        record = await self.get(user)
+        if record.state == NEW and await self._tenants.get(record.tenant) is None:
+            await self._tenants.create_for(record)  # its creator died before making the tenant
         return await self._activate(user)
 
     async def _activate(self, user: bytes) -> User:
-        """Make a NEW user ACTIVE, and return it; any other user is returned unchanged. Raises NotFound if the user is
-        gone, or has been NEW for too long (USER-3)."""
-
-        def judge(now: User) -> User | AtollError:
-            """Turn NEW into ACTIVE, or give NotFound after NEW_FOR_S. Any other state stays."""
+        def update(now: User) -> User | AtollError:
             if now.state == NEW and self._env.wall_us() > now.created_us + NEW_FOR_S * SECOND_US:
                 return _no_user(now.name)
             return now._replace(state=ACTIVE) if now.state == NEW else now
 
-        return await self.change(user, judge)
+        return await self.change(user, update)
 
     def confirmable_s(self, user: User) -> float:
-        """For how long from now a user can confirm an e-mail address: NEW_FOR_S, or for a NEW user what is left of that
-        time since its creation (USER-3). 0 or less if it is over."""
+        """Seconds that a user has left to confirm an e-mail address (USER-3); 0 or less if it is too late."""
         passed_us = self._env.wall_us() - user.created_us if user.state == NEW else 0
         return NEW_FOR_S - passed_us / SECOND_US
 
@@ -228,41 +204,36 @@ class Users:
     # --- changing
 
     async def change(self, user: bytes, change: Callable[[User], User | AtollError]) -> User:
-        """Change a user's record, and return the new one. No names are claimed here, so `change` must not alter the
-        name; for the e-mail address use `set_email`. Raises NotFound, and the error that `change` returns."""
+        """Like `Table.change`, but raises NotFound. `change` must not alter the name, or the address (see `set_email`)."""
 
-        def judge(now: User | None) -> User | AtollError:
-            """Apply `change` to the record; NotFound if there is none."""
+        def update(now: User | None) -> User | AtollError:
             return _no_user("") if now is None else change(now)
 
-        stands = await self._tables.users.change(user, judge)
+        stored = await self._tables.users.change(user, update)
         self.fresh.forget(user)
-        if stands is None:
+        if stored is None:
             raise _no_user("")  # it was deleted after the change, while the outcome was unknown here
-        return stands
+        return stored
 
     async def set_password(self, user: User, password: str) -> User:
-        """Store another password; all sessions end (USER-2). Raises Conflict if the password has changed since `user` was
-        read; Invalid, NotFound, Unavailable."""
+        """Ends all sessions (USER-2). Raises Conflict if the password has changed since `user` was read."""
         need_local(user)
         hashed = await self.hasher.hash(check_password(password))
 
-        def judge(now: User) -> User | AtollError:
-            """Set the new hash and raise the generation, unless that is done; Conflict if another password was set."""
+        def update(now: User) -> User | AtollError:
             if now.password == hashed:
                 return now  # this change was made already, but its answer was lost
             if now.password != user.password:
                 return Conflict("the password was changed meanwhile; sign in with the new one", status=409)
             return now._replace(password=hashed, generation=now.generation + 1)
 
-        return await self.change(user.id, judge)
+        return await self.change(user.id, update)
 
     async def set_tenant(
         self, user: User, tenant: bytes, also: Callable[[User], User | AtollError] = lambda now: now
     ) -> User:
-        """Move a user to another tenant. The buckets stay in the old one. Raises NotFound if the user or the new tenant
-        is gone, or the tenant is being deleted; the move is undone then. After Unavailable, the user may be in either
-        tenant. `also` is a further change in the same write."""
+        """Move a user, but no buckets, to another tenant; undone with NotFound if that is gone or being deleted. After
+        Unavailable, the user may be in either. `also` is a further change in the same write."""
 
         def move(now: User) -> User | AtollError:
             changed = also(now)
@@ -280,9 +251,8 @@ class Users:
         return moved
 
     async def demote(self, user: User) -> User:
-        """Make an operator a plain user. If it is in the operators' tenant, which has the buckets of the root key, the
-        same change moves it to a new tenant of its own. That tenant is always created, and stays empty if the user was
-        in another one. Raises NotFound, Unavailable."""
+        """Make an operator a plain user, and move it out of the operators' tenant, which has the root key's buckets. A
+        personal tenant is always created, and stays empty if the user was in another tenant."""
         own = await self._tenants.create_for(user._replace(tenant=secrets.token_bytes(ID_BYTES)))
         try:
             return await self.change(
@@ -295,16 +265,13 @@ class Users:
             raise
 
     async def sign_out_everywhere(self, user: bytes) -> User:
-        """End all sessions of a user, and return the new record. Its sign-in links, its sign-ins that wait for a code,
-        and its codes for a new password become void too. Its access keys stay valid."""
+        """Also voids the user's sign-in links, pending sign-ins and password reset codes. Its access keys stay valid."""
         return await self.change(user, lambda now: now._replace(generation=now.generation + 1))
 
     async def set_state(self, user: bytes, state: str) -> User:
-        """Set a user's state to DISABLED, which ends all its sessions, or back to ACTIVE. Raises NotFound, and Conflict
-        for a NEW user, whose names may not be claimed yet."""
+        """Set DISABLED, which ends all sessions, or ACTIVE. Refuses a NEW user, whose names may not be claimed yet."""
 
-        def judge(now: User) -> User | Conflict:
-            """Set the state, and raise the generation if that disables the user; Conflict for a NEW user."""
+        def update(now: User) -> User | Conflict:
             if now.state == NEW:
                 return Conflict(
                     f"{now.name} has not confirmed the e-mail address yet; wait, or delete the account",
@@ -313,11 +280,10 @@ class Users:
             ended = state == DISABLED and now.state != DISABLED
             return updated(now, {"state": state, "generation": now.generation + ended, UNMAPPED: False})
 
-        return await self.change(user, judge)
+        return await self.change(user, update)
 
     async def set_email(self, user: User, email: str) -> User:
-        """Give a user another address, and free the former one; "" removes the address. Raises Conflict if the address
-        is taken (EmailTaken) or another request changes it meanwhile; Invalid, NotFound."""
+        """Replace a user's address (USER-1); "" removes it. Raises Conflict if it is taken, or is changed concurrently."""
         email = check_email(email)
         wanted = [email, self._env.wall_us()]
 
@@ -328,19 +294,18 @@ class Users:
             return updated(now, {WANTED: wanted})
 
         def end(now: User) -> User | Conflict:
-            """Set the claimed address; Conflict if the record no longer notes it as wanted by this call."""
             if _wanted_email(now) != wanted:
                 return Conflict(
                     "the e-mail address was changed meanwhile; check it, and try again", status=409
                 )
             return updated(now, {"email": email, WANTED: None, UNCONFIRMED: None})
 
-        stands = await self.change(user.id, begin)
-        if email and folded(email) != folded(stands.email):
-            user = stands
+        stored = await self.change(user.id, begin)
+        if email and folded(email) != folded(stored.email):
+            user = stored
             try:
                 await self._reserve_email(user.id, email)
-                stands = await self.change(user.id, end)
+                stored = await self.change(user.id, end)
             except AtollError:
                 with contextlib.suppress(AtollError):
                     await self.change(
@@ -352,11 +317,10 @@ class Users:
         if folded(email) != folded(user.email):
             with contextlib.suppress(AtollError):  # the address counts as free anyway (ACCOUNT-2)
                 await self._emails.release(user.email, user.id)
-        return stands
+        return stored
 
     async def delete(self, user: User) -> None:
-        """Delete a user with its access keys, sessions, share links and proofs. Its name and e-mail address are free
-        then. Its tenant and the buckets stay."""
+        """Delete a user with its keys, sessions, links and proofs, and free its names. Its tenant and the buckets stay."""
         await self._tables.users.delete(user.id)
         self.fresh.forget(user.id)
         await self._release(user)
@@ -366,17 +330,15 @@ class Users:
         for proof in await self._tables.proofs.all(user.id, 100_000):
             await self._tables.proofs.delete(proof.key)
 
-    # --- inside
+    # --- helpers
 
     async def _reserve_name(self, user: User) -> None:
-        """Claim the user's name. Raises Conflict (NameTaken)."""
         if not await self._names.claim(user.name, user.id):
             raise Conflict(
                 f"the name {user.name!r} is taken; choose another one", code="NameTaken", status=409
             )
 
     async def _reserve_email(self, user: bytes, email: str) -> None:
-        """Claim an address for a user. Raises Conflict (EmailTaken)."""
         if not await self._emails.claim(email, user):
             raise Conflict(
                 f"another account has the e-mail address {email!r}; use another one",
@@ -385,35 +347,28 @@ class Users:
             )
 
     async def _release(self, user: User) -> None:
-        """Free the name and the e-mail address of a deleted user. Either is left alone if a user holds it again, so the
-        call can be repeated. Raises Unavailable."""
         await self._names.release(user.name, user.id)
         await self._emails.release(user.email, user.id)
 
     async def _holds(self, has: Callable[[User, bytes], bool], name: bytes, user: bytes) -> bool:
-        """Whether a user exists and has the `folded` name or address `name`, as `has(record, name)` finds out.
+        """Whether a user `has` a `folded` name or address, after ending its expired claims (USER-3). That deletes a
+        stale user, and drops an address that was wanted for too long."""
 
-        If it has, its expired claims are ended first (USER-3). The record of a user that `is_stale` is deleted. An
-        address that was wanted for longer than WANTED_FOR_S is dropped.
-        """
-
-        def judge(now: User | None) -> User | None:
-            """The record without a wanted address that has expired; None, which deletes it, if the user `is_stale`."""
+        def update(now: User | None) -> User | None:
             if now is None or self.is_stale(now):
                 return None
             wanted = _wanted_email(now)
             late = wanted is not None and self._env.wall_us() > wanted[1] + WANTED_FOR_S * SECOND_US
             return updated(now, {WANTED: None}) if late else now
 
-        found = await self._tables.users.get(user)
-        if found is not None and has(found, name) and judge(found) != found:
-            found = await self._tables.users.change(user, judge)
-        return found is not None and has(found, name)
+        record = await self._tables.users.get(user)
+        if record is not None and has(record, name) and update(record) != record:
+            record = await self._tables.users.change(user, update)
+        return record is not None and has(record, name)
 
     async def _undo(self, user: User) -> None:
-        """Remove the record and the names of a user that could not be created. If that fails, the names are free after
-        about a day (USER-3). A tenant that was made for the user is left to the sweep. If the same request was repeated
-        and has activated the user through another peer, the user stays."""
+        """Roll back a failed creation, unless a retry has activated the user through another peer. If this fails, the
+        names are free after about a day (USER-3). A personal tenant is left to the sweep."""
         try:
             left = await self._tables.users.change(
                 user.id, lambda now: None if now is None or now.state == NEW else now
@@ -424,7 +379,7 @@ class Users:
             pass
 
 
-def _is_called(user: User, name: bytes) -> bool:
+def _has_name(user: User, name: bytes) -> bool:
     """Whether the user has this name, which must already be `folded`."""
     return folded(user.name) == name
 
@@ -436,11 +391,9 @@ def _has_email(user: User, email: bytes) -> bool:
 
 
 def _wanted_email(user: User) -> list[Any] | None:
-    """The address that a user is about to get, and since when in µs; None if there is none."""
     return (user.more or {}).get(WANTED)
 
 
 def _no_user(login: str) -> NotFound:
-    """The error for a user that does not exist. It shows `login`, a name or address, unless that is ""."""
     shown = f"no user {login[:80]!r}" if login else "no such user"
     return NotFound(f"there is {shown}; `atoll user list` shows all", code="NoSuchUser")

@@ -14,7 +14,7 @@ from peer.accounts.tenants import Tenants
 from peer.base.words import size_text
 from peer.errors import AtollError
 
-DEEDS: Final = {
+PHRASES: Final = {
     "session.begin": "sign in",
     "session.sso": "sign in through {}",
     "session.end": "end the session {}",
@@ -73,8 +73,8 @@ DEEDS: Final = {
     "cluster.start": "start {}",
     "cluster.throttle": "throttle {}",
 }
-"""By kind: what is done, in the infinitive. `{}` stands for what it is done to."""
-_PARTICULAR: Final = {
+"""A verb phrase for each kind of row, in the infinitive. `{}` stands for the target."""
+_SPECIAL_CASES: Final = {
     ("session.end", ""): "sign out",
     ("session.end", "all"): "sign out everywhere",
     ("session.end", "all others"): "sign out everywhere else",
@@ -94,7 +94,7 @@ def sentence(kind: str, who: str, about: str, detail: str = "", result: str = OK
     if kind == "user.reset":  # anybody can ask, for any name
         who, about = "Somebody", "an unknown name" if who == UNKNOWN else who
     if result == OK:
-        verb, _, rest = _deed(kind, about, detail).partition(" ")
+        verb, _, rest = _phrase(kind, about, detail).partition(" ")
         return f"{_name(kind, who)} {_PAST.get(verb) or verb.removesuffix('e') + 'ed'} {rest}"
     if kind == "session.begin" and result in _SIGN_INS:
         return f"{_name(kind, who)} {_SIGN_INS[result]}"
@@ -104,20 +104,20 @@ def sentence(kind: str, who: str, about: str, detail: str = "", result: str = OK
 
 def attempt(kind: str, who: str, about: str, detail: str) -> str:
     """Who tried what, as in "ann tried to create the user ben"."""
-    return f"{_name(kind, who)} tried to {_deed(kind, about, detail).removeprefix('begin to ')}"
+    return f"{_name(kind, who)} tried to {_phrase(kind, about, detail).removeprefix('begin to ')}"
 
 
 def _name(kind: str, who: str) -> str:
     return "Somebody unknown" if who == UNKNOWN else "Somebody" if kind == "root.recover" else who
 
 
-def _deed(kind: str, about: str, detail: str) -> str:
-    words = _PARTICULAR.get((kind, about)) or DEEDS.get(kind) or "request {kind} {}"
+def _phrase(kind: str, about: str, detail: str) -> str:
+    words = _SPECIAL_CASES.get((kind, about)) or PHRASES.get(kind) or "request {kind} {}"
     if kind.startswith(
         "cluster."
     ):  # `about` is the request's path, and rows of earlier versions have no detail
-        named = re.match(r"/v1/cluster/(?:nodes|workers)/([^/]+)", about)
-        about, detail = detail or (unquote(named[1]) if named else ""), ""
+        match = re.match(r"/v1/cluster/(?:nodes|workers)/([^/]+)", about)
+        about, detail = detail or (unquote(match[1]) if match else ""), ""
     elif kind.startswith("factor."):
         about = _FACTORS.get(about, about)
     elif kind in ("share.create", "share.move"):
@@ -168,9 +168,9 @@ def state_words(state: str) -> str:
 
 
 def quota_words(limits: Limits) -> str:
-    most = [size_text(limits.bytes)] if limits.bytes else []
-    most += [f"{limits.objects:,} objects"] if limits.objects else []
-    return f"quota {' and '.join(most)}" if most else "no quota"
+    parts = [size_text(limits.bytes)] if limits.bytes else []
+    parts += [f"{limits.objects:,} objects"] if limits.objects else []
+    return f"quota {' and '.join(parts)}" if parts else "no quota"
 
 
 async def _tenant(tenants: Tenants, id: bytes) -> str:

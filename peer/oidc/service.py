@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import cached_property
 from urllib.parse import quote
 
-from peer.accounts.providers import MOST, Provider, WebIdentity, rights_of
+from peer.accounts.providers import MAX_PROVIDERS, Provider, WebIdentity, rights_of
 from peer.accounts.records import ACTIVE, DISABLED, OPERATOR
 from peer.accounts.service import Accounts
 from peer.errors import Denied
@@ -29,7 +29,7 @@ class Oidc:
 
     @cached_property
     def _remotes(self) -> Remotes:
-        return Remotes(self._replica.env, 2 * MOST)
+        return Remotes(self._replica.env, 2 * MAX_PROVIDERS)
 
     @cached_property
     def flow(self) -> Flow:

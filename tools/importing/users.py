@@ -19,7 +19,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.keys import MOST as KEYS_MOST
-from peer.accounts.shelf import ATTACHED_MOST
+from peer.accounts.shelf import MAX_ATTACHED
 from peer.client import Client, KeyInfo, UserInfo
 from peer.client.methods.people import GivenKey
 from peer.errors import Conflict, Invalid, NotFound
@@ -113,8 +113,8 @@ class UserImport:
 
     def _need(self, kind: str, names: list[str], *, exists: bool) -> None:
         """Raise unless all these are as the export has them. `exists`: whether their holder is here already."""
-        if len(names) > ATTACHED_MOST:
-            raise Conflict(f"it has more than {ATTACHED_MOST} {PLURAL[kind]}")
+        if len(names) > MAX_ATTACHED:
+            raise Conflict(f"it has more than {MAX_ATTACHED} {PLURAL[kind]}")
         for name in names:
             if (state := self._states.get((kind, name), LEFT)) not in (NEW, SAME):
                 why = f"its {kind} {name} {DIFFERS if state == DIFFERS else 'is not imported'}"

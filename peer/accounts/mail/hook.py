@@ -30,8 +30,7 @@ class CodeHook:
     """Sends codes to the command or URL that `--code-hook` names."""
 
     def __init__(self, target: str) -> None:
-        """`target`: an http or https URL, or else a command line, which runs without a shell. Raises Invalid if the
-        command has unbalanced quotes."""
+        """`target`: an http or https URL, or else a command line, which runs without a shell."""
         self._url = target if target.startswith(("https://", "http://")) else ""
         try:
             self._command = [] if self._url else shlex.split(target)
@@ -54,17 +53,16 @@ class CodeHook:
             raise Unavailable(f"the hook for codes failed: {problem}")
 
     async def _post(self, content: bytes) -> str:
-        """POST the content to the URL. Return "" for a 2xx status, else the status in words. Network errors are raised."""
+        """Return a description of the failure, or "" on success."""
         headers = {"Content-Type": "application/json"}
         async with (
             aiohttp.ClientSession() as session,
-            session.post(self._url, data=content, headers=headers, allow_redirects=False) as answer,
+            session.post(self._url, data=content, headers=headers, allow_redirects=False) as response,
         ):
-            return "" if 200 <= answer.status < 300 else f"it answered {answer.status}"
+            return "" if 200 <= response.status < 300 else f"it answered {response.status}"
 
     async def _run(self, content: bytes) -> str:
-        """Run the command with this content as its input, and kill it if cancelled. Return what went wrong, "" if
-        nothing did. Raises OSError if it cannot be started."""
+        """Return a description of the failure, or "" on success. Kills the command if cancelled."""
         if not self._command:
             return "its command is empty"
         process = await asyncio.create_subprocess_exec(
@@ -72,12 +70,12 @@ class CodeHook:
             stderr=asyncio.subprocess.PIPE, env=environment(),
         )  # fmt: skip
         try:
-            _, said = await process.communicate(content)
+            _, stderr = await process.communicate(content)
         finally:
             with suppress(ProcessLookupError):
                 process.kill()
         return (
             ""
             if process.returncode == 0
-            else f"exit code {process.returncode}: {said[-300:].decode('utf-8', 'replace')}"
+            else f"exit code {process.returncode}: {stderr[-300:].decode('utf-8', 'replace')}"
         )

@@ -35,8 +35,6 @@ _CAUSE, _SENDER, _SHARES, _FILES = "notice cause", "notice sender", "notice shar
 
 
 class Notices:
-    """The notices that one peer mails."""
-
     def __init__(
         self,
         env: Env,
@@ -96,9 +94,9 @@ class Notices:
         if user and user.state == ACTIVE and user.email and await self._take(kind, id, MAX_RECEIVED):
             await self._outbox.deliver(user.email, mail)
 
-    async def _take(self, kind: str, subject: bytes, most: int) -> bool:
+    async def _take(self, kind: str, subject: bytes, limit: int) -> bool:
         try:
-            await self._throttles.take(kind, subject, most, WEEK_S)
+            await self._throttles.take(kind, subject, limit, WEEK_S)
         except Denied:
             return False
         return True

@@ -1,5 +1,4 @@
-"""Sends mails and codes in the background. So no answer waits for a mail server, and its duration does not reveal whether
-a mail was sent."""
+"""Sends mails and codes in the background, so that no response waits for them, or reveals them by its timing."""
 
 from __future__ import annotations
 
@@ -16,14 +15,12 @@ from peer.replication.env import Env
 
 WAITING_MOST: Final = 200
 PAUSES_S: Final = (5.0, 30.0)
-"""Between the tries to send something."""
+"""Delays between retries."""
 AT_ONCE_S: Final = 10.0
 log = logging.getLogger(__name__)
 
 
 class Carrier(Protocol):
-    """Sends mails to a mail server."""
-
     async def send(self, to: str, mail: Mail) -> None:
         """Hand a mail for the address `to` to the mail server. Raises Unavailable, Invalid."""
 
@@ -36,7 +33,8 @@ class Hook(Protocol):
 
 
 class Outbox:
-    """The mails and codes that one peer has to send. They are lost if the peer stops; users then ask for another one."""
+    """One peer's queue of mails and codes. They are lost if the peer stops, the queue is full or all retries fail;
+    users then ask for another one."""
 
     def __init__(self, env: Env, carrier: Carrier | None, hook: Hook | None) -> None:
         self._env = env
@@ -55,10 +53,9 @@ class Outbox:
         return self._hook is not None
 
     def mail(self, to: str, mail: Mail) -> None:
-        """Send a mail in the background. Do nothing without a mail server or an address. The mail is dropped, with an
-        error in the log, if WAITING_MOST messages are under way or all tries fail."""
+        """Queue a mail. Does nothing without a mail server or an address."""
         if self._carrier is not None and to:
-            self._keep(f"a mail to {to}", partial(self._carrier.send, to, mail))
+            self._enqueue(f"a mail to {to}", partial(self._carrier.send, to, mail))
 
     async def deliver(self, to: str, mail: Mail) -> None:
         """As `mail`, but return after the last try. So a task of `begin` with many mails holds one connection."""
@@ -78,24 +75,19 @@ class Outbox:
         raise Conflict(f"the mail was not sent: {problem}", code="NotMailed", status=409)
 
     def code(self, user: User, code: str) -> None:
-        """Give a code to the hook in the background. Do nothing without a hook. The code is dropped, with an error in
-        the log, if WAITING_MOST messages are under way or all tries fail."""
+        """Queue a code. Does nothing without a hook."""
         if self._hook is not None:
-            self._keep(f"a code for {user.name}", partial(self._hook.send, user, code))
+            self._enqueue(f"a code for {user.name}", partial(self._hook.send, user, code))
 
     def begin(self, what: str, prepare: Callable[[], Awaitable[None]]) -> None:
-        """Run `prepare`, which makes and sends a message, in the background and without retries. An AtollError is
-        logged. `prepare` is not run if WAITING_MOST messages are under way. `what` names the message in the log."""
+        """Run `prepare`, which builds and sends a message, in the background and without retries. `what` is for the log."""
         self._start(what, self._prepare(what, prepare))
 
-    def _keep(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
-        """Run `send` in the background, with retries, unless WAITING_MOST messages are under way. `what` names the
-        message in the log."""
+    def _enqueue(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
         self._start(what, self._send(what, send))
 
     def _start(self, what: str, work: Coroutine[Any, Any, None]) -> None:
-        """Run `work` in a task; it must count `_waiting` down when it ends. If WAITING_MOST are under way, drop it and
-        log an error."""
+        """Run `work` in a task, unless the queue is full. `work` must decrement `_waiting` when it ends."""
         if self._waiting >= WAITING_MOST:
             work.close()
             log.error("%s was not sent, because %d others are waiting", what, self._waiting)
@@ -104,7 +96,6 @@ class Outbox:
         self._env.spawn(work, "outbox")
 
     async def _prepare(self, what: str, prepare: Callable[[], Awaitable[None]]) -> None:
-        """Run `prepare`, which makes a message and puts it into the queue. An AtollError is logged and not raised."""
         try:
             await prepare()
         except AtollError as error:
@@ -113,8 +104,6 @@ class Outbox:
             self._waiting -= 1
 
     async def _send(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
-        """Call `send`. While it raises AtollError, log that and try again after the next of PAUSES_S; then give up.
-        Invalid is not tried again."""
         try:
             for pause_s in (*PAUSES_S, None):
                 try:

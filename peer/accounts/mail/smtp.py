@@ -45,10 +45,8 @@ class Smtp:
         tls: ssl.SSLContext | None = None,
         own_host: str = "localhost",
     ) -> None:
-        """`sender`: the From address, "" for USER if that is an address, otherwise atoll@HOST.
-        `tls`: the context that verifies the server's certificate;
-        None: the machine's default. With `tls`, STARTTLS is required for a loopback address, too. `own_host`: the
-        name or address with which this peer greets. Raises Invalid if `url` is malformed or contains a password."""
+        """`sender`: the From address; by default USER if that is an address, else atoll@HOST. `tls`: replaces the
+        default context, and requires TLS for a loopback address, too. `own_host`: the name for EHLO."""
         if problem := url_problem(url):
             raise Invalid(problem)
         parts = urlsplit(url)
@@ -94,7 +92,6 @@ class Smtp:
             ) from error
 
     def _message(self, to: str, mail: Mail) -> EmailMessage:
-        """A mail with its headers."""
         message = EmailMessage()
         message["From"] = (
             f'"{quote(self._sender_name)}" <{self._sender}>' if self._sender_name else self._sender

@@ -22,15 +22,11 @@ def invitation_place(name: str, code: str) -> str:
 
 
 class Mails:
-    """Writes the mails of one cluster."""
-
     def __init__(self, public_url: str) -> None:
-        """`public_url`: the URL of the cluster for people."""
         self._url = public_url
         self._host = urlsplit(public_url).netloc or "Atoll"
 
     def code(self, code: str, life_s: float) -> Mail:
-        """Compose the mail with a one-time code that is valid for `life_s`."""
         return self._mail(
             f"{code} is your code for {self._host}",
             f"Your code is {code}. It is good for {_duration(life_s)}, once.",
@@ -38,7 +34,6 @@ class Mails:
         )
 
     def confirm(self, name: str, code: str, life_s: float) -> Mail:
-        """Compose the mail that asks to confirm the address of the account `name` within `life_s`."""
         return self._mail(
             f"Confirm your address for {self._host}",
             f"Somebody has given this address for the account {name}. If that was you, confirm it within"
@@ -47,8 +42,6 @@ class Mails:
         )
 
     def known(self, name: str) -> Mail:
-        """Compose the mail that tells the owner of the account `name` that somebody gave its address for another
-        account."""
         return self._mail(
             f"You have an account at {self._host}",
             f"Somebody has tried to use this address for another account. It belongs to your account {name}. If you"
@@ -57,7 +50,6 @@ class Mails:
         )
 
     def reset(self, name: str, code: str, life_s: float) -> Mail:
-        """Compose the mail with a password-reset code that is valid for `life_s`."""
         return self._mail(
             f"A new password for {self._host}",
             f"Somebody has asked for a new password for your account {name}. Set it within {_duration(life_s)}"
@@ -75,7 +67,6 @@ class Mails:
         )
 
     def password_changed(self, name: str) -> Mail:
-        """Compose the mail that tells the owner of the account `name` that its password was changed."""
         return self._mail(
             f"Your password at {self._host} was changed",
             f"The password of your account {name} was changed, and all other sessions have ended.",
@@ -101,18 +92,15 @@ class Mails:
         )
 
     def _how_to_use(self, what: str, code: str) -> str:
-        """The end of a sentence that offers a code as a link, and for typing. `what` names the page that the link
-        opens: "confirm" or "reset". The code follows the link's `#`, so browsers do not send it to a server."""
+        """Offer a code as a link to the page `what`, and for typing. It follows the `#`, so no server sees it."""
         return f"at\n\n{self._url}/#/~{what}/{code}\n\nor with this code: {code}"
 
     def _mail(self, subject: str, *paragraphs: str) -> Mail:
-        """Compose a mail of these paragraphs, with the cluster's URL as the last one."""
         return Mail(subject, "\n\n".join([*paragraphs, self._url]) + "\n")
 
 
 def _duration(seconds: float) -> str:
-    """A time in words, such as "5 minutes". From 2 minutes on it is rounded down to minutes or hours, so that a code
-    lasts as long as its mail says. A second that has begun counts as whole."""
+    """Such as "5 minutes". Minutes and hours are rounded down, so that a code lasts as long as its mail says."""
     whole_s = max(0, math.ceil(seconds))
     for unit_s, units in ((3600, "hours"), (60, "minutes")):
         if whole_s >= 2 * unit_s:

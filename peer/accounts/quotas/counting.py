@@ -1,7 +1,6 @@
 """The worker that counts what this peer's rows hold, after its start and after changes of the ring.
 
-Afterwards each commit updates the sums, so the worker rests. It does nothing while the ring's format level is too low for
-accounts.
+Afterwards each commit updates the sums, so the worker idles. It does nothing below ACCOUNTS_LEVEL.
 """
 
 from __future__ import annotations
@@ -35,9 +34,8 @@ class Counting(Worker):
 
     @property
     def sums(self) -> Sums | None:
-        """This peer's running totals of bytes and objects, by bucket and user; None without a ring, or while its format
-        level is too low for accounts. The first access makes the acceptor keep the totals. The first access after each
-        change of the ring also tells them which partitions this peer owns."""
+        """This peer's running totals; None without a ring or below ACCOUNTS_LEVEL. As a side effect, the first access
+        makes the acceptor maintain them, and the first after a ring change tells them the owned partitions."""
         epoch = self._replica.epochs.current
         if epoch is None or epoch.format_level < ACCOUNTS_LEVEL:
             return None
@@ -45,13 +43,13 @@ class Counting(Worker):
         sums = acceptor.sums or acceptor.weigh(weigh)
         if self._tag != self._replica.tag:
             self._tag = self._replica.tag
-            mine = {}
+            owned = {}
             for partition in range(1 << epoch.partition_power):
                 owners = self._replica.owners_of(partition)
                 if self._replica.me in owners.everyone:
-                    mine[partition] = owners.sets[0]
-            sums.ring_changed(mine)
-            self._partitions = len(mine)
+                    owned[partition] = owners.sets[0]
+            sums.ring_changed(owned)
+            self._partitions = len(owned)
         return sums
 
     @property
@@ -66,7 +64,6 @@ class Counting(Worker):
         return 0 if sums is None else len(sums.todo)
 
     async def step(self) -> bool:
-        """Count the rows of some partitions. Return whether anything was counted."""
         sums = self.sums
         if sums is None:
             return False

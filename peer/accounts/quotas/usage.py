@@ -29,10 +29,10 @@ from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL, SEEKS_LEVEL
 
 ASK_S: Final = 1.0
-PASSED_OVER_S: Final = 5.0
+SKIP_SILENT_S: Final = 5.0
 """A member that did not answer is not asked again for this long."""
 TRIES: Final = 4
-LABELS_MOST: Final = 1000
+MAX_LABELS: Final = 1000
 
 
 class Amount(NamedTuple):
@@ -42,7 +42,6 @@ class Amount(NamedTuple):
     objects: int = 0
 
     def plus(self, other: Amount) -> Amount:
-        """The sum of both amounts, field by field."""
         return Amount(self.bytes + other.bytes, self.objects + other.objects)
 
 
@@ -50,21 +49,17 @@ NOTHING: Final = Amount()
 
 
 class MissingRows(NamedTuple):
-    """Which members may lack rows, as far as one peer knows: itself (`here`), and the members for which it keeps missed
-    changes."""
+    """Which members may lack rows, as far as one peer knows: itself (`here`), and those for which it keeps hints."""
 
     here: bool
     others: Collection[str]
 
 
 def lacks_of(healing: Healing) -> MissingRows:
-    """Which members may lack rows, according to a peer's healing workers."""
     return MissingRows(healing.behind, healing.handoff.owing)
 
 
 class Totals(NamedTuple):
-    """The answers of all peers, added up."""
-
     held: list[Amount]
     """What each label holds."""
     reserved: list[Amount]
@@ -82,12 +77,10 @@ class Usage:
     """Asks all peers for their sums, and answers the same question for this one. A *label* names the sums of one bucket
     or user (`peer.objects.weights`). An *account* names the bucket, tenant or user for which coordinators reserve room.
 
-    `lacks()` says which members may lack rows. The attribute `reserved(accounts, tight)` returns what this peer has
-    reserved for accounts; with `tight` it releases the unused part first. `Quotas` sets that attribute when it is made.
+    `Quotas` sets `reserved`, which returns this peer's reservations. With `tight`, peers first release their unused ones.
     """
 
     def __init__(self, replica: Replica, counting: Counting, lacks: Callable[[], MissingRows]) -> None:
-        """Register the handler that answers the USAGE messages of peers."""
         self._replica = replica
         self._counting = counting
         self._lacks = lacks
@@ -101,8 +94,6 @@ class Usage:
     # --- this peer answers
 
     def _on_usage(self, message: messages.Usage, reply: Reply[UsageOk]) -> None:
-        """Answer with this peer's sums for the partitions that it counts (USAGE-1), its reservations, and which members
-        may lack rows. With `message.tight`, unused reservations are released first."""
         sums, me = self._counting.sums, self._replica.me
         silent, behind = frozenset(message.silent), frozenset(message.behind)
 
@@ -130,78 +121,68 @@ class Usage:
     # --- this peer asks
 
     async def of(self, labels: Sequence[bytes]) -> tuple[list[Amount], bool]:
-        """Return what each label holds, and whether the count is complete. Raises Unavailable, and 501 below format level
-        3."""
-        found: list[Amount] = []
+        """Return what each label holds, and whether the count is complete."""
+        amounts: list[Amount] = []
         complete = True
-        for at in range(0, len(labels), LABELS_MOST):
-            told = await self.ask(labels[at : at + LABELS_MOST], ())
-            found += told.held
-            complete = complete and told.complete
-        return found, complete
+        for at in range(0, len(labels), MAX_LABELS):
+            totals = await self.ask(labels[at : at + MAX_LABELS], ())
+            amounts += totals.held
+            complete = complete and totals.complete
+        return amounts, complete
 
     async def old_and_parts(
         self, buckets: Sequence[bytes]
     ) -> tuple[list[tuple[Amount, Amount]] | None, bool]:
-        """As `of`: for each bucket's id, what its old versions and the parts of its uploads hold. None below SEEKS_LEVEL,
-        where not every peer counts them."""
+        """Like `of`, for each bucket's old versions and upload parts. None below SEEKS_LEVEL: not every peer counts them."""
         if self._replica.epoch.format_level < SEEKS_LEVEL:
             return None, True
         held, complete = await self.of([label for bucket in buckets for label in detail_labels(bucket)])
         return [
-            (Amount(*(max(0, one - other) for one, other in zip(history, kept, strict=True))), parts)
+            (Amount(*(max(0, a - b) for a, b in zip(history, kept, strict=True))), parts)
             for history, kept, parts in zip(held[::3], held[1::3], held[2::3], strict=True)
         ], complete
 
     async def total(self, labels: Sequence[bytes], account: bytes, *, tight: bool) -> Totals:
-        """Return what these labels hold together, and what is reserved for an account. `held` and `reserved` of the
-        result have one item each. With `tight`, peers first give up reservations that no request uses. Raises
-        Unavailable, and 501 below format level 3."""
-        told = await self.ask(
-            labels[:LABELS_MOST], (account,), tight=tight
+        """Like `ask` for one account, with the labels summed: `held` and `reserved` have one item each."""
+        totals = await self.ask(
+            labels[:MAX_LABELS], (account,), tight=tight
         )  # reservations first: what is stored meanwhile must not be missed
-        more, complete = await self.of(labels[LABELS_MOST:])
+        more, complete = await self.of(labels[MAX_LABELS:])
         total = NOTHING
-        for amount in (*told.held, *more):
+        for amount in (*totals.held, *more):
             total = total.plus(amount)
-        return told._replace(held=[total], complete=told.complete and complete)
+        return totals._replace(held=[total], complete=totals.complete and complete)
 
     async def ask(self, labels: Sequence[bytes], accounts: Sequence[bytes], *, tight: bool = False) -> Totals:
-        """Ask the peers what the labels hold and what is reserved for the accounts, and add up the answers. With
-        `tight`, peers first give up reservations that no request uses.
-
-        Members that are dead, or were silent within PASSED_OVER_S, are not asked. The round is repeated if further
-        members turn out to be silent or to lack rows. Raises Unavailable after TRIES rounds, and 501 below format level
-        3.
-        """
+        """Add up the peers' answers (USAGE-2), skipping dead and silent members. Raises 501 below ACCOUNTS_LEVEL."""
         replica = self._replica
         need(replica.epoch, ACCOUNTS_LEVEL)
         behind = self._behind
         for _ in range(TRIES):
             members = {member.id for member in replica.epoch.everybody}
             dead = {member for member in members if not replica.may_be_alive(member)}
-            silent = dead | members.intersection(self._passed_over())
+            silent = dead | members.intersection(self._recently_silent())
             asked = sorted(members - silent)
             message = messages.Usage(
                 replica.tag, list(labels), list(accounts), sorted(silent), sorted(behind & members), tight
             )
             self.asked += 1
             poll = Poll(replica.env, replica.send, message, asked, ASK_S)
-            whole = await poll.run()
+            all_answered = await poll.run()
             newer = max((stale.tag for stale in poll.refused(Stale)), default=0)
             if newer > replica.tag:
                 await replica.catch_up(newer)
             answers = dict(poll.oks)
-            told = {owed for reply in answers.values() for owed in reply.others_behind}
+            reported = {owed for reply in answers.values() for owed in reply.others_behind}
             now_behind = frozenset(
-                told.union(member for member, reply in answers.items() if reply.may_lack_rows)
+                reported.union(member for member, reply in answers.items() if reply.may_lack_rows)
             )
             agreed = now_behind <= behind
             doubted = behind if now_behind else now_behind  # the owners chose by the list in the message
             self._behind = behind = now_behind
-            if not whole:
+            if not all_answered:
                 refused = [member for member, reply in poll.refusals if reply.status != STALE]
-                until_s = replica.env.now() + PASSED_OVER_S
+                until_s = replica.env.now() + SKIP_SILENT_S
                 silent_now = [*refused, *(member for member, _ in poll.silent)]
                 self._silent_until_s.update(dict.fromkeys(silent_now, until_s))
             elif agreed:
@@ -212,17 +193,15 @@ class Usage:
                 )  # fmt: skip
         raise Unavailable("the usage is being counted, or the ring is changing; try again", code="SlowDown")
 
-    def _passed_over(self) -> list[str]:
-        """Members that are not asked now, because they were silent or refused within the last PASSED_OVER_S."""
+    def _recently_silent(self) -> list[str]:
         now = self._replica.env.now()
         self._silent_until_s = {
-            one: until_s for one, until_s in self._silent_until_s.items() if until_s > now
+            member: until_s for member, until_s in self._silent_until_s.items() if until_s > now
         }
         return list(self._silent_until_s)
 
     def _covered(self, out: frozenset[str]) -> bool:
-        """Whether each partition has an owner that is not among these members. While the ring changes, only the old
-        owners count (USAGE-3)."""
+        """Whether each partition has an owner that is not in `out` (USAGE-3)."""
         if not out:
             return True
         replica = self._replica
@@ -233,8 +212,7 @@ class Usage:
 
 
 def _added(answers: Sequence[Sequence[Sequence[int]]], count: int) -> list[Amount]:
-    """Add up the answers of all peers. Each answer has `count` items, (bytes, objects); the result has their sums in
-    the same order."""
+    """Sum the peers' answers item by item. Each has `count` items of (bytes, objects)."""
     return [
         Amount(sum(answer[at][0] for answer in answers), sum(answer[at][1] for answer in answers))
         for at in range(count)

@@ -3,8 +3,8 @@
 A user can have several factors; a code of one of them is enough to sign in. With the first factor, the user gets recovery
 codes, each of which works once.
 
-FACTOR-1  Each ticket accepts TRIES codes. Within an hour, a user can try CODES_MOST codes from each network from which
-    the user has signed in before, and CODES_MOST from all other networks together. So strangers cannot lock out a user
+FACTOR-1  Each ticket accepts TRIES codes. Within an hour, a user can try MAX_CODES codes from each network from which
+    the user has signed in before, and MAX_CODES from all other networks together. So strangers cannot lock out a user
     who is at a known network.
 """
 
@@ -38,8 +38,8 @@ SETUP_S: Final = 600
 STEP_S: Final = 30
 STEPS: Final = (0, -1, 1)
 """Time steps whose codes are accepted, relative to the present one: clocks differ, and typing takes time."""
-CODES_MOST: Final = 30
-SENT_MOST: Final = 10
+MAX_CODES: Final = 30
+MAX_SENT: Final = 10
 """Codes that are sent within an hour, counted as in FACTOR-1."""
 RECOVERY_CODES: Final = 10
 RECOVERY_CHARACTERS: Final = 10
@@ -47,14 +47,12 @@ _LETTERS: Final = "abcdefghjkmnpqrstuvwxyz23456789"
 
 
 class SecondFactorRequired(Denied):
-    """The password is right, but a code is needed as well. `challenge` is the ticket of the sign-in, which waits for a
-    code of one of the kinds in `factors`."""
+    """The password is right, but a code from one of `factors` is needed too. `challenge` is the pending sign-in's ticket."""
 
     code = "SecondFactorRequired"
     status = 401
 
     def __init__(self, challenge: str, factors: Sequence[str]) -> None:
-        """Make the error, with a message that names the accepted kinds of factors."""
         super().__init__(f"a code is needed as well: {' or '.join(factors)}")
         self.challenge = challenge
         self.factors = tuple(factors)
@@ -68,8 +66,6 @@ class AppSecret(NamedTuple):
 
 
 class Factors:
-    """The second factors, as one peer checks and changes them."""
-
     def __init__(
         self, env: Env, users: Users, proofs: Proofs, sealer: Sealer, throttles: Throttles, outbox: Outbox, mails: Mails
     ) -> None:  # fmt: skip
@@ -84,9 +80,7 @@ class Factors:
     # --- signing in
 
     async def ask(self, user: User, kinds: Sequence[str], origin: Origin) -> SecondFactorRequired:
-        """Make a sign-in wait for a code of one of these kinds, and return the error that tells the client. Unless TOTP
-        is among `kinds`, send a code at once (`_send`). Raises Denied if too many codes were sent (SENT_MOST);
-        Unavailable."""
+        """Start a pending sign-in, and return the error for the client. Sends a code at once unless TOTP is accepted."""
         sent = () if TOTP in kinds else kinds
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
@@ -94,8 +88,7 @@ class Factors:
         return SecondFactorRequired(ticket, kinds)
 
     async def send(self, ticket: str, kind: str, origin: Origin) -> None:
-        """Send a new code by `kind` for the waiting sign-in of this ticket. It replaces the code sent before. Raises
-        Invalid for TOTP, and for a kind that the sign-in does not accept; Denied, Unavailable."""
+        """Send a new code for a pending sign-in. It replaces the previous one."""
         proof, user = await self.waiting(ticket)
         if kind == TOTP or kind not in proof.about.split():
             raise invalid_argument(f"no code can be sent by {kind[:20]!r} here")
@@ -104,25 +97,21 @@ class Factors:
         self._send(user, [kind], code, (proof.until_us - self._env.wall_us()) / SECOND_US)
 
     async def waiting(self, ticket: str) -> tuple[Proof, User]:
-        """Return a sign-in that waits for a code, and its user. Raises Denied, also if the user's sessions were all
-        ended since, as by a new password (USER-2); Unavailable."""
+        """Return a pending sign-in and its user. Raises Denied if it has expired or is void (USER-2)."""
         proof = await self._proofs.find(SIGN_IN, ticket)
         return proof, await self._proofs.owner(proof)
 
     async def check(self, proof: Proof, user: User, code: str, origin: Origin) -> None:
-        """Accept a code for a sign-in that waits. It may be the code that was sent, one of an app, or a recovery code.
-        Each call counts as a try (FACTOR-1); a right code uses up the ticket. Raises Denied if the code is wrong, the
-        ticket has expired, or there were too many tries; Unavailable."""
-        await self._throttles.take("codes", _throttled(user, origin), CODES_MOST)
+        """Verify a sent, TOTP or recovery code, and consume the ticket; or raise Denied. Counts as a try (FACTOR-1)."""
+        await self._throttles.take("codes", _throttle_key(user, origin), MAX_CODES)
         proof = await self._proofs.count(proof)
-        code = _plain(code)
+        code = _normalized(code)
         if not self._proofs.matches(proof, code):
             await self._use(user, code)
         await self._proofs.use(proof)
 
     async def _use(self, user: User, code: str) -> None:
-        """Use up a recovery code, or a code of an app, so that it does not work again. Raises Denied if it is wrong or
-        was used before."""
+        """Consume a recovery or TOTP code. Raises Denied if it is wrong or already used."""
         if len(code) not in (6, RECOVERY_CHARACTERS):
             raise wrong_code(
                 f"a code has 6 digits, a recovery code {RECOVERY_CHARACTERS} letters and digits; type all of it"
@@ -139,8 +128,7 @@ class Factors:
         return await self._proofs.use_step(app, step)
 
     def _step(self, proof: Proof, code: str) -> int | None:
-        """Return the time step to which a code of an app belongs, by the secret sealed in `proof`; None if it matches
-        none of STEPS around the present one. It is not checked whether the step was used."""
+        """The time step that a TOTP code matches, or None. Does not check whether the step was already used."""
         totp = pyotp.TOTP(self._sealer.open(proof.sealed, proof.key).decode())
         present = self._env.wall_us() // SECOND_US // STEP_S
         for step in STEPS:
@@ -149,13 +137,11 @@ class Factors:
         return None
 
     async def _new_code(self, user: User, origin: Origin) -> str:
-        """Count one sent code against SENT_MOST, and return six random digits. Raises Denied above that limit."""
-        await self._throttles.take("sent", _throttled(user, origin), SENT_MOST)
+        await self._throttles.take("sent", _throttle_key(user, origin), MAX_SENT)
         return f"{secrets.randbelow(1_000_000):06d}"
 
     def _send(self, user: User, kinds: Sequence[str], code: str, life_s: float) -> None:
-        """Queue a code for sending in each way that `kinds` names, EMAIL or HOOK. A way that this peer lacks is skipped
-        without an error. The mail says that the code is valid for `life_s`."""
+        """Queue a code for EMAIL, HOOK or both. A channel that this peer lacks is silently skipped."""
         if EMAIL in kinds:
             self._outbox.mail(user.email, self._mails.code(code, life_s))
         if HOOK in kinds:
@@ -164,8 +150,7 @@ class Factors:
     # --- switching on and off; callers check the password first
 
     async def begin(self, user: User, kind: str, origin: Origin) -> AppSecret | None:
-        """Begin to switch a factor on; `confirm` completes it. For an app, return its secret. For any other kind, send
-        a code and return None. Raises Invalid, Denied, Unavailable."""
+        """Start enabling a factor, which `confirm` completes. Returns the secret for TOTP; otherwise sends a code."""
         self._check_kind(user, kind)
         proof = Proof(
             user.id, SETUP, kind.encode(), until_us=self._env.wall_us() + SETUP_S * SECOND_US, generation=user.generation
@@ -180,13 +165,11 @@ class Factors:
         return AppSecret(secret, pyotp.TOTP(secret).provisioning_uri(user.name, issuer_name="Atoll"))
 
     async def confirm(self, user: User, kind: str, code: str) -> list[str]:
-        """Switch a factor on, with a code that proves that it works. Return recovery codes if it is the user's first
-        factor, otherwise []. A new app replaces the user's former one. Each call counts as a try of the setup
-        (`Proofs.count`). Raises Denied, Unavailable."""
+        """Enable a factor if the code is right. A new app replaces the old one. A first factor yields recovery codes."""
         proof = await self._proofs.get(user.id, SETUP, kind.encode()) if kind in KINDS else None
         if proof is None:
             raise expired()
-        proof, code = await self._proofs.count(proof), _plain(code)
+        proof, code = await self._proofs.count(proof), _normalized(code)
         if kind == TOTP:
             step = self._step(proof, code)
             if step is None:
@@ -204,14 +187,13 @@ class Factors:
         return codes
 
     async def remove(self, user: User, kind: str) -> None:
-        """Switch a factor off. The recovery codes are deleted with the last one. It is no error if the factor is not
-        on."""
-        stands = await self._users.change(
-            user.id, lambda now: now._replace(factors=tuple(one for one in now.factors if one != kind))
+        """Disable a factor, if it is enabled. The recovery codes are deleted with the last one."""
+        stored = await self._users.change(
+            user.id, lambda now: now._replace(factors=tuple(other for other in now.factors if other != kind))
         )
         if kind == TOTP:
             await self._proofs.remove(user.id, APP)
-        if not stands.factors:
+        if not stored.factors:
             await self._proofs.remove(user.id, RECOVERY)
 
     async def new_recovery_codes(self, user: User) -> list[str]:
@@ -224,8 +206,7 @@ class Factors:
         return [f"{code[:5]}-{code[5:]}" for code in codes]
 
     def _check_kind(self, user: User, kind: str) -> None:
-        """Raise Invalid if this is no kind of factor, or if this peer cannot send its codes to the user."""
-        wrong = {
+        problem = {
             EMAIL: ""
             if user.email and self._outbox.mails
             else "codes by mail need an e-mail address, and a mail server in this cluster",
@@ -234,16 +215,14 @@ class Factors:
             if user.phone and self._outbox.hooks
             else "these codes need a phone number, and a hook for codes in this cluster",
         }.get(kind, f"a second factor is one of {', '.join(KINDS)}")
-        if wrong:
-            raise invalid_argument(wrong)
+        if problem:
+            raise invalid_argument(problem)
 
 
-def _throttled(user: User, origin: Origin) -> bytes:
-    """The subject for which codes are counted: the user with the network if the user has signed in from there before,
-    else the user with all other networks together (FACTOR-1)."""
+def _throttle_key(user: User, origin: Origin) -> bytes:
+    """The throttle key: one for each of the user's known networks, and one for all others together (FACTOR-1)."""
     return user.id + (origin.network if knows(user, origin.network) else "elsewhere").encode()
 
 
-def _plain(code: str) -> str:
-    """A code without the blanks and hyphens that people type, in lower case and cut to 64 characters."""
+def _normalized(code: str) -> str:
     return "".join(code.split()).replace("-", "").lower()[:64]

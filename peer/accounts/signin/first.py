@@ -1,5 +1,4 @@
-"""The first operator: whether a cluster still needs one, and its creation when the peers start, which is meant for
-containers, where no command is typed."""
+"""Detects whether a cluster needs its first operator, and creates one at startup for unattended setups (containers)."""
 
 from __future__ import annotations
 
@@ -21,8 +20,8 @@ log = logging.getLogger(__name__)
 
 
 async def needs_first(users: Users) -> bool:
-    """Whether there is no operator, and nobody else who signs in. Strangers cause this read, so it is bounded: a cluster
-    with more users is not new."""
+    """Whether there is no operator, and nobody else who can sign in. Anonymous requests cause this read, so it is
+    bounded: a cluster with more users is not new."""
     start = b""
     for _ in range(MAX_PAGES):
         page = await users.page(start, PAGE_USERS)
@@ -38,12 +37,8 @@ async def needs_first(users: Users) -> bool:
 
 
 async def make_first(env: Env, users: Users, name: str, password: str) -> None:
-    """Create an operator of this name, unless the cluster has one that is active or disabled. All peers may do so at
-    once, and may die at any moment.
-
-    While registers cannot be reached, or another peer is creating the operator, try again without a time limit. Any
-    other AtollError is only logged. So is a name that belongs to the root key, or to a user who is no operator.
-    """
+    """Create an operator unless the cluster has one. All peers may do so at once, and may die at any moment. Retries
+    transient errors and conflicts without a time limit, and only logs other errors."""
     for pause_s in RETRY.pauses():
         try:
             return await _make(users, name, password)
@@ -56,8 +51,6 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
 
 
 async def _make(users: Users, name: str, password: str) -> None:
-    """Make one attempt of `make_first`. If another peer has begun to create the operator, activate that user instead of
-    creating one."""
     start: bytes | None = b""
     while start is not None:
         page = await users.page(start)
@@ -70,7 +63,7 @@ async def _make(users: Users, name: str, password: str) -> None:
     elif known is not None and known.role != OPERATOR:
         log.error("the first operator was not created: %r is a user already; choose another name", known.name)
     elif known is not None and not users.is_stale(known):
-        # The peer that created it died before that, or is about to activate it as well.
+        # The peer that created the user died before activating it, or is about to activate it as well.
         await users.activate(known.id)
     else:
         await users.create(NewUser(name, password=password, role=OPERATOR))

@@ -1,7 +1,7 @@
 """Passwords: which are allowed, and their hashes (Argon2id with 19 MiB, two passes and one lane, as OWASP advises).
 
 A hash is expensive on purpose: it takes some 25 ms of a core and 19 MiB. So a peer computes at most AT_ONCE hashes at a
-time, in threads of their own, and queues up to QUEUED_MOST more. Further ones are refused with 503, so that sign-ins do
+time, in threads of their own, and queues up to MAX_QUEUED more. Further ones are refused with 503, so that sign-ins do
 not delay the peer's other work.
 """
 
@@ -28,9 +28,9 @@ LANES: Final = 1
 AT_ONCE: Final = 2
 NICE: Final = 5
 """The niceness of these threads. Where processors are scarce, the event loop runs first."""
-QUEUED_MOST: Final = 50
-LEAST_CHARACTERS: Final = 8
-MOST_BYTES: Final = 1024
+MAX_QUEUED: Final = 50
+MIN_CHARACTERS: Final = 8
+MAX_PASSWORD_BYTES: Final = 1024
 
 T = TypeVar("T")
 
@@ -42,45 +42,38 @@ class Hasher(Protocol):
         """Return a salted hash of the password, to be stored. Whether the password is allowed is not checked."""
 
     async def matches(self, hashed: str, password: str) -> bool:
-        """Whether a password has this hash. With "" as `hashed`, return False after the same time as for a wrong
-        password."""
+        """With "" as `hashed`, return False after the same time as for a wrong password."""
 
 
 class Argon2:
     """The `Hasher` that peers use: Argon2id, in a bounded pool of threads."""
 
     def __init__(self) -> None:
-        """Set up Argon2id and a pool of AT_ONCE threads with low priority."""
         self._hasher = PasswordHasher(time_cost=PASSES, memory_cost=MEMORY_KIB, parallelism=LANES)
         self._threads = ThreadPoolExecutor(
             AT_ONCE, thread_name_prefix="password", initializer=_lower_priority
         )
         self._waiting = 0
-        self._nobodys = ""
+        self._dummy_hash = ""
         """A hash to compare with if the account has none, so that it takes as long."""
 
     async def hash(self, password: str) -> str:
-        """Return a salted Argon2id hash of the password's `normal` form. Raises Unavailable while too many others wait."""
         return await self._run(lambda: self._hasher.hash(normal(password)))
 
     async def matches(self, hashed: str, password: str) -> bool:
-        """Whether the password has this hash. With "" as `hashed`, return False after as long as for a wrong
-        password."""
         return await self._run(lambda: self._matches(hashed, normal(password)))
 
     def _matches(self, hashed: str, password: str) -> bool:
-        """Blocking check; False also for a malformed hash. For "" it checks a dummy hash, to take the usual time. The
-        first such call also makes that hash, and takes twice as long."""
-        if not hashed and not self._nobodys:
-            self._nobodys = self._hasher.hash("nobody's")
+        """Blocks. The first call with "" also computes the dummy hash, and takes twice as long."""
+        if not hashed and not self._dummy_hash:
+            self._dummy_hash = self._hasher.hash("nobody's")
         try:
-            return self._hasher.verify(hashed or self._nobodys, password) and bool(hashed)
+            return self._hasher.verify(hashed or self._dummy_hash, password) and bool(hashed)
         except (VerificationError, InvalidHashError):
             return False
 
     async def _run(self, work: Callable[[], T]) -> T:
-        """Run `work` in one of the threads. Raises Unavailable if QUEUED_MOST wait already."""
-        if self._waiting >= AT_ONCE + QUEUED_MOST:
+        if self._waiting >= AT_ONCE + MAX_QUEUED:
             raise Unavailable("too many people are signing in; try again in a few seconds", code="SlowDown")
         self._waiting += 1
         try:
@@ -90,21 +83,19 @@ class Argon2:
 
 
 def _lower_priority() -> None:
-    """Set the niceness of this thread to NICE, if that is allowed. On Linux, each thread has its own."""
+    """On Linux, each thread has its own niceness."""
     with suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICE)
 
 
 def normal(password: str) -> str:
-    """The password in Unicode's form NFKC, as NIST SP 800-63B advises: the same whichever keyboard or system it was typed
-    on."""
+    """Normalise to NFKC, as NIST SP 800-63B advises, so that a password is the same on every keyboard and system."""
     return unicodedata.normalize("NFKC", password)
 
 
 @cache
 def _common() -> frozenset[str]:
-    """The passwords that people choose most, in lower case. Attackers try them first. The list is loaded at the first
-    check."""
+    """The most common passwords, in lower case. Loaded on first use."""
     from zxcvbn.frequency_lists import FREQUENCY_LISTS
 
     return frozenset(FREQUENCY_LISTS["passwords"])
@@ -114,8 +105,8 @@ def check_password(password: str) -> str:
     """Return the password unchanged. Raises Invalid if it is too common, too short or too long."""
     if normal(password).lower() in _common():
         raise Invalid("this password is one of the most common; choose another one", code="WeakPassword")
-    if len(normal(password)) < LEAST_CHARACTERS:
-        raise Invalid(f"a password has at least {LEAST_CHARACTERS} characters", code="WeakPassword")
-    if len(password.encode("utf-8", "surrogatepass")) > MOST_BYTES:
-        raise invalid_argument(f"a password has at most {MOST_BYTES} bytes")
+    if len(normal(password)) < MIN_CHARACTERS:
+        raise Invalid(f"a password has at least {MIN_CHARACTERS} characters", code="WeakPassword")
+    if len(password.encode("utf-8", "surrogatepass")) > MAX_PASSWORD_BYTES:
+        raise invalid_argument(f"a password has at most {MAX_PASSWORD_BYTES} bytes")
     return password

@@ -1,4 +1,4 @@
-"""Codes by which users prove, in addition to the password, who they are, and the rows behind them.
+"""Stores and verifies one-time codes, TOTP secrets and recovery codes. Each row is a `Proof`.
 
 PROOF-1  A code works once. The register change that removes or marks its row decides, even if several peers get the code
     at the same moment.
@@ -26,8 +26,7 @@ from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
 
 SIGN_IN, SETUP, RESET, CONFIRM, LINK = "sign-in", "setup", "reset", "confirm", "link"
-"""Kinds that expire: a sign-in that waits for a code, a factor that is being switched on, a new password, an e-mail
-address, a link that signs in."""
+"""Kinds that expire: pending sign-in, factor setup, password reset, e-mail confirmation, sign-in link."""
 APP, RECOVERY = "app", "recovery"
 """Kinds that stay: the secret shared with an authenticator app, and the recovery codes."""
 MARKING: Final = "marking"
@@ -38,8 +37,6 @@ TRIES: Final = 5
 
 
 class Proofs:
-    """The rows behind codes, tickets and authenticator apps (`Proof`), as one peer sees and changes them."""
-
     def __init__(self, env: Env, tables: Tables, sealer: Sealer) -> None:
         self._env = env
         self._table = tables.proofs
@@ -47,9 +44,7 @@ class Proofs:
         self._sealer = sealer
 
     async def begin(self, user: User, kind: str, life_s: float, *, code: str = "", about: str = "") -> str:
-        """Store a row that expires after `life_s`, and return the ticket that names it. `code`: what the user has to
-        enter besides the ticket, "" for nothing. `about`: the kinds of factors that a sign-in accepts, separated by
-        blanks, or the e-mail address that is to be confirmed. Raises Unavailable."""
+        """Store an expiring row, and return its ticket. `code`: what the user must enter besides the ticket, if anything."""
         secret = user.id + secrets.token_bytes(TICKET_BYTES - ID_BYTES)
         proof = Proof(
             user.id, kind, _id(secret), until_us=self._env.wall_us() + int(life_s * SECOND_US),
@@ -71,11 +66,10 @@ class Proofs:
 
     def matches(self, proof: Proof, code: str) -> bool:
         """Whether this is one of a row's codes. Expiry and tries are not checked (`count`)."""
-        shown = self.mark(proof, code)
-        return any(hmac.compare_digest(shown, mark) for mark in proof.marks)
+        candidate = self.mark(proof, code)
+        return any(hmac.compare_digest(candidate, mark) for mark in proof.marks)
 
     async def put(self, proof: Proof) -> None:
-        """Store a row. It replaces the one with the same key."""
         await self._table.change(proof.key, lambda _: proof)
 
     async def get(self, user: bytes, kind: str, id: bytes = b"") -> Proof | None:
@@ -88,12 +82,12 @@ class Proofs:
             secret = base64.b32decode(ticket.strip().upper())
         except (binascii.Error, ValueError):
             secret = b""
-        found = await self.get(secret[:ID_BYTES], kind, _id(secret)) if len(secret) == TICKET_BYTES else None
-        if found is None:
+        proof = await self.get(secret[:ID_BYTES], kind, _id(secret)) if len(secret) == TICKET_BYTES else None
+        if proof is None:
             raise _unknown(kind)
-        if self._env.wall_us() >= found.until_us:
+        if self._env.wall_us() >= proof.until_us:
             raise expired()
-        return found
+        return proof
 
     async def owner(self, proof: Proof) -> User:
         """Return the user to whom a row belongs. Raises Denied if the user is gone, or if all its sessions were ended
@@ -106,56 +100,49 @@ class Proofs:
         return user
 
     async def change_code(self, proof: Proof, code: str) -> None:
-        """Replace the codes of the stored row by this one. Its tries and its expiry stay. Raises Denied if the row is
-        gone."""
+        """Replace the stored row's codes by this one. Its tries and its expiry stay."""
         await self._table.change(
             proof.key, lambda now: expired() if now is None else self.with_code(now, code)
         )
 
     async def count(self, proof: Proof) -> Proof:
-        """Count a try before its code is checked, and return the updated row. Raises Denied after TRIES, or if the row
-        is gone or has expired."""
+        """Count a try before its code is checked, and return the updated row. Raises Denied after TRIES, or once expired."""
 
-        def judge(now: Proof | None) -> Proof | Denied:
-            """Add one try to the row; Denied if it is gone, has expired, or has had TRIES."""
+        def update(now: Proof | None) -> Proof | Denied:
             if now is None or self._env.wall_us() >= now.until_us:
                 return expired()
             if now.tries >= TRIES:
                 return Denied("too many wrong codes were entered; begin again", code="CodeExpired")
             return now._replace(tries=now.tries + 1)
 
-        counted = await self._table.change(proof.key, judge)
+        counted = await self._table.change(proof.key, update)
         assert counted is not None
         return counted
 
     async def use(self, proof: Proof) -> None:
-        """Remove a row, so that its code works once. Raises Denied if the row is gone, as after an earlier use
-        (PROOF-1)."""
+        """Consume a row. Raises Denied if it is already gone (PROOF-1)."""
         await self._table.change(proof.key, lambda now: expired() if now is None else None)
 
     async def use_code(self, proof: Proof, code: str) -> None:
         """Remove one of a row's several codes. Raises Denied if the row does not accept it, or no longer does (PROOF-1)."""
         mark = self.mark(proof, code)
 
-        def judge(now: Proof | None) -> Proof | Denied:
-            """Remove the code's HMAC from the row; Denied if the row is gone or lacks it."""
+        def update(now: Proof | None) -> Proof | Denied:
             if now is None or mark not in now.marks:
                 return wrong_code("this recovery code is wrong, or was used before; try another one")
-            return now._replace(marks=tuple(one for one in now.marks if one != mark))
+            return now._replace(marks=tuple(other for other in now.marks if other != mark))
 
-        await self._table.change(proof.key, judge)
+        await self._table.change(proof.key, update)
 
     async def use_step(self, proof: Proof, step: int) -> None:
-        """Mark a time step of an authenticator app as used. Raises Denied if it or a later one was used already
-        (PROOF-1), or if the row is gone."""
+        """Consume a TOTP time step. Raises Denied if it or a later one was already used (PROOF-1)."""
 
-        def judge(now: Proof | None) -> Proof | Denied:
-            """Store `step` as the last one used; Denied if the row is gone or has this step or a later one."""
+        def update(now: Proof | None) -> Proof | Denied:
             if now is None or now.step >= step:
                 return wrong_code("this code was used already; wait until the app shows the next one")
             return now._replace(step=step)
 
-        await self._table.change(proof.key, judge)
+        await self._table.change(proof.key, update)
 
     async def remove(self, user: bytes, kind: str, id: bytes = b"") -> None:
         """Delete a row. Unlike `use`, it is no error if there is none."""
@@ -169,18 +156,15 @@ def marking_of(proof: Proof, sealer: Sealer) -> bytes:
 
 
 def expired() -> Denied:
-    """The error (CodeExpired) for a code or ticket that is too old, used up or void."""
     return Denied("this code is too old, or was used already; begin again", code="CodeExpired")
 
 
 def wrong_code(message: str = "this code is wrong; type the newest one") -> Denied:
-    """The error (InvalidCode) for a code that is not accepted."""
     return Denied(message, code="InvalidCode")
 
 
 def _unknown(kind: str) -> Denied:
-    """The error for a ticket without a row. People copy tickets from mails and may miss a letter, so the message says
-    that. For SIGN_IN it says that the code is too old or used, because a page keeps that ticket."""
+    """People may miscopy a ticket from a mail, so the error says so. A SIGN_IN ticket is kept by the page, never typed."""
     if kind == SIGN_IN:
         return expired()
     return Denied(
@@ -190,5 +174,4 @@ def _unknown(kind: str) -> Denied:
 
 
 def _id(secret: bytes) -> bytes:
-    """The id of the row that a ticket with these bytes names."""
     return hashlib.sha256(secret).digest()[:16]

@@ -30,15 +30,14 @@ from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser, Users
 from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
 
 OFF, CONFIRM, OPEN = "off", "confirm", "open"
-MAILS_MOST: Final = 5
+MAX_PER_ADDRESS: Final = 5
 """Mails about registrations that an address gets within an hour."""
-REGISTERED_MOST: Final = 50
+MAX_PER_NETWORK: Final = 50
 """Mails about registrations that a network may cause within an hour."""
 
 
 class Registration:
-    """Registers people at one peer. `mode`: OFF, CONFIRM or OPEN. `domains`: the e-mail domains that an address may
-    have; empty: all."""
+    """`mode`: OFF, CONFIRM or OPEN. `domains`: the allowed e-mail domains; empty for all."""
 
     def __init__(
         self, users: Users, proofs: Proofs, throttles: Throttles, outbox: Outbox, mails: Mails, audit: Audit, mode: str,
@@ -58,26 +57,21 @@ class Registration:
     async def register(
         self, name: str, email: str, password: str, origin: Origin, operation: bytes = b""
     ) -> User:
-        """Make an account. If the returned user is NEW, it cannot sign in before `confirm`. In any case the user gets
-        the address only by `confirm`, whose code is mailed in the background if that is possible (`_mail`).
-
-        `operation`: a random id of the request, so that a repeated request makes no second account. Raises Denied
-        (RegistrationClosed, TooManyTries), Invalid, Conflict (NameTaken), Unavailable.
-        """
+        """Create an account, which gets its address only by `confirm`. A NEW user cannot sign in before that.
+        `operation`: a random request id, which makes retries idempotent."""
         if self.mode == OFF:
             why = ", because no mail server can confirm your address" if self._lacks_mails else ""
             raise Denied(f"only operators can make accounts here{why}; ask one", code="RegistrationClosed")
         new = NewUser(
-            name.strip(), self._allowed(email), password=check_password(password), operation=operation
+            name.strip(), self._check_email(email), password=check_password(password), operation=operation
         )
-        proves = self.mode == CONFIRM or bool(self.domains)
-        user = await (self._begin(new, origin) if proves else self._open(new, origin))
+        must_confirm = self.mode == CONFIRM or bool(self.domains)
+        user = await (self._begin(new, origin) if must_confirm else self._open(new, origin))
         await self._audit.note("user.register", user.name, user=user.id, network=origin.network)
         return user
 
     async def _open(self, new: NewUser, origin: Origin) -> User:
-        """Make an account that can be used at once, without its e-mail address. If this peer can send mails, ask in the
-        background to confirm the address (`_mail_from`). Otherwise the address is dropped."""
+        """Create an active account, and ask to confirm its address. Without a mail server the address is dropped."""
         email = new.email if self._outbox.mails else ""
         user = await self._users.create(new._replace(email="", fields={UNCONFIRMED: email}))
         if email:
@@ -85,11 +79,8 @@ class Registration:
         return user
 
     async def ask_email(self, user: User, email: str, origin: Origin) -> None:
-        """Mail a code to the new address that a user wants, in the background. If the address has an account, it gets a
-        note instead (`_mail`). Above the limits of `_mail_from`, nothing is sent and nothing is raised. The former
-        address stays until `confirm` gets the code. Raises Invalid if the address is not allowed, or this peer cannot
-        send mails."""
-        email = self._allowed(email)
+        """Mail a code to a user's new address; the old one stays until `confirm`. Over the mail limits, nothing is sent."""
+        email = self._check_email(email)
         if not email or not self._outbox.mails:
             raise invalid_argument(
                 "give an e-mail address"
@@ -100,45 +91,37 @@ class Registration:
         self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
 
     async def _mail_from(self, origin: Origin, user: User, email: str) -> None:
-        """Count a mail against the limit of the sender's network, then mail the code that confirms the address
-        (`_mail`). Raises Denied if the network has caused REGISTERED_MOST mails within an hour, or the address has got
-        MAILS_MOST."""
-        await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
+        """Like `_mail`, throttled by the sender's network."""
+        await self._throttles.take("register", origin.network.encode(), MAX_PER_NETWORK)
         await self._mail(user, email)
 
     async def _begin(self, new: NewUser, origin: Origin) -> User:
-        """Make a NEW account, and ask in the background to confirm its address (`_mail`). If a NEW account has this
-        name and password already, ask again and return that account.
-
-        Raises Conflict if the name is taken otherwise, or if it is too late to confirm that account (USER-3). Raises
-        Denied if the network has caused REGISTERED_MOST mails within an hour.
-        """
-        await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
+        """Create a NEW account, and ask to confirm its address. If one has this name and password already, ask again."""
+        await self._throttles.take("register", origin.network.encode(), MAX_PER_NETWORK)
         try:
             user = await self._users.create(new._replace(email=""), activate=False)
         except Conflict:
-            found = await self._users.of_login(new.name)
+            existing = await self._users.of_login(new.name)
             if (
-                found is None
-                or found.state != NEW
-                or not await self._users.hasher.matches(found.password, new.password)
+                existing is None
+                or existing.state != NEW
+                or not await self._users.hasher.matches(existing.password, new.password)
             ):
                 raise
-            if self._users.confirmable_s(found) <= 0:
+            if self._users.confirmable_s(existing) <= 0:
                 raise Conflict(
-                    f"the account {found.name!r} was not confirmed in time; choose another name, or register again in "
+                    f"the account {existing.name!r} was not confirmed in time; choose another name, or register again in "
                     f"{SLACK_S // 60} minutes",
                     code="NameTaken",
                     status=409,
                 ) from None
-            user = found  # the password is right: the same person asks for another mail
+            user = existing  # the password is right: the same person asks for another mail
         self._outbox.begin("a mail for a registration", partial(self._mail, user, new.email))
         return user
 
     async def _mail(self, user: User, email: str) -> None:
-        """Mail a code that confirms the address. If the address has an account that is not NEW, mail a note about that
-        instead. Raises Denied after MAILS_MOST."""
-        await self._throttles.take("registered", deliverable(email).casefold().encode(), MAILS_MOST)
+        """Mail a confirmation code, or a notice if the address already has an account (REGISTER-1)."""
+        await self._throttles.take("registered", deliverable(email).casefold().encode(), MAX_PER_ADDRESS)
         owner = await self._users.of_login(email)
         if owner is not None and owner.state != NEW:
             return self._outbox.mail(email, self._mails.known(owner.name))
@@ -148,10 +131,8 @@ class Registration:
         )
 
     async def confirm(self, code: str, origin: Origin) -> User:
-        """Give a user the address that a mailed code confirms, and activate a NEW user. Return the user; a DISABLED one
-        is not changed. For an ACTIVE user, the code is void once all its sessions were ended, as by a new password,
-        because a thief of the old password may have asked for it. Raises Denied; Conflict if another account has got
-        the address, or another request changes the user's address meanwhile; Unavailable."""
+        """Set the address that a mailed code confirms, and activate a NEW user. A DISABLED user is not changed. Ending
+        all sessions of an ACTIVE user voids the code, because a thief of the old password may have asked for it."""
         proof = await self._proofs.find(CONFIRMATION, code)
         user = await self._proofs.owner(proof)
         if user.state != DISABLED:
@@ -165,9 +146,7 @@ class Registration:
         await self._audit.note("user.confirm", user.name, user=user.id, network=origin.network)
         return user
 
-    def _allowed(self, email: str) -> str:
-        """Return the e-mail address without blanks around it. Raises Invalid if it is malformed, outside `domains`, or
-        missing where one is needed."""
+    def _check_email(self, email: str) -> str:
         email = check_email(email)
         if not email and (self.domains or self.mode == CONFIRM):
             raise invalid_argument("an account here needs an e-mail address")

@@ -21,9 +21,8 @@ from peer.replication.env import Env
 
 NOTED_EVERY_S: Final = 600.0
 """The last use of a session is stored at most this often."""
-MOST: Final = 200
-"""Sessions of one user. If there are more, those that were not used for the longest time are removed. Only one sign-in of
-16 checks this, so there may be some more."""
+MAX_SESSIONS: Final = 200
+"""Per user; the least recently used are evicted. Only one sign-in in 16 checks this, so there may be a few more."""
 
 
 class NewSession(NamedTuple):
@@ -35,10 +34,7 @@ class NewSession(NamedTuple):
 
 
 class Sessions:
-    """The sessions, as one peer sees and changes them."""
-
     def __init__(self, env: Env, tables: Tables, *, idle_s: float, most_s: float) -> None:
-        """A session ends after `idle_s` without use, and at the latest `most_s` after it began."""
         self._env = env
         self._table = tables.sessions
         self._idle_us = int(idle_s * SECOND_US)
@@ -48,9 +44,7 @@ class Sessions:
         self._noting: set[bytes] = set()
 
     async def begin(self, user: User, client: str = "") -> NewSession:
-        """Begin a session. `user` is the record that the password was checked against. `client`: the User-Agent and
-        network of the request, for display. May end the user's least recently used sessions (MOST). Raises
-        Unavailable."""
+        """`user` must be the record that the password was checked against. `client`: User-Agent and network, for display."""
         secret = user.id + secrets.token_bytes(TOKEN_BYTES)
         now_us = self._env.wall_us()
         key = row_of(secret)
@@ -58,23 +52,21 @@ class Sessions:
             user.id, key[ID_BYTES:], user.generation, now_us, now_us + self._most_us, now_us, client[:300]
         )
         if not self._env.rng.getrandbits(4):
-            await self._make_room(user.id)
+            await self._evict_oldest(user.id)
         await self._table.change(key, lambda _: session)
         return NewSession(session, url_text(secret), user.name)
 
-    async def _make_room(self, user: bytes) -> None:
-        """Remove a user's least recently used sessions, so that one more fits within MOST."""
+    async def _evict_oldest(self, user: bytes) -> None:
         known = await self.of(user)
-        for old in sorted(known, key=lambda one: one.used_us)[: max(0, len(known) + 1 - MOST)]:
+        for old in sorted(known, key=lambda other: other.used_us)[: max(0, len(known) + 1 - MAX_SESSIONS)]:
             await self._table.delete(old.user + old.id)
 
     async def of(self, user: bytes) -> list[Session]:
-        """Up to 2 * MOST sessions of a user, void ones included."""
-        return await self._table.all(user, 2 * MOST)
+        """A user's sessions, void ones included."""
+        return await self._table.all(user, 2 * MAX_SESSIONS)
 
     async def end(self, user: bytes, session: bytes) -> None:
-        """End a session; other peers may accept it for a few more seconds (FRESH-1). Raises NotFound if the user has no
-        such session."""
+        """Other peers may accept the session for a few more seconds (FRESH-1). Raises NotFound."""
         if await self._table.get(user + session) is None:
             self.fresh.forget(user + session)
             raise NotFound("there is no such session; it may have ended already", code="NoSuchSession")
@@ -82,28 +74,24 @@ class Sessions:
         self.fresh.forget(user + session)
 
     async def end_others(self, user: bytes, session: bytes) -> None:
-        """End the present sessions of a user, up to 2 * MOST, except `session`, which goes on. Raises Unavailable."""
-        rows = [one.user + one.id for one in await self.of(user) if one.id != session]
+        rows = [other.user + other.id for other in await self.of(user) if other.id != session]
         await in_batches(self._table.delete, rows)
         for row in rows:
             self.fresh.forget(row)
 
     async def keep(self, user: bytes, session: bytes, generation: int) -> None:
-        """Let a session survive the change that raised its user's generation to `generation`, and so ended all others. A
-        session that was void before that change stays void. Raises Unavailable."""
+        """Let one session survive the change that raised its user's generation. One that was already void stays void."""
 
-        def judge(now: Session | None) -> Session | None:
-            """Give the session the new generation, if it has the one just before."""
+        def update(now: Session | None) -> Session | None:
             if now is None or now.generation != generation - 1:
                 return now
             return now._replace(generation=generation)
 
-        await self._table.change(user + session, judge)
+        await self._table.change(user + session, update)
         self.fresh.forget(user + session)
 
     def is_void(self, session: Session, user: User) -> bool:
-        """Whether a session is too old, was not used for too long, or has another generation than its user, as after a
-        new password (SESSION-1)."""
+        """See SESSION-1."""
         return session.generation != user.generation or self.is_over(session)
 
     def is_over(self, session: Session, now_us: int | None = None) -> bool:
@@ -120,15 +108,12 @@ class Sessions:
             self._env.spawn(self._note(session, now_us), "session use")
 
     async def _note(self, session: Session, now_us: int) -> None:
-        """Store that a session was used. If that fails, a later request stores it."""
-
-        def judge(current: Session | None) -> Session | None:
-            """Advance the session's last use to `now_us`. A deleted session stays deleted."""
+        def update(current: Session | None) -> Session | None:
             return None if current is None else current._replace(used_us=max(current.used_us, now_us))
 
         key = session.user + session.id
         try:
-            await self._table.change(key, judge)
+            await self._table.change(key, update)
             self.fresh.forget(key)
         except AtollError:
             pass  # a later request stores it

@@ -38,13 +38,13 @@ PRESSURE: Final = 10
 """Pressure begins at this many times the tries that one network has at one account (THROTTLE-3)."""
 STEPS: Final = 100
 """Large, because the sign-ins of a whole office may be under way at once (THROTTLE-5)."""
-AGAIN: Final = Backoff(0.05, 0.5, jitter=(0.5, 1.5))
+RETRY: Final = Backoff(0.05, 0.5, jitter=(0.5, 1.5))
 WAIT_S: Final = 10.0
 """How long a try waits for the results of others (THROTTLE-4). Those of a peer that has died never come."""
 WAITING_MOST: Final = 200
 NETWORKS: Final = "networks"
 """In `User.more`: hashes of the networks from which the user has signed in, the latest one last."""
-NETWORKS_MOST: Final = 20
+MAX_NETWORKS: Final = 20
 SIGNED_IN: Final = "signed in"
 """In `User.more`: when the user signed in last."""
 SIGNED_IN_S: Final = 60
@@ -52,8 +52,6 @@ SIGNED_IN_S: Final = 60
 
 
 class Throttles:
-    """Counts tries, for one peer."""
-
     def __init__(self, env: Env, tables: Tables, tries: int) -> None:
         """`tries`: wrong passwords that one network may try at one account within an hour."""
         self._env = env
@@ -61,22 +59,20 @@ class Throttles:
         self._tries = tries
         self._waiting = 0
 
-    async def take(self, kind: str, subject: bytes, most: int, window_s: int = WINDOW_S) -> None:
-        """Count a try. Each pair of `kind` and `subject` has its own count, for `window_s` from its first try. Raises
-        Denied (TooManyTries, 429) if there were `most` within that time already; Unavailable."""
+    async def take(self, kind: str, subject: bytes, limit: int, window_s: int = WINDOW_S) -> None:
+        """Count a try for (kind, subject), in a window that starts at the first. Raises Denied (429) after `limit` tries."""
         now_us = self._env.wall_us()
 
-        def judge(known: Tries | None) -> Tries | Denied:
-            """The count with one more try; Denied, with the minutes to wait, if it has reached `most`."""
+        def update(known: Tries | None) -> Tries | Denied:
             count, until_us = _current(known, now_us, window_s)
-            if count >= most:
+            if count >= limit:
                 minutes = math.ceil((until_us - now_us) / (60 * SECOND_US))
                 return Denied(
                     f"there were too many tries; wait {minutes} min", code="TooManyTries", status=429
                 )
             return Tries(count + 1, until_us)
 
-        await self._table.change(_key(kind, subject), judge)
+        await self._table.change(_key(kind, subject), update)
 
     async def block(self, kind: str, subject: bytes, for_s: int) -> None:
         """Let `take` refuse every try for this long."""
@@ -88,11 +84,10 @@ class Throttles:
         return _current(await self._table.get(_key(kind, subject)), self._env.wall_us())[0]
 
     async def clear(self, kind: str, subject: bytes) -> None:
-        """Forget the tries that `take` has counted for this kind and subject."""
         await self._table.delete(_key(kind, subject))
 
-    async def _give_back(self, kind: str, subject: bytes, tries: int) -> None:
-        def judge(known: Tries | None) -> Tries | None:
+    async def _refund(self, kind: str, subject: bytes, tries: int) -> None:
+        def update(known: Tries | None) -> Tries | None:
             return (
                 known._replace(number=known.number - tries)
                 if known is not None and known.number > tries
@@ -100,19 +95,18 @@ class Throttles:
             )
 
         with suppress(AtollError):
-            await self._table.change(_key(kind, subject), judge)
+            await self._table.change(_key(kind, subject), update)
 
     @asynccontextmanager
-    async def trying(self, kind: str, subject: bytes, most: int) -> AsyncIterator[None]:
-        """Count a try, unless the block succeeds or fails with Unavailable. A success leaves the earlier count as it is.
-        Raises as `take`."""
-        await self.take(kind, subject, most)
+    async def trying(self, kind: str, subject: bytes, limit: int) -> AsyncIterator[None]:
+        """Like `take`, but refund this try if the block succeeds or raises Unavailable."""
+        await self.take(kind, subject, limit)
         try:
             yield
         except Unavailable:
-            await self._give_back(kind, subject, 1)
+            await self._refund(kind, subject, 1)
             raise
-        await self._give_back(kind, subject, 1)
+        await self._refund(kind, subject, 1)
 
     # --- providers (THROTTLE-5)
 
@@ -120,19 +114,20 @@ class Throttles:
         await self.take("provider", network.encode(), self._tries * STEPS)
 
     async def give_steps_back(self, network: str) -> None:
-        await self._give_back("provider", network.encode(), 2)
+        await self._refund("provider", network.encode(), 2)
 
     # --- passwords
 
-    async def guess(self, kind: str, subject: bytes, most: int, check: Callable[[], Awaitable[bool]]) -> bool:
-        """Count a try, and return whether `check` finds its password right; that resets the count. If `check` raises
-        Unavailable, the try does not count. Raises as `take`."""
+    async def guess(
+        self, kind: str, subject: bytes, limit: int, check: Callable[[], Awaitable[bool]]
+    ) -> bool:
+        """Run a password check under `take`. Success resets the count, and Unavailable refunds the try."""
         wrong = f"{kind} wrong"
-        await self._admit(kind, wrong, subject, most)
+        await self._admit(kind, wrong, subject, limit)
         try:
             right = await check()
         except Unavailable:
-            await self._give_back(kind, subject, 1)
+            await self._refund(kind, subject, 1)
             raise
         if right:
             await self.clear(
@@ -143,14 +138,14 @@ class Throttles:
             await self.take(wrong, subject, ENDLESS)
         return right
 
-    async def _admit(self, kind: str, wrong: str, subject: bytes, most: int) -> None:
-        """As `take`, but try again for up to WAIT_S while fewer than `most` tries are counted as `wrong`."""
-        until_s, pauses = self._env.now() + WAIT_S, AGAIN.pauses(self._env.rng.random)
+    async def _admit(self, kind: str, wrong: str, subject: bytes, limit: int) -> None:
+        """As `take`, but try again for up to WAIT_S while fewer than `limit` tries are counted as `wrong`."""
+        until_s, pauses = self._env.now() + WAIT_S, RETRY.pauses(self._env.rng.random)
         while True:
             try:
-                return await self.take(kind, subject, most)
+                return await self.take(kind, subject, limit)
             except Denied:
-                if self._env.now() >= until_s or await self.count(wrong, subject) >= most:
+                if self._env.now() >= until_s or await self.count(wrong, subject) >= limit:
                     raise
             if self._waiting >= WAITING_MOST:
                 raise Unavailable(
@@ -172,27 +167,24 @@ class Throttles:
         return False
 
     async def is_pressed(self, account: bytes, network: str) -> bool:
-        """Whether the account or the network has had PRESSURE times `tries` wrong passwords in its running hour
-        (THROTTLE-3)."""
+        """Whether the account or the network is under pressure (THROTTLE-3)."""
         counts = self.count("account", account), self.count("network", network.encode())
         return max(await asyncio.gather(*counts)) >= self._tries * PRESSURE
 
 
 def _current(known: Tries | None, now_us: int, window_s: int = WINDOW_S) -> tuple[int, int]:
-    """The count of the current window, and when that ends, in µs since 1970. If there is no count or it has expired,
-    a new window begins at `now_us`."""
+    """The current window's count and end. Starts a new window if there is none, or it has expired."""
     if known is None or now_us >= known.until_us:
         return 0, now_us + window_s * SECOND_US
     return known.number, known.until_us
 
 
 def _key(kind: str, subject: bytes) -> bytes:
-    """A 16-byte hash of kind and subject."""
     return hashlib.sha256(kind.encode() + b"\0" + subject).digest()[:16]
 
 
 def knows(user: User, network: str) -> bool:
-    """Whether a network is among the NETWORKS_MOST that a user's record remembers from sign-ins."""
+    """Whether a network is among the MAX_NETWORKS that a user's record remembers from sign-ins."""
     return _mark(user, network) in (user.more or {}).get(NETWORKS, ())
 
 
@@ -202,12 +194,11 @@ def signed_in_us(user: User) -> int:
 
 
 def with_sign_in(user: User, network: str, now_us: int) -> User:
-    """The user's record with a sign-in from this network at this time. Only the latest NETWORKS_MOST networks are kept."""
-    known = [one for one in (user.more or {}).get(NETWORKS, ()) if one != _mark(user, network)]
-    kept = [*known, _mark(user, network)][-NETWORKS_MOST:]
+    """The user's record with a sign-in from this network at this time. Only the latest MAX_NETWORKS networks are kept."""
+    known = [mark for mark in (user.more or {}).get(NETWORKS, ()) if mark != _mark(user, network)]
+    kept = [*known, _mark(user, network)][-MAX_NETWORKS:]
     return user._replace(more={**(user.more or {}), NETWORKS: kept, SIGNED_IN: now_us})
 
 
 def _mark(user: User, network: str) -> bytes:
-    """The hash that stands for a network in this user's record."""
     return hashlib.sha256(user.id + network.encode()).digest()[:8]

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from peer.access.actions import Action
-from peer.accounts.applied import ENTRIES_MOST
+from peer.accounts.applied import MAX_ENTRIES
 from peer.api.context import Call
 from peer.api.declare import route
 
@@ -17,7 +17,7 @@ BODY_BYTES: Final = 1 << 20
 class AppliedFile(Struct):
     file: str
     """A digest of the whole file."""
-    entries: Annotated[dict[str, str], Meta(max_length=ENTRIES_MOST)]
+    entries: Annotated[dict[str, str], Meta(max_length=MAX_ENTRIES)]
     """For some entries of the file, by name: a digest of the content."""
     done: bool = False
     """These entries were just applied."""

@@ -13,7 +13,7 @@ from peer.access.identity import check_policy, need_level, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.schema import Group, GroupToSet, Text, shown
-from peer.accounts.shelf import NAME_BYTES, R, Shelf
+from peer.accounts.shelf import NAME_BYTES, NamedRecords, R
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Time, about
@@ -132,7 +132,7 @@ async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> N
     await call.context.accounts.groups.delete((await _owner(call, tenant)).id, name)
 
 
-async def _twin(shelf: Shelf[R], record: R) -> str:
+async def _twin(shelf: NamedRecords[R], record: R) -> str:
     """The warning for a record that was created without naming a tenant."""
     with suppress(AtollError):  # the change is made
         if other := await shelf.elsewhere(record):

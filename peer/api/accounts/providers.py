@@ -10,8 +10,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from peer.access.actions import Action
 from peer.accounts import providers as stored
-from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode, updated
-from peer.accounts.schema import LIFETIME_MOST_S, Role, shown
+from peer.accounts.records import NO_USER, OPERATOR, OPERATORS_TENANT, SSO, USER, encode, updated
+from peer.accounts.schema import MAX_LIFETIME_S, Role, shown
 from peer.accounts.users import check_role
 from peer.api.accounts.sso import redirect_urls
 from peer.api.accounts.users import locked_out
@@ -61,7 +61,7 @@ class ProviderSettings(Struct, kw_only=True):
     """Certificates as PEM, which are trusted for it in place of the system's."""
     local: bool = False
     """Whether it may speak plain HTTP, and have an address of the peers' own machines."""
-    lapse_s: Annotated[float, Meta(ge=0, le=LIFETIME_MOST_S)] | UnsetType = UNSET
+    lapse_s: Annotated[float, Meta(ge=0, le=MAX_LIFETIME_S)] | UnsetType = UNSET
     """A person's sessions, keys and links work only for this long after their last sign-in. 0, or missing in an answer:
     without limit. Left out of a request, it stays as it is."""
     rules: Annotated[list[ProviderRule], Meta(max_length=RULES_MOST)] = field(default_factory=list)
@@ -207,7 +207,7 @@ async def _check_way_in(call: Call, old: stored.Provider | None, new: stored.Pro
 
 async def _rule(call: Call, rule: ProviderRule) -> stored.Rule:
     found = stored.Rule(rule.group, rule.subject, role=check_role(rule.role), policies=tuple(rule.policies))
-    if name := rule.tenant or (FOUNDERS.name if rule.role == OPERATOR else ""):
+    if name := rule.tenant or (OPERATORS_TENANT.name if rule.role == OPERATOR else ""):
         tenant = await call.context.accounts.tenants.find(name)
         return found._replace(tenant=tenant.id, tenant_name=rule.tenant and tenant.name)
     return found

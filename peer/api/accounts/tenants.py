@@ -7,7 +7,7 @@ from typing import Annotated, TypeAlias
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, differing, updated
+from peer.accounts.records import ACTIVE, DISABLED, OPERATORS_TENANT, differing, updated
 from peer.accounts.removal import delete_tenant as remove
 from peer.accounts.schema import TENANT_FIELDS, Tenant, TenantChange, TenantToCreate, requested, shown
 from peer.accounts.wording import quota_words, state_words
@@ -42,8 +42,8 @@ async def list_tenants(
     tenants, start = call.context.accounts.tenants, start_of(after)
     page = await (tenants.page(start, limit) if search is None else tenants.search(search, start, limit))
     found = [tenant for tenant in page.records if tenant.id != OPERATORS]
-    if not start and (search or "").strip().casefold() in FOUNDERS.name:
-        found.insert(0, await tenants.get(OPERATORS) or FOUNDERS)
+    if not start and (search or "").strip().casefold() in OPERATORS_TENANT.name:
+        found.insert(0, await tenants.get(OPERATORS) or OPERATORS_TENANT)
     return Tenants([shown(Tenant, one) for one in found], next_of(page.next))
 
 

@@ -13,7 +13,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.accounts.keys import ID, SECRET_LEAST, SECRET_MOST
+from peer.accounts.keys import ID, MAX_SECRET, MIN_SECRET
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, User
 from peer.accounts.service import Accounts
@@ -32,7 +32,7 @@ _BUSY: Final = "ChangeUnderWay: the ring is being changed. RootKeyChanged: someb
 
 class RootKey(Struct):
     access_key: Annotated[str, about(pattern=f"^{ID.pattern}$")]
-    secret_key: Annotated[str, about("Printable ASCII.", minLength=SECRET_LEAST, maxLength=SECRET_MOST)]
+    secret_key: Annotated[str, about("Printable ASCII.", minLength=MIN_SECRET, maxLength=MAX_SECRET)]
 
 
 class RootKeyChanged(Struct):
@@ -56,9 +56,9 @@ async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
         known, secret = await _known(call), body.secret_key
         if not ID.fullmatch(body.access_key):
             raise invalid_argument("an access key has 3 to 128 letters, digits and ._+@~-")
-        if not (SECRET_LEAST <= len(secret) <= SECRET_MOST and all("!" <= one <= "~" for one in secret)):
+        if not (MIN_SECRET <= len(secret) <= MAX_SECRET and all("!" <= one <= "~" for one in secret)):
             raise invalid_argument(
-                f"a secret has {SECRET_LEAST} to {SECRET_MOST} printable ASCII characters, and no blanks"
+                f"a secret has {MIN_SECRET} to {MAX_SECRET} printable ASCII characters, and no blanks"
             )
         if body.access_key != known.root_access_key:
             await call.context.accounts.keys.check_unused(body.access_key)

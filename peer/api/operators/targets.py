@@ -10,7 +10,7 @@ from typing import Annotated, TypeAlias
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.accounts.records import FOUNDERS
+from peer.accounts.records import OPERATORS_TENANT
 from peer.accounts.tables import Page
 from peer.alerts.service import TEST_TARGET
 from peer.api.context import Call
@@ -137,4 +137,6 @@ async def _owner(call: Call, target: stored.Target) -> str | None:
     if target.tenant is None:
         return None
     found = await call.context.accounts.tenants.get(target.tenant)
-    return FOUNDERS.name if target.tenant == OPERATORS else found.name if found else target.tenant.hex()
+    return (
+        OPERATORS_TENANT.name if target.tenant == OPERATORS else found.name if found else target.tenant.hex()
+    )

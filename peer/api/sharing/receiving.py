@@ -19,7 +19,7 @@ from typing import Final
 from peer.access.actions import Action
 from peer.access.following import LinkContext, settled
 from peer.access.gate import Permit
-from peer.accounts.intake import Arrived, Room
+from peer.accounts.intake import AlreadyStored, Reservation
 from peer.accounts.links import no_link, without_files
 from peer.accounts.records import Grant, Link
 from peer.api.context import Call
@@ -88,7 +88,7 @@ class Arrival:
         self.size = size
         operation = operation_of(headers) or secrets.token_bytes(8)
         mark = hashlib.sha256(b"%b%d/%b" % (operation, size, name)).digest()[:8]
-        self._room = Room(ctx.replica.env, ctx.accounts.tables.links, link, size, mark)
+        self._room = Reservation(ctx.replica.env, ctx.accounts.tables.links, link, size, mark)
         self._keys: list[bytes] = []
         self._commits = False
 
@@ -100,7 +100,7 @@ class Arrival:
         """Raises errors that are fit for a guest."""
         try:
             await self._put()
-        except Arrived:
+        except AlreadyStored:
             await self._room.end(stored=False)
         except AtollError as error:
             if not self._commits or error.state_changed is False:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from peer.accounts import tenants, users
-from peer.accounts.names import MOST_CHARACTERS, Index, folded
+from peer.accounts.names import MAX_CHARACTERS, Index, folded
 from peer.accounts.providers import LAPSE, Provider
 from peer.accounts.records import (
     ROOT_USER,
@@ -281,7 +281,7 @@ async def _rename(names: Index, table: Table[Any], other: User | Tenant) -> str:
     # between, the record still has its old name, which still signs in.
     for number in range(1, MAX_RENAME_ATTEMPTS):
         # Six characters leave space for "-new99".
-        name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
+        name = f"{other.name[: MAX_CHARACTERS - 6]}-new{number if number > 1 else ''}"
         if await names.claim(name, other.id):
             break
     else:

@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from peer.accounts.intake import Intake
-from peer.accounts.links import INTO_MOST as MAX_LINKS_PER_BUCKET
+from peer.accounts.links import MAX_PER_BUCKET as MAX_LINKS_PER_BUCKET
 from peer.accounts.records import Link, has_policies
 from peer.accounts.service import Accounts
 from peer.backup.restore.steps import EndedShare, Outcome

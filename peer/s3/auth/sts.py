@@ -19,7 +19,7 @@ from peer.access.identity import check_policy, need_level
 from peer.access.vocabulary import ASSUME, ASSUME_BY_TOKEN
 from peer.accounts.credentials import Holder
 from peer.accounts.providers import WebIdentity
-from peer.accounts.temporary import LEAST_S, MOST_S, USUAL_S, Issued
+from peer.accounts.temporary import DEFAULT_LIFE_S, MAX_LIFE_S, MIN_LIFE_S, Issued
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Denied, Invalid, Refused
 from peer.objects.levels import need
@@ -88,7 +88,7 @@ async def answer(call: S3Call, query: str) -> web.Response:
 
 async def _assume_role(call: S3Call, given: Parameters, body: str) -> Content:
     parent = await _sender(call, body)
-    life_s, session = _life_s(given, MOST_S), _session_name(given)
+    life_s, session = _life_s(given, MAX_LIFE_S), _session_name(given)
     call.context.gate.need_undenied(parent.principal, ASSUME, call, Params(life_s=life_s))
     issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(call, given))
     return _described(call, issued, session)
@@ -99,7 +99,7 @@ async def _assume_role_with_web_identity(call: S3Call, given: Parameters, body: 
     if not 0 < len(token) <= TOKEN_MOST:
         raise _invalid(f"WebIdentityToken must be a provider's token of up to {TOKEN_MOST} characters")
     # MinIO's clients ask for the life of the provider's token, however long that is.
-    life_s, session = min(_life_s(given, None), MOST_S), _session_name(given)
+    life_s, session = min(_life_s(given, None), MAX_LIFE_S), _session_name(given)
     identity = await _identity(call, token)  # first, so that no policy of a stranger is parsed
     issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(call, given))
     call.signed_in = issued.principal.name
@@ -181,9 +181,9 @@ def _check_names(given: Parameters, takes: tuple[str, ...]) -> None:
 
 
 def _life_s(given: Parameters, most_s: int | None) -> int:
-    text = given.get("DurationSeconds", str(USUAL_S))
-    if not re.fullmatch("[0-9]{1,10}", text) or not LEAST_S <= int(text) <= (most_s or int(text)):
-        raise _invalid(f"DurationSeconds must be from {LEAST_S} to {MOST_S}, and is {text[:20]!r}")
+    text = given.get("DurationSeconds", str(DEFAULT_LIFE_S))
+    if not re.fullmatch("[0-9]{1,10}", text) or not MIN_LIFE_S <= int(text) <= (most_s or int(text)):
+        raise _invalid(f"DurationSeconds must be from {MIN_LIFE_S} to {MAX_LIFE_S}, and is {text[:20]!r}")
     return int(text)
 
 

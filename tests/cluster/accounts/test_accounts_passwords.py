@@ -8,7 +8,7 @@ import secrets
 
 import pytest
 
-from peer.accounts.signin.passwords import MOST_BYTES, Argon2, check_password
+from peer.accounts.signin.passwords import MAX_PASSWORD_BYTES, Argon2, check_password
 from peer.errors import Invalid
 from tests.support.cluster.world import Answer, ClusterWorld
 
@@ -16,13 +16,13 @@ PASSWORD = "correct horse"
 
 
 def test_every_character_of_a_password_counts_up_to_the_length_limit() -> None:
-    """Goal: every character of a password counts, up to MOST_BYTES. An accent typed as a character of its own makes no
-    difference."""
+    """Goal: every character of a password counts, up to MAX_PASSWORD_BYTES. An accent typed as a character of its own
+    makes no difference."""
 
     async def scenario() -> None:
         hasher = Argon2()
-        long = "Zoë 馬 🐎 " + "x" * (MOST_BYTES - 21)
-        assert len(long.encode()) > MOST_BYTES - 10 and check_password(long) == long
+        long = "Zoë 馬 🐎 " + "x" * (MAX_PASSWORD_BYTES - 21)
+        assert len(long.encode()) > MAX_PASSWORD_BYTES - 10 and check_password(long) == long
         hashed = await hasher.hash(long)
         assert hashed.startswith("$argon2id$") and "m=19456,t=2,p=1" in hashed
         assert await hasher.matches(hashed, long.replace("ë", "e\u0308"))
@@ -32,7 +32,7 @@ def test_every_character_of_a_password_counts_up_to_the_length_limit() -> None:
     asyncio.run(scenario())
     for allowed in ("        ", "aaaaaaaa", "\u0000" * 8):
         assert check_password(allowed) == allowed
-    for wrong in ("seven 7", "x" * (MOST_BYTES + 1)):
+    for wrong in ("seven 7", "x" * (MAX_PASSWORD_BYTES + 1)):
         with pytest.raises(Invalid):
             check_password(wrong)
 

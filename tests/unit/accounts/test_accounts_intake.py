@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.accounts.intake import COUNTED, FILES_MOST, HOLD_S, RENEWED_S, Hold, Intake, Room
+from peer.accounts.intake import COUNTED, HOLD_S, MAX_FILES, RENEWED_S, Hold, Intake, Reservation
 from peer.accounts.links import SECRET_BYTES, LinkTarget
 from peer.accounts.records import ROOT_USER
 from peer.accounts.tokens import row_of_token
@@ -26,12 +26,12 @@ def test_the_size_holds_through_all_peers_and_the_room_of_a_dead_one_lapses() ->
             "earlier versions open nothing"
         )
 
-        def room(number: int, size: int) -> Room:
-            return Room(
+        def room(number: int, size: int) -> Reservation:
+            return Reservation(
                 peers[number % 3].replica.env, every[number % 3].tables.links, link, size, bytes([number])
             )
 
-        async def held(one: Room) -> Room:
+        async def held(one: Reservation) -> Reservation:
             await one.hold()
             return one
 
@@ -55,7 +55,7 @@ def test_requests_that_send_the_same_file_do_not_go_on_in_one_room() -> None:
     async def scenario(world: World, *peers: Peer) -> None:
         accounts, env = accounts_of(peers[0]), peers[0].replica.env
         link = await accounts.links.create(ROOT_USER, INBOX, receive=100)
-        first, again = (Room(env, accounts.tables.links, link, 100, b"same") for _ in range(2))
+        first, again = (Reservation(env, accounts.tables.links, link, 100, b"same") for _ in range(2))
         await first.hold()
         await again.hold()
         await env.sleep(RENEWED_S + 1)
@@ -76,7 +76,7 @@ def test_a_link_receives_only_from_the_level_of_shares_on() -> None:
 
 
 def test_empty_files_are_bounded() -> None:
-    last = Intake(100, 0, FILES_MOST - 1).taking(Hold(b"1", b"1", 0, COUNTED), 0)
+    last = Intake(100, 0, MAX_FILES - 1).taking(Hold(b"1", b"1", 0, COUNTED), 0)
     assert isinstance(last, Intake)
     refused = last.taking(Hold(b"2", b"2", 0), 0)
     assert isinstance(refused, AtollError) and refused.code == "LinkFull"

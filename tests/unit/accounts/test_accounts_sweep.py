@@ -8,7 +8,7 @@ from typing import Any
 from peer.accounts.audit import KEPT_S
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.links import LinkTarget
-from peer.accounts.records import FOUNDERS, GROUPS, UNNARROWED, Recipient, updated
+from peer.accounts.records import GROUPS, OPERATORS_TENANT, UNNARROWED, Recipient, updated
 from peer.accounts.service import Accounts
 from peer.accounts.shelf import row_of
 from peer.accounts.sweep import KEY_SHOWN_S, PASSES, Sweep, rules
@@ -141,13 +141,16 @@ def test_policies_and_groups_are_deleted_once_their_tenant_is_gone() -> None:
         cluster = Cluster(*peers)
         one = cluster.all[0]
         gone, team = [await one.tenants.create(name) for name in ("gone", "team")]
-        for tenant in (gone.id, team.id, FOUNDERS.id):
+        for tenant in (gone.id, team.id, OPERATORS_TENANT.id):
             await one.policies.set(tenant, "a", "A")
             await one.groups.set(tenant, "g", ("a",))
         await one.tenants.delete(gone)  # the peer died after this
         await cluster.sweep(PASSES)
         for table in (one.tables.policies, one.tables.groups):
-            assert {record.tenant for record in (await table.page()).records} == {team.id, FOUNDERS.id}
+            assert {record.tenant for record in (await table.page()).records} == {
+                team.id,
+                OPERATORS_TENANT.id,
+            }
 
     simulate(scenario)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import peer
-from peer.accounts.wording import DEEDS, sentence
+from peer.accounts.wording import PHRASES, sentence
 
 
 @pytest.mark.parametrize(
@@ -43,4 +43,4 @@ def test_a_row_says_what_happened(row: tuple[str, ...], text: str) -> None:
 def test_every_kind_has_words() -> None:
     source = "".join(one.read_text() for one in Path(peer.__file__).parent.rglob("*.py"))
     kinds = set(re.findall(r'(?:audit[=(]|audit\.note\(\s*|_noted\()"(\w+\.\w+)"', source))
-    assert len(kinds) > 30 and kinds <= set(DEEDS)
+    assert len(kinds) > 30 and kinds <= set(PHRASES)

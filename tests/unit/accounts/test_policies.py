@@ -13,7 +13,7 @@ from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.keys import Given
 from peer.accounts.links import LinkTarget
-from peer.accounts.policies import MAKERS_MOST, OWN, is_within, narrowing
+from peer.accounts.policies import MAX_MAKERS, OWN, is_within, narrowing
 from peer.accounts.principal import ROOT, Layer, Named, Principal
 from peer.accounts.records import (
     OPERATOR,
@@ -129,7 +129,7 @@ def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() 
         it = await team(here)
         who = await sender(here, it.key)
         with pytest.raises(Invalid, match="keys in a row"):
-            for number in range(MAKERS_MOST + 1):
+            for number in range(MAX_MAKERS + 1):
                 child = await here.keys.create(it.ann.id, narrowing=narrowing(who, it.id, (), str(number)))
                 maker, who = who, await sender(here, child.key.id)
                 assert who.limits == (*maker.limits, Layer("key", (Named(OWN, str(number)),)))

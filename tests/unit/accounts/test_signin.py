@@ -12,7 +12,7 @@ from functools import partial
 import pyotp
 import pytest
 
-from peer.accounts.audit import FAILURES_MOST, MORE
+from peer.accounts.audit import MAX_FAILURES, MORE
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import Principal
 from peer.accounts.records import ACTIVE, DISABLED, NEW, User
@@ -495,17 +495,17 @@ def test_the_audit_log_has_sign_ins_and_failures_but_no_unknown_names() -> None:
 
 
 def test_failures_from_one_network_cannot_fill_the_audit_log() -> None:
-    """Goal (AUDIT-2): beyond FAILURES_MOST failures from one network no more are logged, apart from an entry that says so.
+    """Goal (AUDIT-2): beyond MAX_FAILURES failures from one network no more are logged, apart from an entry that says so.
     Successes and failures from other networks still are."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         audit = accounts_of(a).audit
-        for _ in range(FAILURES_MOST + 5):
+        for _ in range(MAX_FAILURES + 5):
             await audit.note("session.begin", "(nobody)", network=AWAY.network, result="InvalidCredentials")
         await audit.note("session.begin", "ann", network=AWAY.network)
         await audit.note("session.begin", "ann", network=HOME.network, result="InvalidCredentials")
-        rows = (await audit.search(0, 1 << 62, limit=FAILURES_MOST + 10)).records
-        assert [row.result for row in rows[FAILURES_MOST - 2 :]] == [
+        rows = (await audit.search(0, 1 << 62, limit=MAX_FAILURES + 10)).records
+        assert [row.result for row in rows[MAX_FAILURES - 2 :]] == [
             "InvalidCredentials",
             MORE,
             "ok",

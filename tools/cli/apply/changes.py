@@ -20,7 +20,7 @@ from peer.access.identity import check_policy, warning_about
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
-from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NARROWING, NEW, OPERATOR
+from peer.accounts.records import ACTIVE, DISABLED, NARROWING, NEW, OPERATOR, OPERATORS_TENANT
 from peer.base.denials import policy_warnings
 from peer.bucketsettings import policies
 from peer.bucketsettings.table import (
@@ -242,7 +242,7 @@ class Comparison:
             if tenant is not None:
                 self._rights.check(POLICIES, tenant, rule.get("policies", ()))
             is_new = tenant is not None and found_by(self._client.tenant, tenant) is None
-            tried.append(rule | {"tenant": FOUNDERS.name} if is_new else rule)
+            tried.append(rule | {"tenant": OPERATORS_TENANT.name} if is_new else rule)
         if tried == wish.values.get("rules", []):
             planned = put(plan=True)
             changes = planned["changes"]
@@ -330,7 +330,7 @@ class Comparison:
         else:
             ours = folded(found.tenant) == folded(tenant)
         if not ours:
-            move = f"`atoll bucket set {found.name} --tenant {tenant or FOUNDERS.name}`"
+            move = f"`atoll bucket set {found.name} --tenant {tenant or OPERATORS_TENANT.name}`"
             raise Conflict(
                 f'the bucket belongs to another tenant; write tenant = "{found.tenant}" if that is meant, or move it'
                 f" with {move}",
@@ -407,14 +407,14 @@ class Comparison:
         """Warnings about grants that give nothing, as the file puts user and bucket into different tenants."""
         if (user := self._wishes.find(USERS, key.values["user"])) is None:
             return
-        default = FOUNDERS.name if user.values.get("role") == OPERATOR else user.name
+        default = OPERATORS_TENANT.name if user.values.get("role") == OPERATOR else user.name
         known = None if "tenant" in user.values else found_by(self._client.user, user.name)
         tenant = user.values.get("tenant") or (known and known.tenant) or default
         for name in dict.fromkeys(grant.bucket for grant in key.values.get("grants", ()) if grant.bucket):
             bucket = self._wishes.find(BUCKETS, name)
             if bucket is None or bucket.values.get(POLICY.name):
                 continue
-            if folded(bucket.values.get("tenant", FOUNDERS.name)) != folded(tenant):
+            if folded(bucket.values.get("tenant", OPERATORS_TENANT.name)) != folded(tenant):
                 yield Change(
                     f'cannot use bucket {name}, which is another tenant\'s; it needs tenant = "{tenant}"'
                 )

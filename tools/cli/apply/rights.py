@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.names import folded
-from peer.accounts.records import FOUNDERS, NARROWING, OPERATOR
+from peer.accounts.records import NARROWING, OPERATOR, OPERATORS_TENANT
 from peer.client.sync import Client
 from peer.errors import NotFound, UnknownArgument
 from tools.cli.apply.tables import heading
@@ -61,9 +61,9 @@ class Rights:
         if "tenant" in values:
             return str(values["tenant"])
         if (found := found_by(self._client.user, user)) is None:
-            return FOUNDERS.name if values.get("role") == OPERATOR else user
+            return OPERATORS_TENANT.name if values.get("role") == OPERATOR else user
         demoted = found.role == OPERATOR and values.get("role", OPERATOR) != OPERATOR
-        return user if demoted and found.tenant == FOUNDERS.name else found.tenant
+        return user if demoted and found.tenant == OPERATORS_TENANT.name else found.tenant
 
     def lifts(self, wish: Wish) -> bool:
         """Whether an entry lifts a last limit (APPLY-1). A group cannot: one without policies allows nothing."""

@@ -13,7 +13,7 @@ import click
 
 from peer.access.identity import check_policy
 from peer.accounts import records
-from peer.accounts.applied import ENTRIES_MOST
+from peer.accounts.applied import MAX_ENTRIES
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.groups import Groups
 from peer.accounts.keys import check_given, check_key
@@ -21,7 +21,7 @@ from peer.accounts.names import check_name, folded
 from peer.accounts.policies import Policies
 from peer.accounts.principal import ROOT
 from peer.accounts.schema import TENANT_FIELDS, USER_FIELDS, Limits, checked
-from peer.accounts.shelf import ATTACHED_MOST
+from peer.accounts.shelf import MAX_ATTACHED
 from peer.accounts.signin.passwords import check_password
 from peer.api.arguments import decode
 from peer.bucketsettings.table import checked_title
@@ -119,7 +119,7 @@ def _options_of(command: click.Command, fields: Iterable[str]) -> dict[str, clic
 
 
 def _tenant(name: str, table: Table, values: dict[str, Any]) -> Wish:
-    if folded(name) == folded(records.FOUNDERS.name) and values.get("enabled") is False:
+    if folded(name) == folded(records.OPERATORS_TENANT.name) and values.get("enabled") is False:
         raise Invalid("this is the tenant of the root key, which cannot be disabled")
     return Wish(TENANTS, check_name(name), checked(values))
 
@@ -129,7 +129,9 @@ def _policy(name: str, table: Table, values: dict[str, Any]) -> Wish:
         raise Invalid("this policy is built in, and cannot be changed; choose another name")
     if not (text := _policy_text(table, "text", "file")):
         raise Invalid('a policy needs file = "NAME.json", or its JSON as text')
-    return Wish(POLICIES, Policies.check_name(name), {"tenant": records.FOUNDERS.name, "text": text} | values)
+    return Wish(
+        POLICIES, Policies.check_name(name), {"tenant": records.OPERATORS_TENANT.name, "text": text} | values
+    )
 
 
 def _policy_text(table: Table, inline: str, file: str) -> str | None:
@@ -157,7 +159,7 @@ def _policy_text(table: Table, inline: str, file: str) -> str | None:
 def _group(name: str, table: Table, values: dict[str, Any]) -> Wish:
     if "policies" not in values:
         raise Invalid('a group needs policies, as in policies = ["readonly"]')
-    return Wish(GROUPS, Groups.check_name(name), {"tenant": records.FOUNDERS.name} | values)
+    return Wish(GROUPS, Groups.check_name(name), {"tenant": records.OPERATORS_TENANT.name} | values)
 
 
 def _provider(name: str, table: Table, values: dict[str, Any]) -> Wish:
@@ -170,8 +172,8 @@ def _names(values: dict[str, Any]) -> dict[str, Any]:
         if not all(names_in([one]) for one in values[key]):
             raise Invalid(f"{key} has an empty name; for none, write {key} = []")
         values[key] = sorted(names_in(values[key]))
-        if len(values[key]) > ATTACHED_MOST:
-            raise Invalid(f"{key} can have up to {ATTACHED_MOST} names")
+        if len(values[key]) > MAX_ATTACHED:
+            raise Invalid(f"{key} can have up to {MAX_ATTACHED} names")
     return values
 
 
@@ -254,8 +256,8 @@ def read_wishes(file: Path | None, names: str = "") -> Wishes:
     entries += [Wish(BUCKETS, name) for name in listed if name not in described]
     entries.sort(key=lambda one: list(KINDS).index(one.kind))
     source = "ATOLL_BUCKETS" if file is None else str(file)
-    if len(entries) > ENTRIES_MOST:
-        raise Invalid(f"{source} has {len(entries):,} entries; split it into files of up to {ENTRIES_MOST:,}")
+    if len(entries) > MAX_ENTRIES:
+        raise Invalid(f"{source} has {len(entries):,} entries; split it into files of up to {MAX_ENTRIES:,}")
     return Wishes(source, tuple(entries))
 
 
