@@ -1,15 +1,14 @@
 """Copies buckets from another S3 store, and the users of MinIO, into Atoll: `atoll import`.
 
-Both stores are accessed by S3. A run is one pass over each bucket, and with `--follow` more of them. A pass sets what
-restricts access, copies the keys, and then sets what grants access, expires or locks. The first pass of a run is thorough:
-it compares all that each version carries. Later ones look only at keys whose listings differ.
+The *source* and the *target* (Atoll) are both accessed through S3. A run makes one *pass* over each bucket, or more with
+`--follow`. A pass applies the settings that restrict access, copies the keys, and then applies the other settings. Until one
+completes, passes are *thorough*: they compare all metadata of every version. Later ones skip keys whose listings agree.
 
-Between runs, the target alone holds the state: a tag on the bucket (`marks`), and two metadata entries on each copy
-(`descriptions`).
+Only the target keeps state between runs: a tag on the bucket (the *mark*), and two metadata entries on each copy.
 
 IMPORT-1  Exit code 0 means that the target equals the source, and nobody has more access than there. Every other
-    difference goes to the `Report`, as does everything that cannot be read. Equal leaves out what no S3 client can set:
-    times, version ids, and the ETag and checksum of an object that is cut anew.
+    difference goes to the `Report`, as does everything that cannot be read. Equality ignores what no S3 client can set:
+    times, version ids, and the ETag and checksum of an object that is split into different parts.
 IMPORT-2  Nothing that grants access is copied unless all that restricts it at the source is in force at the target.
 IMPORT-3  A setting is changed only in a bucket that the import made or found without other objects, and only while it is
     as the import left it.
@@ -17,7 +16,7 @@ IMPORT-4  A version that a client may have stored is never replaced. No lock is 
 IMPORT-5  A key is deleted only if this run has seen it at the source, and the source now answers 404 for it. An old version
     is removed only after it was copied again.
 IMPORT-6  The source's current version becomes current, even if older ones cannot be copied.
-IMPORT-7  A silent answer is no answer: stores leave out locks and tags that the key may not read, so each is asked for.
+IMPORT-7  Locks and tags are requested explicitly, because stores silently omit those that the access key may not read.
 
 plan           which buckets there are, and how much they hold
 places         a connection to a store: addresses, keys, retries, errors as AtollError
@@ -29,12 +28,12 @@ setup          the order in which a bucket gets its settings
 histories      the keys of a bucket in order, each with its versions
 taking         the keys of one pass, and what earlier passes saw
 keys           one key: which versions are copied, and whether it is deleted
-matching       which version at the target is the copy of which at the source
-descriptions   what a version carries besides its bytes
+matching       matches the target's versions to their originals
+descriptions   the headers, metadata, tags, ACL and lock of a version
 copying        one version: read, verified, stored, and its tags, ACL and lock kept equal
 
 minio_export   the zip with MinIO's users, groups, service accounts and policies
 minio_policies a policy of MinIO, rewritten to mean the same here
-minio_accounts which users and keys an export stands for
+minio_accounts translates an export into Atoll's users and keys
 users          creates them: start reading here for `--users`
 """

@@ -1,4 +1,4 @@
-"""Copies one version from another store: its bytes, verified, with all that it carries."""
+"""Copies one version: its bytes, which are verified, and its headers, tags, ACL and lock."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from tools.importing.report import Report
 
 IN_MEMORY = 16 << 20
 """Bytes of a body that are kept in memory. A larger body goes to a temporary file."""
-LEAST_PART, LARGEST_PUT, PARTS_MOST = 5 << 20, 5 << 30, 10_000
+MIN_PART, LARGEST_PUT, MAX_PARTS = 5 << 20, 5 << 30, 10_000
 """The limits of S3, and of Atoll."""
-BLOCK = 1 << 20
+BLOCK_BYTES = 1 << 20
 OPTIONAL = {REDIRECT: "its website redirect", STORAGE_CLASS: "its storage class"}
 """Headers that a target below format level 10 refuses, and what the report calls them."""
 _MD5 = re.compile("[0-9a-f]{32}")
@@ -44,113 +44,111 @@ _SUM = re.compile("Checksum([A-Z0-9]+)")
 Progress = Callable[[int], None]
 
 
-class Terms(NamedTuple):
-    """What copies get in one pass."""
-
-    opens: bool = True
+class CopyOptions(NamedTuple):
+    may_grant: bool = True
     """Whether ACLs may grant access (IMPORT-2)."""
-    retains: bool = False
+    default_retention: bool = False
     """Whether the target gives new versions a retention by default."""
     encrypts: bool = False
-    whole_sums: bool = False
-    """Whether a CRC without a type and without a number of parts covers the whole object, as in MinIO, not in Garage."""
+    full_object_crcs: bool = False
+    """Whether the source's CRCs cover the whole object if they have no type or part count: MinIO's do, Garage's do not."""
 
 
 class Copier:
-    """Copies versions from a bucket of one store into a bucket of the other. The methods raise AtollError."""
+    """Copies versions from the source bucket to the target bucket."""
 
-    def __init__(self, source: Reader, target: Reader, terms: Terms, report: Report) -> None:
+    def __init__(self, source: Reader, target: Reader, options: CopyOptions, report: Report) -> None:
         self.source = source
         self.target = target
-        self._terms = terms
+        self._options = options
         self._report = report
 
     def copy(self, version: Version, replaces: str, progress: Progress) -> str:
-        """Store the version as the current one of its key. A delete marker deletes the key. Returns the ETag of the new
-        version, "" after a deletion.
+        """Store the version as the current one of its key, and return its new ETag. A delete marker deletes the key.
 
-        `replaces`: the ETag of the target's current version, "" if there is none. If the key has another ETag by now,
-        nothing is stored, and the error's code is one of `CHANGED` in `keys`. A deletion with `replaces` "" is
-        unconditional. `progress` is called with each number of bytes read.
+        `replaces` is the ETag of the target's current version, or "". If that has changed, nothing is stored, and the
+        error has a code in `keys.CHANGED`. A deletion with an empty `replaces` is unconditional.
         """
         new = version._replace(id=None)
         if version.marker:
             self.target.ask("delete_object", new, **({"IfMatch": replaces} if replaces else {}))
             return ""
         condition = {"IfMatch": replaces} if replaces else {"IfNoneMatch": "*"}
-        sizes = self._sizes(version)
-        asked = _unchanged(version) | {"ChecksumMode": "ENABLED"}
+        sizes = self._part_sizes(version)
+        read_params = _if_match(version) | {"ChecksumMode": "ENABLED"}
         if sizes:
-            answer = self.source.ask("head_object", version, **asked)
-            description, wanted = self._carried(version, answer)
-            told = self._arguments(version, description, wanted) | self._kind_of_sum(answer)
-            stored = self._copy_parts(version, sizes, answer, told, condition, progress)
+            response = self.source.ask("head_object", version, **read_params)
+            description, wanted = self._inspect(version, response)
+            params = self._put_arguments(version, description, wanted) | self._checksum_type(response)
+            stored = self._copy_parts(version, sizes, response, params, condition, progress)
         else:
             # boto3 would verify a checksum of checksums as one of the bytes.
-            answer = self.source.ask(
-                "get_object", version, **(_unchanged(version) if "-" in version.etag else asked)
+            response = self.source.ask(
+                "get_object", version, **(_if_match(version) if "-" in version.etag else read_params)
             )
-            with self._body(answer, version.size, progress) as body:
-                _verify(version, answer, body.md5)
-                description, wanted = self._carried(version, answer)
-                told = self._arguments(version, description, wanted) | _sums_in(answer) | condition
-                stored = self._begin("put_object", new, told | {"Body": body.file})
-        if self._terms.retains and wanted.retention == Retention():
+            with self._read_body(response, version.size, progress) as body:
+                _verify(version, response, body.md5)
+                description, wanted = self._inspect(version, response)
+                params = (
+                    self._put_arguments(version, description, wanted) | _checksum_in(response) | condition
+                )
+                stored = self._start_write("put_object", new, params | {"Body": body.file})
+        if self._options.default_retention and wanted.retention == Retention():
             self._report.key(version.key, "differs: the bucket's default has given the copy a retention")
         return str(stored["ETag"]).strip('"')
 
-    def look(self, version: Version) -> None:
+    def preview(self, version: Version) -> None:
         """Report what a copy of the version would lack."""
         if not version.marker:
-            self._carried(version, self.source.ask("head_object", version))
+            self._inspect(version, self.source.ask("head_object", version))
 
-    def align(self, source: Version, described: Description, target: Version, found: Description) -> Json:
-        """Compare what may change about a version and its copy. Returns the requests that make the copy equal, as
-        operation -> arguments, and reports what stays different."""
+    def attribute_updates(
+        self, source: Version, at_source: Description, target: Version, at_target: Description
+    ) -> Json:
+        """Return the requests (operation -> arguments) that update the copy's attributes. Report what they cannot fix."""
         key = source.key
-        wanted = self._wanted(source, described)
-        has = self.target.attributes(
-            target, found, lambda name, error: self._report.key(key, f"not compared: {name}", str(error))
+        wanted = self._source_attributes(source, at_source)
+        actual = self.target.attributes(
+            target, at_target, lambda name, error: self._report.key(key, f"not compared: {name}", str(error))
         )
-        if REDIRECT in described.headers and REDIRECT not in found.headers:
+        if REDIRECT in at_source.headers and REDIRECT not in at_target.headers:
             self._report.key(key, "not copied: its website redirect")
-        if described.label not in ("", found.label):
+        if at_source.storage_class not in ("", at_target.storage_class):
             self._report.key(key, "not copied: its storage class")
         requests: Json = {}
-        if wanted.tags is not None and has.tags not in (None, wanted.tags):
+        if wanted.tags is not None and actual.tags not in (None, wanted.tags):
             tags = [{"Key": name, "Value": value} for name, value in wanted.tags.items()]
             requests["put_object_tagging"] = {"Tagging": {"TagSet": tags}}
         acl = self._acl(wanted)
-        if wanted.grants is not None and has.grants not in (None, CANNED[acl]):
+        if wanted.grants is not None and actual.grants not in (None, CANNED[acl]):
             requests["put_object_acl"] = {"ACL": acl}
-        if wanted.held and not has.held:
+        if wanted.legal_hold and not actual.legal_hold:
             requests["put_object_legal_hold"] = {"LegalHold": {"Status": "ON"}}
-        elif has.held and wanted.held is False:
+        elif actual.legal_hold and wanted.legal_hold is False:
             self._report.key(key, "differs: the copy has a legal hold, which an import never lifts")
-        if wanted.retention is not None and has.retention is not None:
-            requests |= self._retaining(key, wanted.retention, has.retention)
+        if wanted.retention is not None and actual.retention is not None:
+            requests |= self._retention_request(key, wanted.retention, actual.retention)
         return requests
 
-    # --- what a version carries
+    # --- headers and attributes
 
-    def _retaining(self, key: str, wanted: Retention, has: Retention) -> Json:
+    def _retention_request(self, key: str, wanted: Retention, actual: Retention) -> Json:
         """The request that makes a retention at least as strict as `wanted`, if any. A stricter one is reported."""
-        mode = "COMPLIANCE" if "COMPLIANCE" in (wanted.mode, has.mode) else wanted.mode or has.mode
-        strictest = Retention(mode, max(wanted.until, has.until))
+        mode = "COMPLIANCE" if "COMPLIANCE" in (wanted.mode, actual.mode) else wanted.mode or actual.mode
+        strictest = Retention(mode, max(wanted.until, actual.until))
         if strictest != wanted:
             self._report.key(key, "differs: the copy has a stricter retention, which an import never weakens")
-        if strictest == has:
+        if strictest == actual:
             return {}
-        bypass = {"BypassGovernanceRetention": True} if has.mode not in ("", mode) else {}
+        bypass = {"BypassGovernanceRetention": True} if actual.mode not in ("", mode) else {}
         retention = {"Mode": mode, "RetainUntilDate": _time_text(strictest)}
         return {"put_object_retention": {"Retention": retention} | bypass}
 
-    def _carried(self, version: Version, answer: Json) -> tuple[Description, Attributes]:
-        """All that a version carries. `answer`: the response to its GetObject or HeadObject."""
-        description = Description.of(answer)
-        return description, self._wanted(version, description)
+    def _inspect(self, version: Version, response: Json) -> tuple[Description, Attributes]:
+        description = Description.of(response)
+        return description, self._source_attributes(version, description)
 
-    def _wanted(self, version: Version, description: Description) -> Attributes:
+    def _source_attributes(self, version: Version, description: Description) -> Attributes:
         """Read the attributes of the source's version, and report all that its copy cannot have."""
 
         def lost(what: str, detail: object = "") -> None:
@@ -159,69 +157,66 @@ class Copier:
         wanted = self.source.attributes(version, description, lambda name, error: lost(f"its {name}", error))
         for what in description.lost:
             lost(what)
-        if description.encrypted and not self._terms.encrypts:
+        if description.encrypted and not self._options.encrypts:
             lost(f"its encryption; `atoll bucket set {self.target.bucket} --encrypt` switches that on")
         if others := (wanted.grants or frozenset()) - CANNED[self._acl(wanted)]:
             lost("grants of its ACL", ", ".join(sorted(others)))
         return wanted
 
     def _acl(self, wanted: Attributes) -> str:
-        """The ACL of a copy."""
-        return canned(wanted.grants) if wanted.grants and self._terms.opens else PRIVATE
+        return canned(wanted.grants) if wanted.grants and self._options.may_grant else PRIVATE
 
-    def _arguments(self, version: Version, description: Description, wanted: Attributes) -> Json:
-        """The arguments that give a new object all that the version carries."""
-        headers = description.of_copy(version)
-        if description.encrypted and self._terms.encrypts:
-            headers[ENCRYPTION] = "AES256"  # a policy may ask for it
-        if description.label:
-            headers[STORAGE_CLASS] = description.label
+    def _put_arguments(self, version: Version, description: Description, wanted: Attributes) -> Json:
+        headers = description.copy_headers(version)
+        if description.encrypted and self._options.encrypts:
+            headers[ENCRYPTION] = "AES256"  # a bucket policy may require the header
+        if description.storage_class:
+            headers[STORAGE_CLASS] = description.storage_class
         if wanted.tags:
             headers["x-amz-tagging"] = urlencode(wanted.tags, quote_via=quote)
         if (acl := self._acl(wanted)) != PRIVATE:
             headers["x-amz-acl"] = acl
-        if wanted.held:
+        if wanted.legal_hold:
             headers["x-amz-object-lock-legal-hold"] = "ON"
         if wanted.retention is not None and wanted.retention.mode:
             headers["x-amz-object-lock-mode"] = wanted.retention.mode
             headers["x-amz-object-lock-retain-until-date"] = _time_text(wanted.retention)
         return {"Headers": headers}
 
-    def _begin(self, operation: str, new: Version, told: Json) -> Json:
-        """Put an object or begin its upload; without the OPTIONAL headers if the target refuses them."""
-        optional = [name for name in OPTIONAL if name in told["Headers"]]
+    def _start_write(self, operation: str, new: Version, params: Json) -> Json:
+        """Put an object or start its upload. If the target refuses the OPTIONAL headers, retry without them."""
+        optional = [name for name in OPTIONAL if name in params["Headers"]]
         try:
-            return self.target.ask(operation, new, **told)
+            return self.target.ask(operation, new, **params)
         except Invalid as error:
             if error.code not in UNSUPPORTED or not optional:
                 raise
         for name in optional:
             self._report.key(new.key, f"not copied: {OPTIONAL[name]}")
-        headers = {name: value for name, value in told["Headers"].items() if name not in optional}
-        return self.target.ask(operation, new, **told | {"Headers": headers})
+        headers = {name: value for name, value in params["Headers"].items() if name not in optional}
+        return self.target.ask(operation, new, **params | {"Headers": headers})
 
-    def _kind_of_sum(self, answer: Json) -> Json:
+    def _checksum_type(self, response: Json) -> Json:
         """The arguments that make an upload keep the same kind of checksum as the source; {} if that has none."""
-        for field, value in _sums_in(answer).items():
+        for field, value in _checksum_in(response).items():
             name = field.removeprefix("Checksum")
-            whole = "-" not in value and (self._terms.whole_sums or "-" not in answer["ETag"])
-            kind = answer.get("ChecksumType") or ("FULL_OBJECT" if whole else "COMPOSITE")
-            if name == "CRC64NVME" or not name.startswith("CRC"):  # these have one type in parts
+            whole = "-" not in value and (self._options.full_object_crcs or "-" not in response["ETag"])
+            kind = response.get("ChecksumType") or ("FULL_OBJECT" if whole else "COMPOSITE")
+            if name == "CRC64NVME" or not name.startswith("CRC"):  # in multipart uploads, their type is fixed
                 kind = "FULL_OBJECT" if name == "CRC64NVME" else "COMPOSITE"
             return {"ChecksumAlgorithm": name, "ChecksumType": kind}
         return {}
 
     # --- bytes
 
-    def _sizes(self, version: Version) -> list[int]:
-        """The sizes of the parts in which to store a version; [] for a single put. They are those at the source, which
-        give the same ETag, unless Atoll would refuse them or the source does not tell them."""
+    def _part_sizes(self, version: Version) -> list[int]:
+        """The part sizes for the copy, or [] for a single put. The source's sizes are preferred: they give the same ETag."""
         sizes = self._parts_at_source(version) if "-" in version.etag else []
-        if sizes and min(sizes[:-1], default=LEAST_PART) >= LEAST_PART and max(sizes) <= LARGEST_PUT:
+        if sizes and min(sizes[:-1], default=MIN_PART) >= MIN_PART and max(sizes) <= LARGEST_PUT:
             return sizes
         if version.size <= (IN_MEMORY if "-" in version.etag else LARGEST_PUT):
             return []
-        part = max(IN_MEMORY, -(-version.size // PARTS_MOST))
+        part = max(IN_MEMORY, -(-version.size // MAX_PARTS))
         return [min(part, version.size - start) for start in range(0, version.size, part)]
 
     def _parts_at_source(self, version: Version) -> list[int]:
@@ -232,9 +227,9 @@ class Copier:
         while len(sizes) < count:
             try:
                 part = self.source.ask(
-                    "head_object", version, PartNumber=len(sizes) + 1, **_unchanged(version)
+                    "head_object", version, PartNumber=len(sizes) + 1, **_if_match(version)
                 )
-                count, size = min(part.get("PartsCount", 0), PARTS_MOST), part["ContentLength"]
+                count, size = min(part.get("PartsCount", 0), MAX_PARTS), part["ContentLength"]
             except Invalid as error:
                 if error.code in ("412", "PreconditionFailed"):
                     raise
@@ -244,28 +239,26 @@ class Copier:
         return sizes if count else []
 
     def _copy_parts(
-        self, version: Version, sizes: list[int], answer: Json, told: Json, condition: Json, progress: Progress
+        self, version: Version, sizes: list[int], response: Json, params: Json, condition: Json, progress: Progress
     ) -> Json:  # fmt: skip
-        """Store a version in parts of these sizes, and return the response to the completion. If no ETag proves the
-        bytes, they are read a second time and compared. After an error it tries to abort the upload, even if the target
-        is stopped."""
+        """Copy a version as a multipart upload. If no ETag can verify the bytes, read them again and compare."""
         new = version._replace(id=None)
         spans = list(zip(accumulate(sizes, initial=0), sizes, strict=False))
-        algorithm = {name: told[name] for name in ("ChecksumAlgorithm",) if name in told}
-        upload = {"UploadId": self._begin("create_multipart_upload", new, told)["UploadId"]}
+        algorithm = {name: params[name] for name in ("ChecksumAlgorithm",) if name in params}
+        upload = {"UploadId": self._start_write("create_multipart_upload", new, params)["UploadId"]}
         try:
             stored, whole = [], md5(usedforsecurity=False)
             for number, span in enumerate(spans, 1):
-                with self._span(version, *span, progress) as body:
+                with self._read_range(version, *span, progress) as body:
                     stored.append(self._store_part(new, upload | algorithm, number, body))
                     if _MD5.fullmatch(version.etag):
                         body.file.seek(0)
-                        while block := body.file.read(BLOCK):
+                        while block := body.file.read(BLOCK_BYTES):
                             whole.update(block)
             etag = shown_etag(etag_of_parts([part["ETag"].strip('"') for part in stored]))
-            if not _verify(version, answer, whole.hexdigest()) and etag != version.etag:
+            if not _verify(version, response, whole.hexdigest()) and etag != version.etag:
                 for span, part in zip(spans, stored, strict=True):
-                    with self._span(version, *span, lambda _: None) as body:
+                    with self._read_range(version, *span, lambda _: None) as body:
                         if body.md5 != part["ETag"].strip('"'):
                             raise Corrupt(
                                 "the source sent other bytes the second time; run the command again"
@@ -280,34 +273,32 @@ class Copier:
             raise
 
     def _store_part(self, new: Version, upload: Json, number: int, body: _Body) -> Json:
-        """Upload one part and return its entry for the completion of the upload. Raises Corrupt if the target received
-        other bytes."""
+        """Upload one part, and return its entry for CompleteMultipartUpload."""
         stored = self.target.ask("upload_part", new, **upload, PartNumber=number, Body=body.file)
         if stored["ETag"].strip('"') != body.md5:
             raise Corrupt(f"part {number} arrived damaged; run the command again")
-        sums = _sums_in(stored) if "ChecksumAlgorithm" in upload else {}
+        sums = _checksum_in(stored) if "ChecksumAlgorithm" in upload else {}
         return {"PartNumber": number, "ETag": stored["ETag"]} | sums
 
     @contextmanager
-    def _span(self, version: Version, start: int, size: int, progress: Progress) -> Iterator[_Body]:
+    def _read_range(self, version: Version, start: int, size: int, progress: Progress) -> Iterator[_Body]:
         """Read a range of a version, provided that it still has the same ETag."""
         if not size:
             with closing(_Body()) as body:
                 yield body
             return
         span = f"bytes={start}-{start + size - 1}"
-        answer = self.source.ask("get_object", version, Range=span, **_unchanged(version))
-        with self._body(answer, size, progress) as body:
+        response = self.source.ask("get_object", version, Range=span, **_if_match(version))
+        with self._read_body(response, size, progress) as body:
             yield body
 
     @contextmanager
-    def _body(self, answer: Json, size: int, progress: Progress) -> Iterator[_Body]:
-        """Read the body of a response. Raises Corrupt unless it has this size, Unavailable if boto3 fails while reading or
-        the source was stopped."""
+    def _read_body(self, response: Json, size: int, progress: Progress) -> Iterator[_Body]:
+        """Buffer the body of a response, and check its size."""
         with closing(_Body()) as body:
             try:
-                with closing(answer["Body"]):
-                    for block in answer["Body"].iter_chunks(BLOCK):
+                with closing(response["Body"]):
+                    for block in response["Body"].iter_chunks(BLOCK_BYTES):
                         self.source.place.check()
                         body.add(block)
                         progress(len(block))
@@ -320,26 +311,25 @@ class Copier:
             yield body
 
 
-def _unchanged(version: Version) -> Json:
-    """The condition that the source still has this version."""
+def _if_match(version: Version) -> Json:
     return {"IfMatch": f'"{version.etag}"'}
 
 
-def _verify(version: Version, answer: Json, digest: str) -> bool:
+def _verify(version: Version, response: Json, digest: str) -> bool:
     """Whether a version's ETag proves that its bytes have this MD5. Raises Corrupt if it proves that they do not."""
-    plain = answer.get("ServerSideEncryption", "AES256") == "AES256" and "SSECustomerAlgorithm" not in answer
+    plain = (
+        response.get("ServerSideEncryption", "AES256") == "AES256" and "SSECustomerAlgorithm" not in response
+    )
     if digest != version.etag and plain and _MD5.fullmatch(version.etag):
         raise Corrupt("the received bytes do not match their ETag; run the command again")
     return digest == version.etag
 
 
-def _sums_in(answer: Json) -> Json:
-    """A checksum in a response, as an argument; {} if it has none."""
-    return next(({name: value} for name, value in answer.items() if _SUM.fullmatch(name)), {})
+def _checksum_in(response: Json) -> Json:
+    return next(({name: value} for name, value in response.items() if _SUM.fullmatch(name)), {})
 
 
 def _time_text(retention: Retention) -> str:
-    """The end of a retention in ISO 8601."""
     return retention.until.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
@@ -347,22 +337,18 @@ class _Body:
     """A body that can be sent more than once, with its size and MD5."""
 
     def __init__(self) -> None:
-        """Begin empty. The bytes stay in memory up to IN_MEMORY, and move to a temporary file beyond that."""
         self.file: IO[bytes] = SpooledTemporaryFile(IN_MEMORY)  # noqa: SIM115
         self.size = 0
         self._md5 = md5(usedforsecurity=False)
 
     @property
     def md5(self) -> str:
-        """The MD5 of the bytes added so far, in hex."""
         return self._md5.hexdigest()
 
     def add(self, block: bytes) -> None:
-        """Append the block to the file, and update `size` and the MD5."""
         self.file.write(block)
         self.size += len(block)
         self._md5.update(block)
 
     def close(self) -> None:
-        """Discard the bytes, with their temporary file."""
         self.file.close()

@@ -1,4 +1,4 @@
-"""The keys of a bucket in order, each with its versions, read from listings."""
+"""Lists the keys of a bucket in order, each with its versions."""
 
 from __future__ import annotations
 
@@ -30,32 +30,31 @@ History = tuple[str, list[Version]]
 
 
 def histories(place: Place, bucket: str, prefix: str, *, versions: bool) -> Iterator[History]:
-    """Yield each key with this prefix and its versions, oldest first. Keys are ordered by their UTF-8 bytes. Without
-    `versions`, each key has only its current version. Raises AtollError, also if the store lists keys in another order."""
-    found = _versions(place, bucket, prefix) if versions else _objects(place, bucket, prefix)
-    before = ""
-    for key, several in groupby(found, lambda one: one.key):
-        if key < before:
+    """Yield the keys below a prefix, ordered by their UTF-8 bytes. Without `versions`, only current versions are listed."""
+    listed = _versions(place, bucket, prefix) if versions else _objects(place, bucket, prefix)
+    previous = ""
+    for key, group in groupby(listed, lambda version: version.key):
+        if key < previous:
             raise Invalid(
                 f"{place.urls[0]} lists the keys of {bucket} in another order than S3 does: {key!r:.80}"
             )
-        before = key
-        yield key, _from_oldest(list(several))
+        previous = key
+        yield key, _oldest_first(list(group))
 
 
 def history(place: Place, bucket: str, key: str, *, versions: bool) -> list[Version]:
     """The versions of one key, as `histories` gives them; [] if it is not listed."""
-    first, found = next(histories(place, bucket, key, versions=versions), ("", []))
-    return found if first == key else []
+    first, listed = next(histories(place, bucket, key, versions=versions), ("", []))
+    return listed if first == key else []
 
 
-def _from_oldest(listed: list[Version]) -> list[Version]:
-    """The versions of a key, oldest first. `listed`: in the order of the listing, which is newest first.
+def _oldest_first(listed: list[Version]) -> list[Version]:
+    """Sort the versions of a key, which S3 lists newest first.
 
-    Some stores list all versions before all markers. Unless the listing mixes the two, times decide between a version and
-    a marker. `latest` outranks both.
+    Some stores list all versions before all delete markers, so two such runs are merged by time. The version that is
+    flagged `latest` always comes last.
     """
-    runs = [deque(run) for _, run in groupby(listed, lambda one: one.marker)]
+    runs = [deque(run) for _, run in groupby(listed, lambda version: version.marker)]
     if len(runs) == 2:
         first, second = runs
         listed = []
@@ -63,14 +62,13 @@ def _from_oldest(listed: list[Version]) -> list[Version]:
             listed.append((second if second[0].modified > first[0].modified else first).popleft())
         listed += [*first, *second]
     listed.reverse()
-    return sorted(listed, key=lambda one: one.latest)
+    return sorted(listed, key=lambda version: version.latest)
 
 
 def _objects(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
-    """The current versions of all objects below a prefix."""
     for page in _pages(place, "list_objects_v2", Bucket=bucket, Prefix=prefix):
-        for one in page.get("Contents", ()):
-            yield Version(one["Key"], one["ETag"].strip('"'), one["Size"], one["LastModified"])
+        for row in page.get("Contents", ()):
+            yield Version(row["Key"], row["ETag"].strip('"'), row["Size"], row["LastModified"])
 
 
 def _versions(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
@@ -80,33 +78,32 @@ def _versions(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
             "Version": iter(page.get("Versions", ())),
             "DeleteMarker": iter(page.get("DeleteMarkers", ())),
         }
-        found = []
+        listed = []
         for element in ElementTree.fromstring(page["Xml"]):
             kind = element.tag.rpartition("}")[2]
             if kind in entries:
-                one, marker = next(entries[kind]), kind == "DeleteMarker"
-                etag, size = ("", 0) if marker else (one["ETag"].strip('"'), one["Size"])
-                found.append(
+                row, marker = next(entries[kind]), kind == "DeleteMarker"
+                etag, size = ("", 0) if marker else (row["ETag"].strip('"'), row["Size"])
+                listed.append(
                     Version(
-                        one["Key"], etag, size, one["LastModified"], one["VersionId"], marker, one["IsLatest"]
+                        row["Key"], etag, size, row["LastModified"], row["VersionId"], marker, row["IsLatest"]
                     )
                 )
-        yield from sorted(found, key=lambda one: one.key)
+        yield from sorted(listed, key=lambda row: row.key)
 
 
-def _pages(place: Place, operation: str, **asked: Any) -> Iterator[Json]:
-    """The pages of a listing. Each page is a request of its own, so that another peer can answer the next one if a peer
-    dies."""
-    follow = {
+def _pages(place: Place, operation: str, **params: Any) -> Iterator[Json]:
+    """Request each page separately, so that the listing can continue at another peer if one dies."""
+    cursors = {
         "list_objects_v2": {"ContinuationToken": "NextContinuationToken"},
         "list_object_versions": {"KeyMarker": "NextKeyMarker", "VersionIdMarker": "NextVersionIdMarker"},
     }[operation]
     more = True
     while more:
-        page: Json = place.ask(operation, **asked)
+        page: Json = place.ask(operation, **params)
         yield page
         more = bool(page.get("IsTruncated"))
-        rest = {name: page[marker] for name, marker in follow.items() if page.get(marker)}
-        if more and rest in ({}, {name: asked[name] for name in follow if name in asked}):
-            raise Invalid(f"{place.urls[0]} does not say where its listing of {asked['Bucket']} goes on")
-        asked = {name: value for name, value in asked.items() if name not in follow} | rest
+        cursor = {name: page[marker] for name, marker in cursors.items() if page.get(marker)}
+        if more and cursor in ({}, {name: params[name] for name in cursors if name in params}):
+            raise Invalid(f"{place.urls[0]} does not say where its listing of {params['Bucket']} goes on")
+        params = {name: value for name, value in params.items() if name not in cursors} | cursor

@@ -1,4 +1,4 @@
-"""Which policies, groups, users and access keys an export of MinIO stands for. No I/O."""
+"""Translates a MinIO export into Atoll's policies, groups, users and access keys. No I/O."""
 
 from __future__ import annotations
 
@@ -15,18 +15,17 @@ from peer.accounts.names import check_name, folded
 from peer.accounts.principal import ROOT as ROOT_KEY
 from peer.errors import Invalid
 from tools.importing.minio_export import Export, ServiceAccount
-from tools.importing.minio_policies import NOTHING, depends_on_name, for_user, rewritten
+from tools.importing.minio_policies import DENY_ALL, depends_on_name, for_user, rewritten
 
 CANNED: Final = ("consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly")
-"""The policies that every MinIO has. They are imported only if somebody has them."""
+"""MinIO's built-in policies. They are imported only if they are attached to a user or group."""
 ROOT: Final = "minio-root"
 """The user for the service accounts of MinIO's root, and its policy. The root's own name is often reserved or taken."""
-EVERYTHING: Final = {"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
-OWN_CLAIMS: Final = {"accessKey", "parent", "exp", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
-"""The claims of a service account whose parent is not of LDAP or OpenID."""
+ALLOW_ALL: Final = {"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
+LOCAL_CLAIMS: Final = {"accessKey", "parent", "exp", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
+"""The claims of a service account whose parent does not come from LDAP or OpenID."""
 BLANK: Final = {"Version": "", "Statement": None}
-"""MinIO takes this embedded policy for none, unless the key expires: then it allows nothing. Its own import of an export
-leaves it."""
+"""MinIO's own import leaves this embedded policy. MinIO ignores it, unless the key expires: then it allows nothing."""
 ON: Final = ("enabled", "on")
 
 
@@ -40,7 +39,7 @@ class Key:
 
 
 @dataclass(frozen=True)
-class Person:
+class UserSpec:
     policies: list[str]
     groups: list[str]
     enabled: bool
@@ -48,94 +47,94 @@ class Person:
 
 
 class Accounts:
-    """Translates an export. A policy or group that is named, but is not in `policies` or `groups`, could not be kept."""
+    """A translated export. A policy or group that is referred to, but is missing here, could not be translated."""
 
     def __init__(self, export: Export, now: datetime, differs: Callable[[str, str], None]) -> None:
-        """`differs` gets what cannot be kept as it is, and what becomes of it."""
+        """`differs` is called with each record that cannot be imported unchanged, and an explanation."""
         self._export = export
         self._differs = differs
-        self._here: dict[str, str] = {}
-        """A user's name in MinIO -> its name here."""
+        self._new_names: dict[str, str] = {}
+        """User name in MinIO -> user name in Atoll."""
         self._taken = {folded(ROOT_KEY.name)}
         self._exported = set(map(folded, export.users))
         self.notes: list[str] = []
-        """Choices that the operator should know of, and that lose nothing."""
+        """Notices for the operator that do not count as differences."""
         self._empty: set[str] = set()
         self.policies: dict[str, str] = {}
         self.groups: dict[str, list[str]] = {}
-        self.users: dict[str, Person] = {}
+        self.users: dict[str, UserSpec] = {}
         self._read_policies()
         memberships: dict[str, list[str]] = {}
         for name, group in sorted(export.groups.items()):
             for member in group.members or ():
                 memberships.setdefault(member, []).append(name)
             if group.status in ON:
-                self.groups[_name_here(name)] = self._attached(export.of_groups.get(name, []))
+                self.groups[_safe_name(name)] = self._attached(export.of_groups.get(name, []))
             else:
-                self._left(f"group {name}", "it is disabled; as in MinIO, its members may do nothing")
+                self._skip(f"group {name}", "it is disabled; as in MinIO, its members may do nothing")
         for name in sorted(export.users):
             self._read_user(name, memberships.get(name, []))
         self._read_service_accounts(now)
         foreign = export.of_sts.keys() | (export.of_users.keys() - export.users.keys())
         for name in sorted(foreign | (export.of_groups.keys() - export.groups.keys())):
-            self._left(
+            self._skip(
                 f"mapping of {name}", "it is for LDAP, OpenID or temporary keys; see `atoll provider set`"
             )
         for name in export.unread:
-            self._left(f"file {name}", "Atoll does not know it")
+            self._skip(f"file {name}", "Atoll does not know it")
 
-    def _left(self, about: str, why: str) -> None:
-        self._differs(about, f"not imported: {why}")
+    def _skip(self, subject: str, why: str) -> None:
+        self._differs(subject, f"not imported: {why}")
 
     def _read_policies(self) -> None:
         export = self._export
         used = {name for names in (*export.of_users.values(), *export.of_groups.values()) for name in names}
         for name in sorted(used - export.policies.keys()):
-            self._left(f"policy {name}", "the export lacks it")
+            self._skip(f"policy {name}", "the export lacks it")
         for name, policy in sorted(export.policies.items()):
             if name in CANNED and name not in used:
                 continue
             text = self._rewritten(f"policy {name}", policy)
             if text:
-                self.policies[_policy_here(name)] = text
+                self.policies[_policy_name(name)] = text
             elif text is not None:
                 self._empty.add(name)
 
-    def _rewritten(self, about: str, policy: dict[str, object]) -> str | None:
+    def _rewritten(self, subject: str, policy: dict[str, object]) -> str | None:
         try:
-            return rewritten(policy, lambda what: self._differs(about, what))
+            return rewritten(policy, lambda what: self._differs(subject, what))
         except Invalid as error:
-            self._left(about, str(error))
+            self._skip(subject, str(error))
             return None
 
     def _attached(self, names: list[str]) -> list[str]:
-        return sorted(_policy_here(name) for name in names if name not in self._empty)
+        return sorted(_policy_name(name) for name in names if name not in self._empty)
 
     def _read_user(self, name: str, groups: list[str]) -> None:
         export, user = self._export, self._export.users[name]
-        if (here := self._user_here(name)) is None:
+        if (new_name := self._choose_name(name)) is None:
             return
-        self._here[name] = here
-        self._taken.add(folded(here))
+        self._new_names[name] = new_name
+        self._taken.add(folded(new_name))
         keys = [Key(name, user.secret_key)]
-        if not self._can_be(f"key {name}", lambda: check_given(name, user.secret_key)):
+        if not self._is_valid(f"key {name}", lambda: check_given(name, user.secret_key)):
             keys = []
         policies = self._attached(export.of_users.get(name, []))
-        if any(export.groups[one].status not in ON for one in groups):
+        if any(export.groups[group].status not in ON for group in groups):
             self._differs(
                 f"user {name}", "left out: its policies and groups, as one of its groups is disabled"
             )
             policies, groups = [], []
-        groups = sorted(map(_name_here, groups))
-        if here != name:
+        groups = sorted(map(_safe_name, groups))
+        if new_name != name:
             self.notes.append(
-                f"user {name} is called {here} here, as Atoll cannot take its name; its keys stay"
+                f"user {name} is called {new_name} here, as Atoll cannot take its name; its keys stay"
             )
-            policies, groups = self._own_rights(name, policies, groups)
-        self.users[here] = Person(policies, groups, user.status in ON, keys)
+            policies, groups = self._new_rights(name, policies, groups)
+        self.users[new_name] = UserSpec(policies, groups, user.status in ON, keys)
 
-    def _user_here(self, name: str) -> str | None:
-        """Its own name if that is possible and free; else, if it can be the id of a key, one that no other user gets."""
+    def _choose_name(self, name: str) -> str | None:
+        """Keep the name if it is valid and free. Otherwise derive a unique one, provided that it is a valid key id."""
         try:
             if folded(check_name(name)) not in self._taken:
                 return name
@@ -143,87 +142,89 @@ class Accounts:
         except Invalid as error:
             why = str(error)
         if not ID.fullmatch(name):
-            self._left(f"user {name}", why)
+            self._skip(f"user {name}", why)
             return None
-        stem, mark = re.sub("[+@~]", "-", name)[:55], name
+        stem, digest = re.sub("[+@~]", "-", name)[:55], name
         while True:
-            mark = _hash(mark)
+            digest = _hash(digest)
             if (
-                found := folded(here := f"{stem}-{mark[:8]}")
-            ) not in self._taken and found not in self._exported:
-                return here
+                key := folded(new_name := f"{stem}-{digest[:8]}")
+            ) not in self._taken and key not in self._exported:
+                return new_name
 
-    def _own_rights(self, name: str, policies: list[str], groups: list[str]) -> tuple[list[str], list[str]]:
-        """The policies and groups of a renamed user. It gets a copy, for its old name, of each policy that depends on the
-        name, and in place of a group with such a policy, the group's policies."""
+    def _new_rights(self, name: str, policies: list[str], groups: list[str]) -> tuple[list[str], list[str]]:
+        """The policies and groups of a renamed user. A policy that depends on the user name is replaced by a copy with
+        the old name filled in. A group with such a policy is replaced by its policies."""
 
         def depends(policy: str) -> bool:
             return depends_on_name(self.policies.get(policy, ""))
 
-        dissolved = [one for one in groups if any(map(depends, self.groups[one]))]
+        dissolved = [item for item in groups if any(map(depends, self.groups[item]))]
         own = []
-        for policy in sorted({*policies, *(one for group in dissolved for one in self.groups[group])}):
+        for policy in sorted({*policies, *(item for group in dissolved for item in self.groups[group])}):
             if not depends(policy):
                 own.append(policy)
             elif text := for_user(self.policies[policy], name):
                 # Only canned names and those with a hash of 8 digits begin like this one.
-                copy = f"minio-{policy[:40]}-{self._here[name][:40]}-{_hash(f'{policy}/{name}')[:16]}"
+                copy = f"minio-{policy[:40]}-{self._new_names[name][:40]}-{_hash(f'{policy}/{name}')[:16]}"
                 self.policies[copy] = text
                 own.append(copy)
         for group in dissolved:
             self.notes.append(
                 f"user {name} gets the policies of group {group} itself, as they depend on its name"
             )
-        return sorted(own), [one for one in groups if one not in dissolved]
+        return sorted(own), [item for item in groups if item not in dissolved]
 
     def _read_service_accounts(self, now: datetime) -> None:
-        root = self._root()
-        parents = {*self._here, root}
+        root = self._root_name()
+        parents = {*self._new_names, root}
         for id, account in sorted(self._export.service_accounts.items()):
-            ends = account.expiration if account.expiration and account.expiration.year > 1970 else None
-            if ends is not None and ends.tzinfo is not None and ends <= now:
+            expires = account.expiration if account.expiration and account.expiration.year > 1970 else None
+            if expires is not None and expires.tzinfo is not None and expires <= now:
                 continue
             if account.status not in ON:
-                self._left(f"key {id}", "it is disabled, and Atoll has no disabled keys")
+                self._skip(f"key {id}", "it is disabled, and Atoll has no disabled keys")
             elif not _is_local(account):
-                self._left(f"key {id}", "it belongs to a user of LDAP or OpenID")
+                self._skip(f"key {id}", "it belongs to a user of LDAP or OpenID")
             elif account.parent not in parents:
-                self._left(f"key {id}", f"its user {account.parent} is not imported")
-            elif ends is not None and ends.tzinfo is None:
-                self._left(f"key {id}", "its expiry has no time zone")
-            elif (key := self._key(id, account, ends)) is not None:
+                self._skip(f"key {id}", f"its user {account.parent} is not imported")
+            elif expires is not None and expires.tzinfo is None:
+                self._skip(f"key {id}", "its expiry has no time zone")
+            elif (key := self._key(id, account, expires)) is not None:
                 if account.parent == root:
                     self._add_to_root(key, account.parent)
                 else:
-                    here = self._here[account.parent]
-                    self.users[here].keys.append(key if here == account.parent else _of(key, account.parent))
+                    new_name = self._new_names[account.parent]
+                    self.users[new_name].keys.append(
+                        key if new_name == account.parent else _with_user_name(key, account.parent)
+                    )
 
     def _add_to_root(self, key: Key, name: str) -> None:
         if re.fullmatch(r"[\w.@+-]+", name):
-            key = _of(key, name)
+            key = _with_user_name(key, name)
         elif depends_on_name(key.policy or ""):
-            return self._left(f"key {key.id}", "its policy depends on the name of MinIO's root")
+            return self._skip(f"key {key.id}", "its policy depends on the name of MinIO's root")
         if ROOT not in self.users:
             self.notes.append(
                 f"{name} is taken for MinIO's root: its service accounts become keys of {ROOT}, who may do everything"
                 " in the tenant"
             )
-            self.policies[ROOT] = rewritten(EVERYTHING, lambda _: None)
-            self.users[ROOT] = Person([ROOT], [], True, [])
+            self.policies[ROOT] = rewritten(ALLOW_ALL, lambda _: None)
+            self.users[ROOT] = UserSpec([ROOT], [], True, [])
         self.users[ROOT].keys.append(key)
 
-    def _root(self) -> str | None:
-        """The name of MinIO's root, which an export shows only as the one local parent that is no user."""
+    def _root_name(self) -> str | None:
+        """Infer the name of MinIO's root: it is the only local parent of service accounts that is not a user."""
         export = self._export
-        parents = {one.parent for one in export.service_accounts.values() if _is_local(one)}
+        parents = {account.parent for account in export.service_accounts.values() if _is_local(account)}
         parents -= {*export.users, *export.of_users, *export.of_sts}
         return parents.pop() if len(parents) == 1 and ROOT not in export.users else None
 
-    def _key(self, id: str, account: ServiceAccount, ends: datetime | None) -> Key | None:
-        if not self._can_be(f"key {id}", lambda: check_given(id, account.secret_key)):
+    def _key(self, id: str, account: ServiceAccount, expires: datetime | None) -> Key | None:
+        if not self._is_valid(f"key {id}", lambda: check_given(id, account.secret_key)):
             return None
         embedded, policy = account.session_policy or {}, None
-        is_blank = embedded == BLANK and ends is None
+        is_blank = embedded == BLANK and expires is None
         inherits = is_blank or (account.claims or {}).get("sa-policy") == "inherited-policy"
         if embedded.get("Statement") or not inherits:
             if not embedded.get("Statement"):
@@ -231,22 +232,22 @@ class Accounts:
             if (policy := self._rewritten(f"key {id}", embedded)) is None:
                 return None
         label = "".join(filter(str.isprintable, account.name or account.description))[:LABEL_CHARACTERS]
-        return Key(id, account.secret_key, label or Key.label, NOTHING if policy == "" else policy, ends)
+        return Key(id, account.secret_key, label or Key.label, DENY_ALL if policy == "" else policy, expires)
 
-    def _can_be(self, about: str, check: Callable[[], object]) -> bool:
+    def _is_valid(self, subject: str, check: Callable[[], object]) -> bool:
         try:
             check()
         except Invalid as error:
-            self._left(about, str(error))
+            self._skip(subject, str(error))
             return False
         return True
 
 
-def _of(key: Key, name: str) -> Key:
-    """The key for a user who was called `name` in MinIO, and has another name here."""
+def _with_user_name(key: Key, name: str) -> Key:
+    """Fill the user's name in MinIO into the key's policy, as the user has another name in Atoll."""
     if key.policy is None or not depends_on_name(key.policy):
         return key
-    return replace(key, policy=for_user(key.policy, name) or NOTHING)
+    return replace(key, policy=for_user(key.policy, name) or DENY_ALL)
 
 
 def _hash(text: str) -> str:
@@ -254,16 +255,15 @@ def _hash(text: str) -> str:
 
 
 def _is_local(account: ServiceAccount) -> bool:
-    return (account.claims or {}).keys() <= OWN_CLAIMS
+    return (account.claims or {}).keys() <= LOCAL_CLAIMS
 
 
-def _policy_here(name: str) -> str:
-    return f"minio-{name}" if name in CANNED or name.lower() in BUILT_IN else _name_here(name)
+def _policy_name(name: str) -> str:
+    return f"minio-{name}" if name in CANNED or name.lower() in BUILT_IN else _safe_name(name)
 
 
-def _name_here(name: str) -> str:
-    """The name of a policy or group. One that Atoll cannot take, or that another could get, gains a hash. No client sees
-    these names."""
+def _safe_name(name: str) -> str:
+    """Append a hash to a policy or group name that is invalid in Atoll, or could collide. No client sees these names."""
     plain = re.sub("[^A-Za-z0-9_+=.@:-]+", "-", name).lstrip("+=.@:-")[:100]
     if plain == name and not name.startswith("minio-"):
         return name

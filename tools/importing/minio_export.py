@@ -14,22 +14,22 @@ from msgspec import Struct
 from peer.errors import Invalid, invalid_argument
 
 BYTES_MOST: Final = 64 << 20
-"""Of the zip, and of each file in it."""
+"""The limit for the zip, and for each file in it."""
 FOLDER: Final = "iam-assets/"
 T = TypeVar("T")
 
 
-class _Secretive(Struct, rename="camel"):
+class _Redacted(Struct, rename="camel"):
     def __repr__(self) -> str:
         return type(self).__name__
 
 
-class User(_Secretive):
+class User(_Redacted):
     secret_key: str
     status: str
 
 
-class ServiceAccount(_Secretive):
+class ServiceAccount(_Redacted):
     parent: str
     secret_key: str
     status: str
@@ -51,8 +51,6 @@ class _Mapping(Struct):
 
 
 class Export(NamedTuple):
-    """The content of an export, by name."""
-
     policies: dict[str, dict[str, Any]]
     users: dict[str, User]
     groups: dict[str, Group]
@@ -66,7 +64,7 @@ class Export(NamedTuple):
 
 
 def read_export(path: Path) -> Export:
-    """Raises Invalid with the cause. Every file is needed: without one, a Deny could be missing."""
+    """Every file of the export is required: without one, a Deny could be missing."""
     path = path.expanduser()
     if path.stat().st_size > BYTES_MOST:
         raise _refused(path, f"it has more than {BYTES_MOST >> 20} MiB")
@@ -81,7 +79,7 @@ class _Reader:
     def __init__(self, path: Path, archive: zipfile.ZipFile) -> None:
         self._path = path
         self._archive = archive
-        self._unread = [one for one in archive.infolist() if FOLDER in one.filename and not one.is_dir()]
+        self._unread = [info for info in archive.infolist() if FOLDER in info.filename and not info.is_dir()]
 
     def export(self) -> Export:
         return Export(
@@ -93,22 +91,22 @@ class _Reader:
             self._mappings("group_mappings.json"),
             self._mappings("stsuser_mappings.json"),
             [
-                one.filename
-                for one in self._unread
-                if one.file_size > len("null") and "/._" not in one.filename
+                info.filename
+                for info in self._unread
+                if info.file_size > len("null") and "/._" not in info.filename
             ],
         )
 
     def _mappings(self, name: str) -> dict[str, list[str]]:
-        found = self._file(name, dict[str, _Mapping])
-        named = {holder: {*map(str.strip, one.policy.split(","))} - {""} for holder, one in found.items()}
+        rows = self._file(name, dict[str, _Mapping])
+        named = {holder: {*map(str.strip, row.policy.split(","))} - {""} for holder, row in rows.items()}
         return {holder: sorted(policies) for holder, policies in named.items() if policies}
 
     def _file(self, name: str, shape: type[T]) -> T:
-        found = [one for one in self._unread if f"/{one.filename}".endswith(f"/{FOLDER}{name}")]
-        if len(found) != 1:
-            raise _refused(self._path, f"it has {'more than one' if found else 'no'} {FOLDER}{name}")
-        self._unread.remove(entry := found[0])
+        matches = [info for info in self._unread if f"/{info.filename}".endswith(f"/{FOLDER}{name}")]
+        if len(matches) != 1:
+            raise _refused(self._path, f"it has {'more than one' if matches else 'no'} {FOLDER}{name}")
+        self._unread.remove(entry := matches[0])
         if entry.flag_bits & 1:
             raise _refused(self._path, "it is encrypted")
         if entry.compress_type not in (

@@ -1,4 +1,4 @@
-"""One bucket, pass after pass: its settings around its keys."""
+"""Runs the passes over one bucket."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from contextlib import closing
 
 from tools.clikit.parallel import Tally
 from tools.clikit.progress import Transfers
-from tools.importing.copying import Copier, Terms
+from tools.importing.copying import Copier, CopyOptions
 from tools.importing.descriptions import Reader
-from tools.importing.keys import Pass
+from tools.importing.keys import PassContext
 from tools.importing.places import Place
 from tools.importing.plan import is_minio
 from tools.importing.report import Report
 from tools.importing.setup import Setup
-from tools.importing.taking import Taking
+from tools.importing.taking import BucketSync
 
 
 class Passes:
@@ -23,46 +23,44 @@ class Passes:
         self, source: Place, target: Place, bucket: tuple[str, str, str], report: Report, *, jobs: int,
         versions: bool | None, dry: bool = False,
     ) -> None:  # fmt: skip
-        """`bucket`: its name at the source, its name at the target, and the prefix of its keys. `versions`: whether to
-        copy old ones; None: if the source has ever kept them. `dry`: change nothing. Sends no request."""
+        """`bucket` is (source name, target name, key prefix). For `versions`, see `Setup.before`."""
         self._source = source
         self._target = target
         self._name, self._into, prefix = bucket
         self._report = report
         self._versions = versions
         self._setup = Setup(source, target, self._name, self._into, report, dry=dry)
-        self._taking = Taking(prefix, jobs, report)
+        self._sync = BucketSync(prefix, jobs, report)
         self._dry = dry
 
     def run(self, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
-        """Run one pass. Returns False if it gave up because a store has stopped answering. See `Taking.run`."""
-        with self._setup.passing():
-            complete = self._taking.run(self._begin(), transfers, tally, counted=counted)
+        """Run one pass. Return False if it gave up because a store stopped answering. See `BucketSync.run`."""
+        with self._setup.during_pass():
+            complete = self._sync.run(self._prepare(), transfers, tally, counted=counted)
             if complete:
                 self._setup.after()
             return complete
 
     def look(self) -> None:
-        """Report what a run would leave different, as far as the settings and the first keys show it."""
-        with closing(self), self._setup.passing():
-            self._taking.look(self._begin())
+        """Dry run: report the differences that would remain, judging by the settings and the first keys."""
+        with closing(self), self._setup.during_pass():
+            self._sync.look(self._prepare())
             self._setup.after()
 
     def close(self) -> None:
-        """Discard the temporary records of earlier passes."""
-        self._taking.close()
+        self._sync.close()
 
-    def _begin(self) -> Pass:
-        """Prepare the target for the keys."""
+    def _prepare(self) -> PassContext:
         ready = self._setup.before(self._versions)
-        minio = is_minio(
-            self._source, self._name
-        )  # it has no ACLs, and shows every reader the number of tags
+        minio = is_minio(self._source, self._name)  # MinIO has no ACLs, and always sends tag counts
         source = Reader(
             self._source, self._name, counts_tags=minio, acls=ready.acls and not minio, locks=ready.locks
         )
         target = Reader(self._target, self._into, counts_tags=True, acls=ready.acls, locks=ready.locks)
         copier = Copier(
-            source, target, Terms(ready.opens, ready.retains, ready.encrypts, minio), self._report
+            source,
+            target,
+            CopyOptions(ready.may_grant, ready.default_retention, ready.encrypts, minio),
+            self._report,
         )
-        return Pass(copier, self._setup.writing, ready.versions, ready.exists, minio, self._dry)
+        return PassContext(copier, self._setup.writing, ready.versions, ready.exists, minio, self._dry)

@@ -1,4 +1,4 @@
-"""A connection to an S3 store. Atoll has several addresses: if one peer does not answer, the next one is asked."""
+"""A thread-safe connection to an S3 store, with retries and failover between its addresses."""
 
 from __future__ import annotations
 
@@ -27,25 +27,20 @@ REGION = "us-east-1"
 THROTTLED = frozenset(
     ("SlowDown", "SlowDownRead", "SlowDownWrite", "ServiceUnavailable", "Throttling", "ThrottlingException", "503", "429")
 )  # fmt: skip
-"""Error codes by which a store asks for fewer requests."""
 THROTTLING, PATIENCE_S = Backoff(2.0, jitter=(0.5, 1.0)), 120.0
 """How long a throttled request waits: before each retry, and in total."""
 UNSUPPORTED = frozenset(("NotImplemented", "MethodNotAllowed", "501"))
-"""Error codes by which a store says that it does not have an operation."""
 WITH_XML = ("ListObjectVersions", "GetBucketLifecycleConfiguration", "GetBucketVersioning")
 """Operations whose response also has its bytes, as `Xml`: boto3 drops elements that it does not know, and their order."""
 
 
 class Place:
-    """A connection to one store. Its methods are safe to call from several threads."""
-
     def __init__(
         self, urls: Sequence[str], access_key: str | None, secret_key: str | None, *, jobs: int, ca_file: str | None = None,
         name: str = "",
     ) -> None:  # fmt: skip
-        """`urls`: the store's S3 addresses, in the order in which they are tried. `access_key` None: boto3 reads the
-        keys from its usual environment variables and files. `jobs`: how many threads will use it, for the size of the
-        connection pool. `name`: the prefix of this store's error messages. Sends no request to the store."""
+        """`urls` are tried in order. Without `access_key`, boto3 looks for credentials in its usual places. `jobs`
+        sizes the connection pool, and `name` prefixes error messages. Sends no request."""
         self._config = Config(
             connect_timeout=CONNECT_S, read_timeout=READ_S, max_pool_connections=2 * jobs, signature_version="s3v4",
             retries={"mode": "standard", "total_max_attempts": 5}, s3={"addressing_style": "path"},
@@ -62,7 +57,6 @@ class Place:
         self._connect(self._session.region_name or REGION)
 
     def _connect(self, region: str) -> None:
-        """Make the clients, which sign for this region."""
         with self._connecting:
             clients = [
                 self._session.client(
@@ -78,22 +72,18 @@ class Place:
             self._clients = clients
 
     def stop(self) -> None:
-        """Make `ask` and `check` raise Unavailable until `go_on`, and end any back-off. A request that boto3 is already
-        handling is not aborted."""
+        """Make `ask` and `check` raise Unavailable until `resume`. Interrupts a back-off, but not a request in flight."""
         self._stopped.set()
 
-    def go_on(self) -> None:
-        """Allow requests again after `stop`."""
+    def resume(self) -> None:
         self._stopped.clear()
 
     def check(self) -> None:
-        """Raise Unavailable after `stop`."""
         if self._stopped.is_set():
             raise Unavailable("interrupted")
 
     def ask(self, operation: str, **arguments: Any) -> Json:
-        """Call an operation of boto3's S3 client and return its response. The argument `Headers` adds headers, which
-        are sent in UTF-8. Raises AtollError; after `stop`, Unavailable."""
+        """Call an operation of boto3's S3 client. The extra argument `Headers` adds headers, which are sent in UTF-8."""
         try:
             return self.call(operation, arguments)
         except Denied:
@@ -107,8 +97,7 @@ class Place:
         return self.call(operation, arguments)
 
     def find(self, operation: str, bucket: str) -> Json:
-        """Read a setting of a bucket. Returns {} if it has none, or the store has no such settings. Raises AtollError,
-        also if the bucket is missing."""
+        """Read a bucket setting; {} if it is unset or unsupported. A missing bucket is an error."""
         try:
             return self.ask(operation, Bucket=bucket)
         except AtollError as error:
@@ -117,22 +106,21 @@ class Place:
         return {}
 
     def call(self, operation: str, arguments: Json) -> Json:
-        """As `ask`, but a refusal is final. Retries with back-off while the store throttles, up to about PATIENCE_S."""
+        """Like `ask`, but without a second try after a refusal. Backs off for up to PATIENCE_S if the store throttles."""
         pause_s, left_s = THROTTLING.first_s, PATIENCE_S
         while True:
             self.check()
             try:
                 return self._ask(operation, arguments)
             except AtollError as error:
-                answered = isinstance(error.__cause__, ClientError)  # else it did not answer
+                answered = isinstance(error.__cause__, ClientError)
                 if not answered or error.code not in THROTTLED or left_s <= 0:
                     raise
             self._stopped.wait(THROTTLING.spread(pause_s, random.random))
             pause_s, left_s = THROTTLING.after(pause_s), left_s - max(pause_s, 1.0)
 
     def clean_up(self, operation: str, **arguments: Any) -> None:
-        """Call an operation that removes what interrupted work has left. Unlike `ask`, it is also sent after `stop`, then
-        without the back-off for throttling. Raises AtollError."""
+        """Like `ask`, but also works after `stop` (then without back-off), so that interrupted work can be cleaned up."""
         try:
             self.ask(operation, **arguments)
         except Unavailable as error:
@@ -141,21 +129,20 @@ class Place:
             self._ask(operation, arguments)
 
     def _ask(self, operation: str, arguments: Json) -> Json:
-        """Call the operation at the first address that answers. An address that does not answer moves to the end of the
-        list. A `Body` is rewound for each address. Raises AtollError, Unavailable if none answers."""
+        """Call the operation at the first address that answers."""
         for client in self._clients:
             if "Body" in arguments:
                 arguments["Body"].seek(0)
             try:
-                answer: Json = getattr(client, operation)(**arguments)
-                return answer
+                response: Json = getattr(client, operation)(**arguments)
+                return response
             except ClientError as error:
                 raise _explained(translated(error, self._name), operation, arguments) from error
             except (ConnectionError, HTTPClientError) as error:
                 problem = error
                 if self._clients[0] is client:
                     self._clients = [*self._clients[1:], client]  # later requests start with the next address
-            except ParamValidationError as error:  # boto3 rejects the arguments
+            except ParamValidationError as error:
                 raise Invalid(f"{self._name and f'{self._name}: '}{error}") from error
             except BotoCoreError as error:  # such as missing keys
                 raise Invalid(f"{self.urls[0]}: {error}") from error
@@ -183,7 +170,6 @@ def _add_headers(params: Json, context: Json, **_: Any) -> None:
 
 
 def _keep_xml(http_response: Any, parsed: Json, **_: Any) -> None:
-    """Add the bytes of a response to what boto3 has read from them."""
     parsed["Xml"] = http_response.content
 
 
@@ -196,8 +182,7 @@ def _region_in(error: AtollError) -> str:
 
 
 def translated(error: ClientError, name: str = "") -> AtollError:
-    """The AtollError for an error response of S3, with S3's code: Unavailable for 5xx, Denied for 401 and 403, NotFound
-    for 404, and Invalid for the rest, including 409, 412 and 501. `name`: the store's name, to begin the message with."""
+    """Convert an S3 error response, and keep its code. 409, 412 and 501 become Invalid. `name` prefixes the message."""
     details = error.response.get("Error", {})
     status = int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode") or 0)
     code, message = str(details.get("Code") or status), str(details.get("Message") or error)

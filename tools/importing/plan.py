@@ -1,4 +1,4 @@
-"""What an import would copy: the buckets of a store, how much they hold, and which ones cannot be copied."""
+"""Plans an import: lists the buckets, estimates their sizes, and finds those that cannot be copied."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import NamedTuple
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.importing.places import Place
 
-PAGES_MOST = 10
-"""Pages of a bucket's listing that are counted, 1,000 objects each. The limit keeps planning fast for large buckets."""
-MINIO = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4"
-"""The owner that every MinIO names."""
+MAX_PAGES = 10
+"""Planning counts only this many listing pages of 1,000 objects, so that it is fast for large buckets."""
+MINIO_OWNER = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4"
+"""The owner id that every MinIO server reports."""
 
 
 class Amount(NamedTuple):
@@ -25,7 +25,7 @@ class Amount(NamedTuple):
     """False if the bucket holds more than was counted."""
 
 
-class Planned(NamedTuple):
+class Plan(NamedTuple):
     """A source bucket and the bucket that it would be copied into."""
 
     name: str
@@ -38,7 +38,6 @@ class Planned(NamedTuple):
 
 
 def buckets_of(source: Place) -> list[str]:
-    """The sorted names that ListBuckets returns for the source's credentials. Raises AtollError."""
     try:
         return sorted(bucket["Name"] for bucket in source.ask("list_buckets").get("Buckets", ()))
     except Denied as error:
@@ -48,8 +47,7 @@ def buckets_of(source: Place) -> list[str]:
 
 
 def need_another(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]]) -> None:
-    """Raises Invalid if a bucket would be copied into itself, because source and target are the same store. `buckets`:
-    (name, into, prefix) of each. The stores count as the same if `owner_of` gives the same id for both."""
+    """Refuse to copy a bucket onto itself. Two stores count as the same if they report the same owner."""
     if any(name == into for name, into, _ in buckets) and owner_of(source) == owner_of(target) != "":
         raise Invalid(
             "--from is the address of this cluster itself; name another store, or another bucket as INTO"
@@ -57,8 +55,7 @@ def need_another(source: Place, target: Place, buckets: Sequence[tuple[str, str,
 
 
 def owner_of(place: Place) -> str:
-    """The id of the account that owns the buckets; "" if the store does not tell, or the request fails. Two addresses
-    with the same id are assumed to belong to the same store."""
+    """The canonical id of the account; "" if the store omits it, or the request fails."""
     try:
         return str(place.ask("list_buckets").get("Owner", {}).get("ID", ""))
     except AtollError:
@@ -66,38 +63,35 @@ def owner_of(place: Place) -> str:
 
 
 def is_minio(source: Place, bucket: str) -> bool:
-    """Whether the store is MinIO, also behind a proxy that replaces the header Server. Raises AtollError."""
+    """Also detects MinIO behind a proxy that replaces the Server header."""
     page = source.ask("list_objects_v2", Bucket=bucket, MaxKeys=1, FetchOwner=True)
     server = page["ResponseMetadata"]["HTTPHeaders"].get("server", "")
     return server.startswith("MinIO") or any(
-        one.get("Owner", {}).get("ID") == MINIO for one in page.get("Contents", ())
+        entry.get("Owner", {}).get("ID") == MINIO_OWNER for entry in page.get("Contents", ())
     )
 
 
-def plan(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]], jobs: int) -> list[Planned]:
+def plan(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]], jobs: int) -> list[Plan]:
     """Plan the import of each bucket, given as (name, into, prefix). Changes nothing."""
     with ThreadPoolExecutor(jobs, thread_name_prefix="plan") as pool:
-        return list(pool.map(partial(_planned, source, target), buckets))
+        return list(pool.map(partial(_plan_bucket, source, target), buckets))
 
 
-def _planned(source: Place, target: Place, bucket: tuple[str, str, str]) -> Planned:
-    """Plan the import of one bucket. An error becomes the plan's `problem`."""
+def _plan_bucket(source: Place, target: Place, bucket: tuple[str, str, str]) -> Plan:
     name, into, prefix = bucket
     try:
-        exists = is_there(target, into)
+        exists = bucket_exists(target, into)
     except AtollError as error:
-        return Planned(name, into, problem=f"{into} cannot be used here: {error}")
+        return Plan(name, into, problem=f"{into} cannot be used here: {error}")
     try:
-        return Planned(name, into, count(source, name, prefix), exists)
+        return Plan(name, into, count_objects(source, name, prefix), exists)
     except AtollError as error:
-        return Planned(name, into, exists=exists, problem=f"it cannot be read: {error}")
+        return Plan(name, into, exists=exists, problem=f"it cannot be read: {error}")
 
 
-def is_there(target: Place, bucket: str) -> bool:
-    """Whether the target has this bucket. Raises AtollError for any error other than "not found", for example if the
-    name is not allowed or the bucket belongs to another user."""
+def bucket_exists(target: Place, bucket: str) -> bool:
     try:
-        target.ask("get_bucket_location", Bucket=bucket)  # an error of HEAD has no message
+        target.ask("get_bucket_location", Bucket=bucket)  # not HEAD, whose errors have no message
     except NotFound:
         return False
     except Denied as error:
@@ -110,17 +104,15 @@ def is_there(target: Place, bucket: str) -> bool:
     return True
 
 
-def count(source: Place, bucket: str, prefix: str) -> Amount:
-    """Count the current objects below `prefix` and their bytes, on at most `PAGES_MOST` pages of the listing. `whole`
-    is False if there are more. Raises AtollError."""
+def count_objects(source: Place, bucket: str, prefix: str) -> Amount:
     objects = size = 0
-    asked = {"Bucket": bucket, "Prefix": prefix}
-    for _ in range(PAGES_MOST):
-        page = source.ask("list_objects_v2", **asked)
-        found = page.get("Contents", ())
-        objects += len(found)
-        size += sum(one["Size"] for one in found)
+    params = {"Bucket": bucket, "Prefix": prefix}
+    for _ in range(MAX_PAGES):
+        page = source.ask("list_objects_v2", **params)
+        entries = page.get("Contents", ())
+        objects += len(entries)
+        size += sum(entry["Size"] for entry in entries)
         if not page.get("IsTruncated") or "NextContinuationToken" not in page:
             return Amount(objects, size)
-        asked["ContinuationToken"] = page["NextContinuationToken"]
+        params["ContinuationToken"] = page["NextContinuationToken"]
     return Amount(objects, size, whole=False)

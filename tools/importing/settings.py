@@ -1,4 +1,4 @@
-"""The settings of a bucket: how each is read, compared and written. `setup` decides when."""
+"""Reads, compares and writes each bucket setting. `setup` decides the order."""
 
 from __future__ import annotations
 
@@ -20,29 +20,26 @@ Parts = list[Any]
 
 
 class Setting(NamedTuple):
-    """A setting that Atoll has."""
-
     name: str
     operation: str
     """The name of boto3's operations, after get_ and put_."""
     parts: Callable[[Json], Parts]
-    """Reads the response."""
     arguments: Callable[[Parts], Json]
     remover: str = ""
-    """The operation that removes it; "" if it is set to nothing instead."""
+    """The operation that deletes the setting. If there is none, an empty value is written."""
     normal: Callable[[Any], Any] = lambda part: part
-    """Gives parts that mean the same one form."""
+    """Maps equivalent parts to the same form."""
 
     def form(self, parts: Parts) -> list[str]:
         """The normal form of a value, by which values are compared."""
         return sorted({json.dumps(_sorted(self.normal(part)), sort_keys=True) for part in parts})
 
     def read(self, place: Place, bucket: str) -> tuple[Parts, Json]:
-        """The value, and the response that has it. Raises AtollError."""
+        """Return the value and the raw response."""
         try:
             answer = place.find(f"get_{self.operation}", bucket)
         except Invalid as error:
-            if self is not SSE_C or error.status != 400:  # some stores refuse what they do not know with 400
+            if self is not SSE_C or error.status != 400:  # some stores answer unknown operations with 400
                 raise
             answer = {}
         return (sorted(grants_in(answer, place)) if self is ACL else self.parts(answer)), answer
@@ -51,10 +48,10 @@ class Setting(NamedTuple):
 def _sorted(value: Any) -> Any:
     """The value with its lists sorted, its times as numbers, and without empty members."""
     if isinstance(value, dict):
-        inner = {name: _sorted(one) for name, one in value.items()}
-        return {name: one for name, one in inner.items() if one not in ([], {})}
+        inner = {name: _sorted(item) for name, item in value.items()}
+        return {name: item for name, item in inner.items() if item not in ([], {})}
     if isinstance(value, list):
-        return sorted(map(_sorted, value), key=lambda one: json.dumps(one, sort_keys=True))
+        return sorted(map(_sorted, value), key=lambda item: json.dumps(item, sort_keys=True))
     return value.timestamp() if isinstance(value, datetime) else value
 
 
@@ -78,23 +75,25 @@ def _normal_rule(rule: Json) -> Json:
     conditions = {"Prefix": rule.get("Prefix")} | _without(given, "And") | given.get("And", {})
     conditions["Tags"] = conditions.get("Tags", []) + ([conditions.pop("Tag")] if "Tag" in conditions else [])
     parts = {"Filter": conditions} | {name: rule.get(name, {}) for name in _ACTIONS}
-    kept = {name: {field: one for field, one in part.items() if one} for name, part in parts.items()}
+    kept = {name: {field: item for field, item in part.items() if item} for name, part in parts.items()}
     return _without(rule, "ID", "Prefix") | kept
 
 
-def usable_rules(rules: Parts, answer: Json, left: Callable[[str], None]) -> Parts:
-    """The lifecycle rules without the actions that Atoll lacks. A rule with an unknown condition is left out, because it
-    would expire more without it. `left` gets what is dropped."""
+def usable_rules(rules: Parts, answer: Json, report: Callable[[str], None]) -> Parts:
+    """The lifecycle rules without the actions that Atoll lacks. A rule with an unknown condition is left out, because
+    it would expire more without it."""
     usable = []
-    elements = [one for one in ElementTree.fromstring(answer["Xml"]) if _tag(one) == "Rule"] if rules else []
+    elements = (
+        [node for node in ElementTree.fromstring(answer["Xml"]) if _tag(node) == "Rule"] if rules else []
+    )
     for number, (rule, element) in enumerate(zip(rules, elements, strict=True), 1):
         name = f"rule {rule.get('ID') or number}"
-        conditions = {_tag(one) for part in element if _tag(part) == "Filter" for one in part.iter()}
+        conditions = {_tag(node) for part in element if _tag(part) == "Filter" for node in part.iter()}
         if unknown := conditions - _FILTER:
-            left(f"{name}: Atoll does not have the condition {min(unknown)}")
+            report(f"{name}: Atoll does not have the condition {min(unknown)}")
             continue
         for action in _unknown_actions(element):
-            left(f"{action} of {name}: Atoll does not have it")
+            report(f"{action} of {name}: Atoll does not have it")
         actions = {action: rule[action] for action in _ACTIONS if any(rule.get(action, {}).values())}
         if actions:
             scope: Json = {"Filter": {}} if "Prefix" not in rule or rule.get("Filter") else {}
@@ -106,12 +105,14 @@ def usable_rules(rules: Parts, answer: Json, left: Callable[[str], None]) -> Par
 def _unknown_actions(rule: ElementTree.Element) -> Iterator[str]:
     for part in rule:
         if _tag(part) in _ACTIONS:
-            yield from (_tag(one) for one in part if _tag(one) not in _ACTIONS[_tag(part)] and _says(one))
-        elif _tag(part) not in ("ID", "Status", "Filter", "Prefix") and _says(part):
+            yield from (
+                _tag(node) for node in part if _tag(node) not in _ACTIONS[_tag(part)] and _has_value(node)
+            )
+        elif _tag(part) not in ("ID", "Status", "Filter", "Prefix") and _has_value(part):
             yield _tag(part)
 
 
-def _says(element: ElementTree.Element) -> bool:
+def _has_value(element: ElementTree.Element) -> bool:
     return "".join(element.itertext()).strip() not in ("", "false")
 
 
@@ -122,18 +123,19 @@ def _tag(element: ElementTree.Element) -> str:
 def versioning_extras(answer: Json) -> list[str]:
     """What a response to GetBucketVersioning sets besides the status, such as MinIO's ExcludedPrefixes."""
     elements = ElementTree.fromstring(answer["Xml"]) if answer.get("Xml") else ()
-    return sorted({_tag(one) for one in elements if _says(one) and one.text != "Disabled"} - {"Status"})
+    return sorted(
+        {_tag(node) for node in elements if _has_value(node) and node.text != "Disabled"} - {"Status"}
+    )
 
 
 # --- policies
 
 
 def _statements(answer: Json) -> Parts:
-    """The statements of a policy. Raises Invalid."""
     try:
         statements = as_list(json.loads(answer.get("Policy") or "{}").get("Statement") or [])
-        for one in statements:
-            _normal_statement(one)
+        for statement in statements:
+            _normal_statement(statement)
     except (ValueError, AttributeError):
         raise Invalid("it is no policy of S3") from None
     return statements
@@ -157,18 +159,18 @@ def denies(statement: Json) -> bool:
     return statement.get("Effect") != "Allow"
 
 
-def sparing(statement: Json, tenant: str) -> Json:
-    """The statement, but a Deny for everybody spares the tenant with this canonical id."""
+def exempting(statement: Json, tenant: str) -> Json:
+    """Exempt the tenant with this canonical id from a Deny for everybody. Other statements are unchanged."""
     if not denies(statement) or not is_for_everybody(statement):
         return statement
     return _without(statement, "Principal") | {"NotPrincipal": {"CanonicalUser": tenant}}
 
 
 def renamed(statements: Parts, bucket: str, into: str) -> Parts:
-    """The statements with `into` in each ARN of `bucket`. ARNs of buckets whose names only begin with `bucket` stay."""
+    """Replace `bucket` by `into` in ARNs, but not in those of buckets whose names merely start with `bucket`."""
     pattern = rf'"arn:aws:s3:::{re.escape(bucket)}(?![\w.-])'
-    found: Parts = json.loads(re.sub(pattern, lambda _: f'"arn:aws:s3:::{into}', json.dumps(statements)))
-    return found
+    result: Parts = json.loads(re.sub(pattern, lambda _: f'"arn:aws:s3:::{into}', json.dumps(statements)))
+    return result
 
 
 def _policy(statements: Parts) -> Json:
@@ -178,10 +180,10 @@ def _policy(statements: Parts) -> Json:
 
 # --- the table
 
-IN_FORCE = ("IgnorePublicAcls", "RestrictPublicBuckets")
-"""The switches of a public access block that stop requests. The other two only refuse new policies and ACLs."""
+DENYING_FLAGS = ("IgnorePublicAcls", "RestrictPublicBuckets")
+"""The public access block flags that deny requests. The other two only reject new policies and ACLs."""
 ENFORCED = {"ObjectOwnership": "BucketOwnerEnforced"}
-_OF_WEBSITES = ("IndexDocument", "ErrorDocument", "RedirectAllRequestsTo", "RoutingRules")
+_WEBSITE_FIELDS = ("IndexDocument", "ErrorDocument", "RedirectAllRequestsTo", "RoutingRules")
 
 POLICY = Setting("policy", "bucket_policy", _statements, _policy, "delete_bucket_policy", _normal_statement)
 BLOCK = Setting(
@@ -218,11 +220,11 @@ WEBSITE = Setting(
     "website",
     "bucket_website",
     lambda answer: [
-        site for site in [{name: answer[name] for name in _OF_WEBSITES if answer.get(name)}] if site
+        site for site in [{name: answer[name] for name in _WEBSITE_FIELDS if answer.get(name)}] if site
     ],
     lambda parts: {"WebsiteConfiguration": parts[0]},
     "delete_bucket_website",
-    lambda site: site | {"RoutingRules": dict(enumerate(site.get("RoutingRules", ())))},  # their order counts
+    lambda site: site | {"RoutingRules": dict(enumerate(site.get("RoutingRules", ())))},  # order matters
 )
 TAGS = Setting(
     "tags",
@@ -241,7 +243,7 @@ SSE_C = Setting(
     "sse-c",
     "bucket_encryption",
     lambda answer: [
-        one for one in _of_encryption(answer, "BlockedEncryptionTypes").get("EncryptionType", ()) if one == "SSE-C"
+        kind for kind in _encryption_field(answer, "BlockedEncryptionTypes").get("EncryptionType", ()) if kind == "SSE-C"
     ],
     lambda parts: {"ServerSideEncryptionConfiguration": {"Rules": [{"BlockedEncryptionTypes": {"EncryptionType": parts}}]}},
     "delete_bucket_encryption",
@@ -254,14 +256,14 @@ TITLES = {
 }
 
 
-def _of_encryption(answer: Json, name: str) -> Json:
+def _encryption_field(answer: Json, name: str) -> Json:
     """A member of the rule in a response to GetBucketEncryption; {} if it has none."""
     rules = answer.get("ServerSideEncryptionConfiguration", {}).get("Rules", ())
     return next((rule[name] for rule in rules if name in rule), {})
 
 
 def usable_grants(grants: Parts) -> Parts:
-    """Those grants of a bucket's ACL that an ACL of Atoll can give."""
+    """Reduce the grants of a bucket ACL to those that a canned ACL can express."""
     return sorted(CANNED[canned(frozenset(grants))])
 
 
@@ -287,6 +289,6 @@ REMEDIES = {
 def is_set(answer: Json) -> bool:
     """Whether the response to one of OTHERS sets anything."""
     if "ServerSideEncryptionConfiguration" in answer:  # it may only block SSE-C
-        return bool(_of_encryption(answer, "ApplyServerSideEncryptionByDefault"))
-    told = _without(answer, "ResponseMetadata", "IsTruncated", "RequestCharged")
-    return any(value not in ([], "", None, "BucketOwner", "Suspended") for value in told.values())
+        return bool(_encryption_field(answer, "ApplyServerSideEncryptionByDefault"))
+    fields = _without(answer, "ResponseMetadata", "IsTruncated", "RequestCharged")
+    return any(value not in ([], "", None, "BucketOwner", "Suspended") for value in fields.values())

@@ -196,9 +196,9 @@ def test_follow_imports_later_changes_and_deletions_and_keeps_local_objects(
         )  # fmt: skip
     passes: list[int] = []
     is_down = iter((False, True, True))
-    run = taking.Taking.run
+    run = taking.BucketSync.run
 
-    def counted(self: taking.Taking, *arguments: Any, **options: Any) -> bool:
+    def counted(self: taking.BucketSync, *arguments: Any, **options: Any) -> bool:
         if ended.is_set():
             raise KeyboardInterrupt
         if next(is_down, False):
@@ -208,7 +208,7 @@ def test_follow_imports_later_changes_and_deletions_and_keeps_local_objects(
         return done
 
     ended = threading.Event()
-    monkeypatch.setattr(taking.Taking, "run", counted)
+    monkeypatch.setattr(taking.BucketSync, "run", counted)
 
     def change() -> None:
         try:

@@ -20,7 +20,7 @@ from tests.support.importing.minio_rights import document, statement, zipped
 from tools.importing import minio_export
 from tools.importing.minio_accounts import BLANK, Accounts
 from tools.importing.minio_export import read_export
-from tools.importing.minio_policies import NOTHING, rewritten
+from tools.importing.minio_policies import DENY_ALL, rewritten
 
 EMPTY = {
     name: {} for name in ("policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings", "stsuser_mappings")
@@ -166,7 +166,7 @@ def test_a_renamed_user_keeps_its_key_and_the_meaning_of_its_name(tmp_path: Path
 
     assert reached(*(found.policies[one] for one in person.policies)) == {f"home/{name}", "mine"}
     assert reached(person.keys[1].policy) == {f"home/{name}", "mine", "open"}
-    assert person.keys[2].policy == NOTHING
+    assert person.keys[2].policy == DENY_ALL
 
 
 def test_a_key_never_loses_its_limits(tmp_path: Path) -> None:
@@ -183,9 +183,9 @@ def test_a_key_never_loses_its_limits(tmp_path: Path) -> None:
     assert {key.id: key.policy for key in found.users["ann"].keys} == {
         "ann": None,
         "blank": None,
-        "ends": NOTHING,
-        "admin": NOTHING,
-        "empty": NOTHING,
+        "ends": DENY_ALL,
+        "admin": DENY_ALL,
+        "empty": DENY_ALL,
     }
     assert "very-secret" not in repr(found.users)
 

@@ -15,7 +15,7 @@ from tools.cli.data.import_command import Import
 from tools.importing import copying
 from tools.importing.histories import history
 from tools.importing.places import Place
-from tools.importing.plan import is_there
+from tools.importing.plan import bucket_exists
 
 __all__ = ["both", "new", "old"]
 Said = pytest.CaptureFixture[str]
@@ -82,7 +82,7 @@ def test_each_copy_whose_tags_or_acl_are_replaced_is_named(old: Store, new: Stor
 def test_a_bucket_of_another_tenant_is_refused_by_its_name(old: Store, new: Store) -> None:
     new.meddle = lambda method, path: DENIED
     with pytest.raises(Denied, match="may not use the bucket box in Atoll"):
-        is_there(new.place, "box")
+        bucket_exists(new.place, "box")
 
 
 @pytest.mark.parametrize("begun", [False, True])

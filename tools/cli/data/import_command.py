@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from peer.client import Profile
     from tools.importing.passes import Passes
     from tools.importing.places import Place
-    from tools.importing.plan import Planned
+    from tools.importing.plan import Plan
     from tools.importing.report import Report
 
 EVERY_S = 10.0
@@ -219,7 +219,7 @@ class Import:
         """Discard the temporary files that record which keys the passes have seen and copied."""
         self._open.close()
 
-    def look(self, bucket: tuple[str, str, str], planned: Planned) -> bool:
+    def look(self, bucket: tuple[str, str, str], planned: Plan) -> bool:
         """Print what an import would leave different about a bucket, and return whether there is any. Changes nothing."""
         from tools.importing.passes import Passes
         from tools.importing.report import Report
@@ -232,11 +232,11 @@ class Import:
                 self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions, dry=True
             ).look()
         except AtollError as error:
-            report.left(str(error))
+            report.not_copied(str(error))
         return report.differs
 
     def run(
-        self, wanted: Wanted, planned: Sequence[Planned] | None = None, records: Records | None = None
+        self, wanted: Wanted, planned: Sequence[Plan] | None = None, records: Records | None = None
     ) -> int:
         """Run one pass over all buckets and return the exit code. The pass ends early if it gives up (`Tally.count`).
         `planned`: the plan in the first pass, None in later ones, which print a summary only if they changed something
@@ -314,7 +314,7 @@ class Import:
         return self._passes[name]
 
 
-def _row(one: Planned, differs: bool) -> dict[str, Any]:
+def _row(one: Plan, differs: bool) -> dict[str, Any]:
     """The plan for one bucket as JSON. `differs`: whether the copy would not equal the source."""
     return {
         "bucket": one.name, "into": one.into, "objects": one.amount.objects, "bytes": one.amount.size,
