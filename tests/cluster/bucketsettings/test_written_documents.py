@@ -17,7 +17,7 @@ from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
 from tests.support.s3.world import boto
-from tools.cli.apply.command import apply_at_start, wishes
+from tools.cli.apply.command import apply_at_start, startup_spec
 
 TWICE = """{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::*",
 "Condition": {"StringLike": {"aws:Referer": "a*"}, "StringLike": {"aws:UserAgent": "*"}}}]}"""
@@ -158,5 +158,5 @@ def test_a_stored_policy_with_a_repeated_key_opens_with_a_warning(
         for ran in (atoll("bucket", "policy", "old"), apply(atoll, "old", "policy", TWICE)):
             assert ran.code == 0 and "warning" in ran.err and NAMED in ran.err
         with world.client() as client:
-            apply_at_start(wishes(atoll.home / "store.toml", ""), client)
+            apply_at_start(startup_spec(atoll.home / "store.toml", ""), client)
         assert s3.get_bucket_policy(Bucket="old")["Policy"] == TWICE

@@ -27,7 +27,7 @@ from tests.support.released.earlier import BEFORE_SERVE, earlier_code, replace_c
 from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 from tools.cli.apply import changes
-from tools.cli.apply.command import apply_at_start, wishes
+from tools.cli.apply.command import apply_at_start, startup_spec
 
 SECRET = "wJalr/K7MDENG+bPx:RfiCY=KEY"
 SMALL = """
@@ -102,7 +102,7 @@ class Desk:
         return Ran(ran.code, ran.raw.replace(self.mark.encode(), b"@"), ran.err.replace(self.mark, "@"))
 
     def start(self, text: str, names: str = "", client: Any = None) -> None:
-        wanted = wishes(self.write(text), names.replace("@", self.mark))
+        wanted = startup_spec(self.write(text), names.replace("@", self.mark))
         assert wanted is not None
         apply_at_start(wanted, client or self.root)
 
@@ -264,7 +264,7 @@ def test_what_the_cluster_would_refuse_stops_the_file_before_any_change(
 
 def test_several_machines_apply_one_file_at_once(desk: Desk, cluster: ClusterWorld) -> None:
     text = "[tenants.team-@]\n" + SMALL.replace('"1GB"', '"1GB"\nlock = true\npublic = true\nexpire = "1d"')
-    wanted = wishes(desk.write(text), "")
+    wanted = startup_spec(desk.write(text), "")
     assert wanted is not None
 
     def start(peer: int) -> None:

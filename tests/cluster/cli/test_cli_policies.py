@@ -25,7 +25,7 @@ from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 from tools.cli import completing, root
 from tools.cli.apply import changes
-from tools.cli.apply.command import apply_at_start, wishes
+from tools.cli.apply.command import apply_at_start, startup_spec
 from tools.clikit import candidates, exits
 from tools.clikit.common_options import COMPLETE
 
@@ -293,7 +293,7 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
         look()
         planned = desk.apply(text, "--dry-run")
         assert planned.out and ("loses its last limit" in planned.err) == ('groups = ["' not in text)
-        wanted = wishes(Path("store.toml"), "")
+        wanted = startup_spec(Path("store.toml"), "")
         assert wanted is not None
         apply_at_start(wanted, desk.root)
         assert desk.apply(text, "--dry-run").out == ""
@@ -358,7 +358,7 @@ def test_a_deny_without_effect_stops_no_start_and_is_not_stored_anew(desk: Desk,
     Path("deny.json").write_text(READING.replace("Allow", "Deny").replace("GetObject", "HeadBucket"))
     ran = desk.apply(f"tenants.team = {{}}\n{entry}")
     assert ran.code and not ran.out and "has no effect" in ran.err
-    assert wishes(Path("store.toml"), "") is not None
+    assert startup_spec(Path("store.toml"), "") is not None
 
 
 def test_a_provider_follows_the_file_and_keeps_what_it_leaves_out(desk: Desk) -> None:

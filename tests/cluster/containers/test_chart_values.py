@@ -13,7 +13,7 @@ import yaml
 
 from tests.support.deploy.kubernetes import helm
 from tests.support.documents import every_option, parse
-from tools.cli.apply.wishes import KINDS, read_wishes
+from tools.cli.apply.wishes import KINDS, read_spec
 
 pytestmark = pytest.mark.outside
 
@@ -133,7 +133,7 @@ def test_apply_reads_every_table_and_a_change_of_each_restarts_the_pods(tmp_path
         (tmp_path / name).write_bytes(base64.b64decode(secret))
     file = tmp_path / "apply.toml"
     file.write_text(found["ConfigMap"]["data"]["apply.toml"].replace("/secrets", str(tmp_path)))
-    wishes = {one.kind: one for one in read_wishes(file).entries}
+    wishes = {one.kind: one for one in read_spec(file).entries}
     assert wishes.keys() == KINDS.keys() and json.loads(wishes["policies"].values["text"]) == policy
     assert wishes["providers"].secret == "of the client" and "of the client" not in str(found)
     for table in tables:

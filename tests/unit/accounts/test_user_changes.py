@@ -20,7 +20,7 @@ from peer.errors import Conflict
 from tests.support.accounts.world import accounts_of
 from tests.support.replication.world import Peer, World, simulate
 from tools.cli.apply.changes import Comparison
-from tools.cli.apply.wishes import read_wishes
+from tools.cli.apply.wishes import read_spec
 
 
 async def patch(peer: Peer, accounts: Accounts, **fields: Any) -> Any:
@@ -70,7 +70,7 @@ def test_a_file_gives_nothing_to_whoever_took_its_name_at_a_provider(tmp_path: P
             user=lambda _: UserInfo.from_json(ann | {"sso": sso}), tenant=lambda _: None, change_user=print
         )
         (file := tmp_path / "store.toml").write_text(f"[users.ann]\n{entry}\n")
-        wishes = read_wishes(file)
+        wishes = read_spec(file)
         return [one.text for _, some in Comparison(wishes, client).plans(wishes.entries) for one in some]
 
     assert planned('role = "operator"', sso=False) and planned("enabled = false", sso=True)

@@ -12,7 +12,7 @@ import pytest
 from peer.bucketsettings.table import SETTINGS
 from peer.client import Grant, Invalid
 from tools.cli.admin import keys, policies, providers, tenants, users
-from tools.cli.apply.command import Wishes, wishes
+from tools.cli.apply.command import Spec, startup_spec
 from tools.cli.apply.wishes import KINDS
 from tools.cli.data import bucket_settings, buckets
 from tools.clikit.common_options import CLUSTER
@@ -34,9 +34,9 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "store.toml"
 
 
-def read(file: Path, text: str | bytes, names: str = "") -> Wishes:
+def read(file: Path, text: str | bytes, names: str = "") -> Spec:
     file.write_bytes(text if isinstance(text, bytes) else text.encode())
-    found = wishes(file, names)
+    found = startup_spec(file, names)
     assert found is not None
     return found
 
@@ -140,7 +140,7 @@ def test_a_file_and_a_secret_from_notepad_are_read_or_their_encoding_is_named(fi
 
 def test_entries_come_in_the_order_of_their_needs_and_show_no_secret(file: Path) -> None:
     found = read(file, GOOD, " loki, more,,more ")
-    assert [one.place for one in found.entries] == [
+    assert [one.heading for one in found.entries] == [
         "[users.ann]",
         "[buckets.loki]",
         "[buckets.more]",
@@ -151,9 +151,9 @@ def test_entries_come_in_the_order_of_their_needs_and_show_no_secret(file: Path)
         found.entries[3].values["grants"] == [Grant("loki", write=True)] and found.entries[3].secret == SECRET
     )
     assert SECRET not in repr(found) and pickle.loads(pickle.dumps(found)) == found
-    assert wishes(None, " , ") is None
+    assert startup_spec(None, " , ") is None
     with pytest.raises(Invalid, match="ATOLL_BUCKETS: 'B' cannot name a bucket"):
-        wishes(None, "loki,B")
+        startup_spec(None, "loki,B")
 
 
 def test_a_digest_covers_the_secret_of_a_key_but_no_password_and_no_spelling(file: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from peer.access.identity import check_policy
 from peer.client import Invalid
 from tools.cli.admin.policy_files import read_policy
-from tools.cli.apply.wishes import read_wishes
+from tools.cli.apply.wishes import read_spec
 
 GOOD = {"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/grün/*"}]}
 TEXT = json.dumps(GOOD, indent=2, ensure_ascii=False)
@@ -95,7 +95,7 @@ def test_a_mistake_in_the_file_of_apply_is_named(tmp_path: Path, text: str) -> N
     (tmp_path / "bad.json").write_text(TEXT.replace("GetObject", "GetObjekt"))
     (tmp_path / "store.toml").write_text(text)
     with pytest.raises(Invalid) as refused:
-        read_wishes(tmp_path / "store.toml")
+        read_spec(tmp_path / "store.toml")
     assert MISTAKES[text] in str(refused.value)
 
 
@@ -105,6 +105,6 @@ def test_a_file_without_policies_keeps_its_digest(tmp_path: Path) -> None:
     (tmp_path / "store.toml").write_text(
         f'[tenants.team]\n[users.ann]\npassword-file = "secret"\n[buckets.loki]\npublic = true\n{KEY}write = "loki"'
     )
-    found = read_wishes(tmp_path / "store.toml")
+    found = read_spec(tmp_path / "store.toml")
     assert found.digest == "eac4c2b7c0fc14f44d2dd6b62b0d14023118445475d66868a60b820c53f6a74f"
     assert not found.needs_policies

@@ -1,9 +1,4 @@
-"""`atoll apply`, and what `atoll serve` calls for --apply and ATOLL_BUCKETS.
-
-apply_wishes    reads and checks the file, with apply_toml, apply_settings and apply_providers
-apply_changes   compares its entries with a cluster, and makes the changes
-apply_rights    the policies and groups that entries refer to, and the order that leaves nobody unlimited
-"""
+"""`atoll apply`, and what `atoll serve` calls for --apply and ATOLL_BUCKETS."""
 
 from __future__ import annotations
 
@@ -16,12 +11,12 @@ import click
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied
 from tools.cli.apply.changes import Change, Comparison
-from tools.cli.apply.wishes import ONE, Wish, Wishes, read_wishes
+from tools.cli.apply.wishes import NOUN, Entry, Spec, read_spec
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Records, clean, count_text
 from tools.clikit.session import connect, note
 
-__all__ = ["Wishes", "apply", "apply_at_start", "wishes"]
+__all__ = ["Spec", "apply", "apply_at_start", "startup_spec"]
 log = logging.getLogger("atoll.apply")
 
 
@@ -46,67 +41,67 @@ def apply(file: Path, dry_run: bool) -> None:
       user = "monitoring"
       secret-file = "/run/secrets/loki"
     """
-    wanted = read_wishes(file)
+    spec = read_spec(file)
     count, records = 0, Records()
 
-    def tell(wish: Wish, change: Change) -> None:
+    def on_change(entry: Entry, change: Change) -> None:
         nonlocal count
         if change.make is None:
-            note(clean(f"warning: {_line(wish, change)}"))
+            note(clean(f"warning: {_line(entry, change)}"))
         else:
             count += 1
-            row = {"kind": ONE[wish.kind], "name": wish.name, "change": change.text, "made": not dry_run}
-            records.add(row, wish.name, clean(_line(wish, change)))
+            row = {"kind": NOUN[entry.kind], "name": entry.name, "change": change.text, "made": not dry_run}
+            records.add(row, entry.name, clean(_line(entry, change)))
 
     with records, connect() as client:
-        comparison = Comparison(wanted, client)
-        for wish, changes in comparison.plans(wanted.entries):
+        comparison = Comparison(spec, client)
+        for entry, changes in comparison.plans(spec.entries):
             if not dry_run and any(change.make for change in changes):
-                comparison.apply(wish, tell)
+                comparison.apply(entry, on_change)
                 continue
             for change in changes:
-                tell(wish, change)
+                on_change(entry, change)
         if not dry_run:
-            _note(client, wanted, wanted.entries, done=True, newest=True)
+            _register(client, spec, spec.entries, done=True, newest=True)
     if not count:
         note(f"nothing to change for {file}")
     else:
         note(f"{count_text(count, 'change')} {'to make; nothing was changed' if dry_run else 'made'}")
 
 
-def wishes(file: Path | None, buckets: str) -> Wishes | None:
-    """Read and check the file of `serve --apply`, its secrets, and the names in ATOLL_BUCKETS; None if they ask for
-    nothing."""
-    found = read_wishes(file, buckets)
-    return found if found.entries else None
+def startup_spec(file: Path | None, buckets: str) -> Spec | None:
+    """Read and validate the file of `serve --apply`, and the names in ATOLL_BUCKETS. None if there are no entries."""
+    spec = read_spec(file, buckets)
+    return spec if spec.entries else None
 
 
-def apply_at_start(wishes: Wishes, client: Client) -> None:
-    """Apply the entries that the cluster has not applied before (`peer.accounts.applied`). It can be repeated after any
-    error."""
-    due = _note(client, wishes, wishes.entries)
+def apply_at_start(spec: Spec, client: Client) -> None:
+    """Apply the entries that the cluster has not applied before (`peer.accounts.applied`). Safe to retry."""
+    due = _register(client, spec, spec.entries)
     if not due:
-        log.info("%s was applied before; `atoll apply` would apply it again", wishes.source)
-    comparison = Comparison(wishes, client)
-    for wish, _ in comparison.plans(due):
-        comparison.apply(wish, _log)
-        _note(client, wishes, [wish], done=True)
+        log.info("%s was applied before; `atoll apply` would apply it again", spec.source)
+    comparison = Comparison(spec, client)
+    for entry, _ in comparison.plans(due):
+        comparison.apply(entry, _log)
+        _register(client, spec, [entry], done=True)
 
 
-def _note(client: Client, wishes: Wishes, entries: Sequence[Wish], **how: bool) -> Sequence[Wish]:
-    """Note these entries, and return those that are due: all, if the cluster keeps no notes, or none for this sender."""
+def _register(client: Client, spec: Spec, entries: Sequence[Entry], **flags: bool) -> Sequence[Entry]:
+    """Register entries with the cluster, and return those still to apply: all, if it cannot track them for this caller."""
     try:
-        due = set(client.note_applied(wishes.digest, {wish.place: wish.digest for wish in entries}, **how))
+        due = set(
+            client.note_applied(spec.digest, {entry.heading: entry.digest for entry in entries}, **flags)
+        )
     except AtollError as error:
         if error.status != 501 and error.code != "NoSuchPath" and not isinstance(error, Denied):
             raise
         return entries
-    return [wish for wish in entries if wish.place in due]
+    return [entry for entry in entries if entry.heading in due]
 
 
-def _line(wish: Wish, change: Change) -> str:
-    return f"{ONE[wish.kind]} {wish.name}: {change.text}"
+def _line(entry: Entry, change: Change) -> str:
+    return f"{NOUN[entry.kind]} {entry.name}: {change.text}"
 
 
-def _log(wish: Wish, change: Change) -> None:
-    log.log(logging.WARNING if change.make is None else logging.INFO, "%s", _line(wish, change))
+def _log(entry: Entry, change: Change) -> None:
+    log.log(logging.WARNING if change.make is None else logging.INFO, "%s", _line(entry, change))

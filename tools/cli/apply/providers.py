@@ -1,4 +1,4 @@
-"""The settings of a provider in the file of `atoll apply`: the fields of its route."""
+"""Parses an identity provider's entry into the fields of its API route, except the secret."""
 
 from __future__ import annotations
 
@@ -8,46 +8,45 @@ from peer.base.documents import as_list
 from peer.base.textfile import read_text
 from peer.errors import Invalid
 from tools.cli.admin.policy_files import names_in
-from tools.cli.apply.tables import Table, about, called, flag_in, suggestion, text_in
+from tools.cli.apply.tables import Table, as_flag, as_text, error_context, suggestion, type_name
 
 _TEXTS: Final = ("issuer", "client-id", "label", "name-claim", "groups-claim")
 _LISTS: Final = ("audiences", "scopes")
-_OF_RULES: Final = ("group", "subject", "tenant", "role", "policies")
+_RULE_KEYS: Final = ("group", "subject", "tenant", "role", "policies")
 KEYS: Final = (*_TEXTS, *_LISTS, "local", "ca-file", "rules", "secret-file", "secret-env")
 FIELDS: Final = (*(key.replace("-", "_") for key in (*_TEXTS, *_LISTS)), "local", "ca", "rules")
 
 
-def provider_in(table: Table) -> dict[str, Any]:
-    """The fields that an entry gives, without the secret."""
-    found: dict[str, Any] = {}
+def parse_provider(table: Table) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
     for key, value in table.values.items():
-        with about(key):
+        with error_context(key):
             if key in _TEXTS:
-                found[key.replace("-", "_")] = text_in(value)
+                fields[key.replace("-", "_")] = as_text(value)
             elif key in _LISTS:
-                found[key] = [text_in(one) for one in as_list(value)]
+                fields[key] = [as_text(item) for item in as_list(value)]
             elif key == "local":
-                found[key] = flag_in(value)
+                fields[key] = as_flag(value)
             elif key == "rules":
-                found[key] = [_rule(one) for one in as_list(value)]
+                fields[key] = [_rule(item) for item in as_list(value)]
             elif key == "ca-file":
                 try:
-                    found["ca"] = "" if value is False else read_text(table.path(key))
+                    fields["ca"] = "" if value is False else read_text(table.path(key))
                 except OSError as problem:
                     raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
-    if not found.get("issuer"):
+    if not fields.get("issuer"):
         raise Invalid('a provider needs its issuer, as in issuer = "https://id.example.org"')
-    return found
+    return fields
 
 
 def _rule(given: Any) -> dict[str, Any]:
     if not isinstance(given, dict):
-        raise Invalid(f'give tables as in [{{ group = "staff", tenant = "team" }}], not {called(given)}')
+        raise Invalid(f'give tables as in [{{ group = "staff", tenant = "team" }}], not {type_name(given)}')
     rule: dict[str, Any] = {}
     for key, value in given.items():
-        if key not in _OF_RULES:
-            raise Invalid(f"{key} is unknown; {suggestion(key, _OF_RULES)}")
-        texts = [text_in(one) for one in (as_list(value) if key == "policies" else [value])]
+        if key not in _RULE_KEYS:
+            raise Invalid(f"{key} is unknown; {suggestion(key, _RULE_KEYS)}")
+        texts = [as_text(item) for item in (as_list(value) if key == "policies" else [value])]
         if not all(text.strip(" ,") for text in texts):  # it would widen the rule
             raise Invalid(f"{key} is empty; give a name, or leave it out")
         rule[key] = names_in(texts) if key == "policies" else texts[0]

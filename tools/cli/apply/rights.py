@@ -15,79 +15,81 @@ from peer.accounts.records import NARROWING, OPERATOR, OPERATORS_TENANT
 from peer.client.sync import Client
 from peer.errors import NotFound, UnknownArgument
 from tools.cli.apply.tables import heading
-from tools.cli.apply.wishes import KEYS, ONE, POLICIES, USERS, Wish, Wishes
+from tools.cli.apply.wishes import KEYS, NOUN, POLICIES, USERS, Entry, Spec
 
-OF_KEYS: Final = ("policies", "policy", "grants")
+KEY_LIMITS: Final = ("policies", "policy", "grants")
 T = TypeVar("T")
 
 
 class Rights:
-    """Reads the policies and groups of each tenant once, so it knows them as they were before the file."""
+    """Caches the policies and groups of each tenant, so it sees them as they were before the file was applied."""
 
-    def __init__(self, wishes: Wishes, client: Client) -> None:
-        self._wishes = wishes
+    def __init__(self, spec: Spec, client: Client) -> None:
+        self._spec = spec
         self._client = client
         self._listed: dict[tuple[str, bytes], dict[str, Any]] = {}
 
     def stored(self, kind: str, tenant: str, name: str) -> Any:
         """A policy or group in the cluster, or None."""
-        if (place := (kind, folded(tenant))) not in self._listed:
-            ask: Callable[..., Sequence[Any]] = (
+        if (cache_key := (kind, folded(tenant))) not in self._listed:
+            fetch: Callable[..., Sequence[Any]] = (
                 self._client.policies if kind == POLICIES else self._client.groups
             )
-            listed = found_by(lambda name: ask(tenant=name), tenant) or ()
-            self._listed[place] = {one.name: one for one in listed}
-        return self._listed[place].get(name)
+            listed = get_or_none(lambda name: fetch(tenant=name), tenant) or ()
+            self._listed[cache_key] = {info.name: info for info in listed}
+        return self._listed[cache_key].get(name)
 
     def check(self, kind: str, tenant: str, names: Iterable[str]) -> None:
-        """Raise NotFound unless the tenant has these policies or groups, or the file gives them to it."""
+        """Raise NotFound unless the tenant has these policies or groups, or the file creates them there."""
         for name in names:
-            if (kind == POLICIES and name in BUILT_IN) or self._wished(kind, tenant, name):
+            if (kind == POLICIES and name in BUILT_IN) or self._declared(kind, tenant, name):
                 continue
             if self.stored(kind, tenant, name) is None:
-                other = self._wishes.find(kind, name)
+                other = self._spec.find(kind, name)
                 advice = (
-                    f"{other.place} needs" if other else f"check the name, or add {heading(kind, name)} with"
+                    f"{other.heading} needs"
+                    if other
+                    else f"check the name, or add {heading(kind, name)} with"
                 )
                 raise NotFound(
-                    f'there is no {ONE[kind]} {name!r} in tenant {tenant}; {advice} tenant = "{tenant}"',
-                    code=f"NoSuch{ONE[kind].title()}",
+                    f'there is no {NOUN[kind]} {name!r} in tenant {tenant}; {advice} tenant = "{tenant}"',
+                    code=f"NoSuch{NOUN[kind].title()}",
                 )
 
     def tenant_of(self, user: str) -> str:
         """The tenant that a user will be in."""
-        wish = self._wishes.find(USERS, user)
-        values = {} if wish is None else wish.values
+        entry = self._spec.find(USERS, user)
+        values = {} if entry is None else entry.values
         if "tenant" in values:
             return str(values["tenant"])
-        if (found := found_by(self._client.user, user)) is None:
+        if (actual := get_or_none(self._client.user, user)) is None:
             return OPERATORS_TENANT.name if values.get("role") == OPERATOR else user
-        demoted = found.role == OPERATOR and values.get("role", OPERATOR) != OPERATOR
-        return user if demoted and found.tenant == OPERATORS_TENANT.name else found.tenant
+        demoted = actual.role == OPERATOR and values.get("role", OPERATOR) != OPERATOR
+        return user if demoted and actual.tenant == OPERATORS_TENANT.name else actual.tenant
 
-    def lifts(self, wish: Wish) -> bool:
-        """Whether an entry lifts a last limit (APPLY-1). A group cannot: one without policies allows nothing."""
-        limits = {USERS: NARROWING, KEYS: OF_KEYS}.get(wish.kind, ())
-        given = [wish.values[name] for name in limits if name in wish.values]
-        if not given or any(given) or (wish.kind == KEYS and not self._wishes.needs_policies):
+    def lifts(self, entry: Entry) -> bool:
+        """Whether the entry removes a last limit (APPLY-1). A group's cannot: a group without policies allows nothing."""
+        limits = {USERS: NARROWING, KEYS: KEY_LIMITS}.get(entry.kind, ())
+        given = [entry.values[name] for name in limits if name in entry.values]
+        if not given or any(given) or (entry.kind == KEYS and not self._spec.needs_policies):
             return False
-        if wish.kind == USERS:
-            found: object = found_by(self._client.user, wish.name)
+        if entry.kind == USERS:
+            actual: object = get_or_none(self._client.user, entry.name)
         else:
-            keys = found_by(lambda name: self._client.access_keys(user=name), wish.values["user"]) or ()
-            found = next((one for one in keys if one.access_key == wish.name), None)
-        had = {name for name in limits if getattr(found, name, None)}
-        return bool(had) and had <= wish.values.keys()
+            keys = get_or_none(lambda name: self._client.access_keys(user=name), entry.values["user"]) or ()
+            actual = next((info for info in keys if info.access_key == entry.name), None)
+        had = {name for name in limits if getattr(actual, name, None)}
+        return bool(had) and had <= entry.values.keys()
 
-    def _wished(self, kind: str, tenant: str, name: str) -> Wish | None:
-        wish = self._wishes.find(kind, name)
-        return wish if wish is not None and folded(wish.values["tenant"]) == folded(tenant) else None
+    def _declared(self, kind: str, tenant: str, name: str) -> Entry | None:
+        entry = self._spec.find(kind, name)
+        return entry if entry is not None and folded(entry.values["tenant"]) == folded(tenant) else None
 
 
-def found_by(ask: Callable[[str], T], name: str) -> T | None:
-    """The record of this name, or None. Raises UnknownArgument if the peer lacks the route."""
+def get_or_none(fetch: Callable[[str], T], name: str) -> T | None:
+    """Raises UnknownArgument if the peer is too old to have the route."""
     try:
-        return ask(name)
+        return fetch(name)
     except NotFound as error:
         if error.code == "NoSuchPath":
             raise UnknownArgument(str(error)) from None

@@ -1,4 +1,4 @@
-"""The settings of a bucket in the file of `atoll apply`: those of the peers' table, and short forms for some."""
+"""Parses the settings in a bucket's entry, and expands their short forms."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from peer.bucketsettings.table import (
 from peer.errors import Invalid
 from peer.objects.versions.locks import Default
 from peer.runtime.option import parse_time
-from tools.cli.apply.tables import Table, about, called, converted, flag_in, suggestion, text_in
+from tools.cli.apply.tables import Table, as_flag, as_text, converted, error_context, suggestion, type_name
 from tools.cli.data import bucket_settings
 from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws
 from tools.cli.data.lifecycle_words import null_warnings
@@ -35,13 +35,13 @@ from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
 
 DOCUMENTS: Final = {
-    one.name: one
-    for one in SETTINGS
-    if one.type is not None and one not in (VERSIONING, LOCK, ENCRYPTION, COMPRESSION)
+    setting.name: setting
+    for setting in SETTINGS
+    if setting.type is not None and setting not in (VERSIONING, LOCK, ENCRYPTION, COMPRESSION)
 }
-"""The settings that are written in the JSON of their routes. The others have the words of their commands."""
-SHORT: Final = {"expire": LIFECYCLE.name, "public": POLICY.name, "notify": NOTIFICATIONS.name}
-KEYS: Final = (VERSIONING.name, LOCK.name, *SHORT, *DOCUMENTS)
+"""Settings that the file gives in the JSON of their API routes. The others are written like their commands' options."""
+SHORT_FORMS: Final = {"expire": LIFECYCLE.name, "public": POLICY.name, "notify": NOTIFICATIONS.name}
+KEYS: Final = (VERSIONING.name, LOCK.name, *SHORT_FORMS, *DOCUMENTS)
 _FROM_AWS: Final[Mapping[str, tuple[str, Callable[[Json], Json]]]] = {
     LIFECYCLE.name: ("Rules", lifecycle_from_aws),
     CORS.name: ("CORSRules", cors_from_aws),
@@ -50,43 +50,40 @@ _NOT_PREFIXES: Final = ("", "true", "false", "yes", "no", "on", "off", "read", "
 
 
 class Ambiguous(dict[str, Any]):
-    """A document with a repeated key, as earlier versions read it. It is never set, but a machine whose cluster has it
-    already still starts (NAMES-3)."""
+    """A document with a duplicate key, parsed as earlier versions did. It is never written, but is accepted if the
+    cluster already has it, so that the machine still starts (NAMES-3)."""
 
     def __init__(self, document: Json, problem: str) -> None:
         super().__init__(document)
         self.problem = problem
 
 
-class Doubtful(dict[str, Any]):
-    """A valid document, with warnings about how it was written."""
-
+class WithWarnings(dict[str, Any]):
     def __init__(self, document: Json, warnings: list[str]) -> None:
         super().__init__(document)
         self.warnings = warnings
 
 
-def settings_in(table: Table, bucket: str) -> dict[str, Any]:
-    """The settings of an entry: `versioning` and `public` as flags, `lock` as a flag or a retention, and DOCUMENTS as
-    peers show them, or None to remove one."""
-    found: dict[str, Any] = {}
-    for short, name in SHORT.items():
-        table.either(short, name)
+def parse_settings(table: Table, bucket: str) -> dict[str, Any]:
+    """`versioning` and `public` become flags, `lock` a flag or a retention, and DOCUMENTS JSON, or None to remove one."""
+    parsed: dict[str, Any] = {}
+    for short, name in SHORT_FORMS.items():
+        table.at_most_one(short, name)
     for key in KEYS:
         if key not in table.values:
             continue
         value = table.values[key]
-        with about(key):
+        with error_context(key):
             if key == VERSIONING.name or (key == "public" and value is False):
-                found[key] = flag_in(value)
+                parsed[key] = as_flag(value)
             elif key == LOCK.name:
-                found[key] = _lock(value)
+                parsed[key] = _lock(value)
             else:
-                name = SHORT.get(key, key)
-                found[name] = _document(DOCUMENTS[name], _long(key, value, bucket), bucket)
-    if found.get(LOCK.name) and not found.setdefault(VERSIONING.name, True):
+                name = SHORT_FORMS.get(key, key)
+                parsed[name] = _document(DOCUMENTS[name], _expand(key, value, bucket), bucket)
+    if parsed.get(LOCK.name) and not parsed.setdefault(VERSIONING.name, True):
         raise Invalid("a bucket with a lock keeps its versions; remove `versioning = false`")
-    return found
+    return parsed
 
 
 def _lock(value: Any) -> bool | Json:
@@ -95,23 +92,22 @@ def _lock(value: Any) -> bool | Json:
     options = {key: option_keys(bucket_settings.lock)[key] for key in Default._fields}
     if not isinstance(value, dict):
         raise Invalid(
-            f'give true, or a table as in {{ mode = "governance", days = 30 }}, not {called(value)}'
+            f'give true, or a table as in {{ mode = "governance", days = 30 }}, not {type_name(value)}'
         )
-    _only(value, options)
-    given = {key: converted(options[key], one) for key, one in value.items()}
+    _reject_unknown(value, options)
+    given = {key: converted(options[key], item) for key, item in value.items()}
     return Default(**{"mode": "", "days": 0, "years": 0} | given).check()._asdict()
 
 
-def _long(key: str, value: Any, bucket: str) -> Any:
-    """The document for a short form. Other values are returned as they are."""
-    if value is False or key not in SHORT:
+def _expand(key: str, value: Any, bucket: str) -> Any:
+    if value is False or key not in SHORT_FORMS:
         return value
     if key == "public":
         if value is not True and (not isinstance(value, str) or value.strip().lower() in _NOT_PREFIXES):
             raise Invalid('give true or false without quotes, or how the public keys begin, as in "site/"')
         return bucket_settings.public_policy(bucket, "" if value is True else value)
     if key == "notify":
-        return {"rules": [_notification(one) for one in (value if isinstance(value, list) else [value])]}
+        return {"rules": [_notification(item) for item in (value if isinstance(value, list) else [value])]}
     if value in ("none", "never"):
         return False
     days = 0.0
@@ -125,14 +121,14 @@ def _long(key: str, value: Any, bucket: str) -> Any:
 def _notification(given: Any) -> Json:
     if not isinstance(given, dict) or "to" not in given:
         raise Invalid('give tables as in [{ to = "hooks", events = "put", suffix = ".jpg" }]')
-    _only(given, ("to", "events", "prefix", "suffix"))
+    _reject_unknown(given, ("to", "events", "prefix", "suffix"))
     events = given.get("events", option_keys(bucket_settings.notify)["events"].default)
-    listed = ",".join(map(text_in, events if isinstance(events, list) else [events]))
-    rule = {key: text_in(given[key]) for key in ("prefix", "suffix") if key in given}
-    return rule | {"target": text_in(given["to"]), "events": bucket_settings.events_in(listed)}
+    listed = ",".join(map(as_text, events if isinstance(events, list) else [events]))
+    rule = {key: as_text(given[key]) for key in ("prefix", "suffix") if key in given}
+    return rule | {"target": as_text(given["to"]), "events": bucket_settings.events_in(listed)}
 
 
-def _only(given: Json, known: Any) -> None:
+def _reject_unknown(given: Json, known: Any) -> None:
     for key in given:
         if key not in known:
             raise Invalid(f"{key} is unknown; {suggestion(key, known)}")
@@ -151,7 +147,9 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
     except RepeatedKey as error:
         given, repeat = json.loads(text), str(error)
     if not isinstance(given, dict):
-        raise Invalid(f"give a table, a text with a JSON object, or false to remove it, not {called(given)}")
+        raise Invalid(
+            f"give a table, a text with a JSON object, or false to remove it, not {type_name(given)}"
+        )
     if setting.name in _FROM_AWS and _FROM_AWS[setting.name][0] in given:
         given = _FROM_AWS[setting.name][1](given)
     if setting is POLICY and "policy" not in given:
@@ -160,12 +158,12 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
     if setting is LIFECYCLE and (warnings := list(null_warnings(given))):
-        shown = Doubtful(shown, warnings)
+        shown = WithWarnings(shown, warnings)
     return Ambiguous(shown, repeat) if repeat else shown
 
 
 class _NeedsCluster(Exception):
-    """Raised by `_NoCluster`."""
+    """Stops a check at its first use of the cluster."""
 
 
 class _NoCluster:

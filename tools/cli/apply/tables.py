@@ -1,4 +1,4 @@
-"""Reads the tables of a TOML file for `atoll apply`, and names a mistake with its place."""
+"""Reads and type-checks TOML tables. Errors say where in the file the mistake is."""
 
 from __future__ import annotations
 
@@ -21,14 +21,13 @@ from tools.clikit.session import read_secret
 def read_toml(path: Path) -> dict[str, Any]:
     try:
         return parse_toml(read_text(path), str(path))
-    except OSError as problem:
-        raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
+    except OSError as cause:
+        raise Invalid(f"{path} cannot be read: {cause.strerror}") from None
     except BadDocument as error:
         raise Invalid(str(error)) from None
 
 
 def suggestion(word: str, known: Iterable[str]) -> str:
-    """What to write instead of an unknown word."""
     known = list(known)
     near = difflib.get_close_matches(word.lower(), known, 1)
     return f"did you mean {near[0]}?" if near else f"known here: {', '.join(known)}"
@@ -40,14 +39,14 @@ def heading(kind: str, name: str) -> str:
 
 
 @contextmanager
-def about(place: str) -> Iterator[None]:
-    """Put `place` before the message of an error. Its class and code stay."""
+def error_context(location: str) -> Iterator[None]:
+    """Prefix the message of any error with `location`. An AtollError keeps its class and code."""
     try:
         yield
-    except click.UsageError as problem:
-        raise Invalid(f"{place}: {problem.message}") from None
-    except AtollError as problem:
-        problem.args = (f"{place}: {problem}",)
+    except click.UsageError as cause:
+        raise Invalid(f"{location}: {cause.message}") from None
+    except AtollError as cause:
+        cause.args = (f"{location}: {cause}",)
         raise
 
 
@@ -69,47 +68,46 @@ class Table:
             if key in ("tenant", "user") and value == "":
                 raise Invalid(f"{key} is empty; give a name")
             if key not in known:
-                raise Invalid(_stranger(kind, name, written, value, known))
+                raise Invalid(_unknown_key_message(kind, name, written, value, known))
             self.values[key] = value
 
     def options(self, options: Mapping[str, click.Option]) -> dict[str, Any]:
-        """The values of those options that are given, checked by their own types, by the names of their parameters."""
-        found = {}
+        """Convert the keys that are command options. The result is keyed by parameter name."""
+        parsed = {}
         for key, option in options.items():
             if key in self.values:
-                with about(key):
-                    found[str(option.name)] = converted(option, self.values[key])
-        return found
+                with error_context(key):
+                    parsed[str(option.name)] = converted(option, self.values[key])
+        return parsed
 
-    def either(self, *keys: str) -> None:
-        """Refuse more than one of these keys."""
+    def at_most_one(self, *keys: str) -> None:
         if len(given := [key for key in keys if key in self.values]) > 1:
             raise Invalid(f"{' and '.join(given)} exclude each other; keep one")
 
     def path(self, key: str) -> Path:
         """The file that a key names, relative to the TOML file."""
-        if not (path := text_in(self.values[key])).isprintable() or not path:
+        if not (path := as_text(self.values[key])).isprintable() or not path:
             raise Invalid("give the path of a file")
         return self._folder / os.path.expanduser(path)
 
     def secret(self, word: str) -> str | None:
         """The text in the file `WORD-file`, or in the variable `WORD-env`; None if neither is given."""
-        self.either(file := f"{word}-file", variable := f"{word}-env")
+        self.at_most_one(file := f"{word}-file", variable := f"{word}-env")
         if file in self.values:
-            with about(file):
+            with error_context(file):
                 return read_secret(str(self.path(file)))
         if variable not in self.values:
             return None
-        with about(variable):
-            name = text_in(self.values[variable])
-            if found := os.environ.get(name, "").strip():
-                return found
+        with error_context(variable):
+            name = as_text(self.values[variable])
+            if value := os.environ.get(name, "").strip():
+                return value
             if re.fullmatch("[A-Z_][A-Z0-9_]*", name):
                 raise Invalid(f"the variable {name} is empty or not set")
             raise Invalid("no such variable is set; give its name, such as LOKI_SECRET, without $")
 
 
-def _stranger(kind: str, name: str, key: str, value: Any, known: list[str]) -> str:
+def _unknown_key_message(kind: str, name: str, key: str, value: Any, known: list[str]) -> str:
     if f"{(word := key.removesuffix('-key').removesuffix('_key'))}-env" in known:
         return f"a {word} does not belong in this file; name its place with {word}-file or {word}-env"
     if isinstance(value, dict) and not difflib.get_close_matches(key, known, 1, 0.75):
@@ -124,35 +122,34 @@ def _stranger(kind: str, name: str, key: str, value: Any, known: list[str]) -> s
 
 
 def converted(option: click.Option, value: Any) -> Any:
-    """A value of the file as the command would get it from this option."""
+    """Convert a TOML value as click would convert this option."""
     if option.is_flag:
-        return flag_in(value)
+        return as_flag(value)
     if option.multiple:
-        return [text_in(one) for one in (value if isinstance(value, list) else [value])]
+        return [as_text(item) for item in (value if isinstance(value, list) else [value])]
     if option.type is click.STRING:
-        return text_in(value)
+        return as_text(value)
     if isinstance(value, float) and value.is_integer():
         value = int(value)
     if type(value) not in (str, int):
-        raise Invalid(f"give a text or a whole number, not {called(value)}")
+        raise Invalid(f"give a text or a whole number, not {type_name(value)}")
     text = str(value).strip()
     return option.type.convert(text.lower() if text.isalpha() else text, None, None)
 
 
-def flag_in(value: Any) -> bool:
+def as_flag(value: Any) -> bool:
     if not isinstance(value, bool):
-        raise Invalid(f"give true or false, without quotes, not {called(value)}")
+        raise Invalid(f"give true or false, without quotes, not {type_name(value)}")
     return value
 
 
-def text_in(value: Any) -> str:
+def as_text(value: Any) -> str:
     if not isinstance(value, str):
-        raise Invalid(f"give a text in quotes, not {called(value)}")
+        raise Invalid(f"give a text in quotes, not {type_name(value)}")
     return value
 
 
-def called(value: Any) -> str:
-    """The type of a value, in words."""
+def type_name(value: Any) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     kinds = {str: "a text", int: "a number", float: "a fraction", list: "a list", dict: "a table"}

@@ -1,4 +1,4 @@
-"""What a file of `atoll apply` asks for. It is read and checked whole, with its secrets, without a cluster."""
+"""Reads and validates the whole file, with its secrets, without contacting a cluster."""
 
 from __future__ import annotations
 
@@ -32,22 +32,21 @@ from tools.cli.admin import keys, policies, tenants, users
 from tools.cli.admin.policy_files import names_in, policy_in, read_policy
 from tools.cli.admin.providers import set_provider
 from tools.cli.apply import providers, settings
-from tools.cli.apply.tables import Table, about, called, heading, read_toml, suggestion
+from tools.cli.apply.tables import Table, error_context, heading, read_toml, suggestion, type_name
 from tools.cli.data import bucket_settings, buckets
 from tools.clikit.config_file import option_keys
 
 TENANTS, USERS, BUCKETS, KEYS = "tenants", "users", "buckets", "keys"
 POLICIES, GROUPS, PROVIDERS = "policies", "groups", "providers"
-ONE: Final = {kind: kind.removesuffix("s") for kind in (TENANTS, USERS, BUCKETS, KEYS, GROUPS, PROVIDERS)} | {
-    POLICIES: "policy"
-}
-"""What one entry of each table is called."""
-MISTAKES_SHOWN: Final = 10
+NOUN: Final = {
+    kind: kind.removesuffix("s") for kind in (TENANTS, USERS, BUCKETS, KEYS, GROUPS, PROVIDERS)
+} | {POLICIES: "policy"}
+MAX_ERRORS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
-    """One entry. `values` has only what the file gives, by the names of the commands' parameters."""
+class Entry:
+    """`values` has only the fields that the file sets, keyed by the parameter names of the commands."""
 
     kind: str
     name: str
@@ -56,24 +55,24 @@ class Wish:
     """A key's or provider's secret, or a user's password."""
 
     @property
-    def place(self) -> str:
+    def heading(self) -> str:
         return heading(self.kind, self.name)
 
     @property
     def digest(self) -> str:
-        """It does not cover a password, which counts only at the user's creation."""
+        """Excludes a user's password, which is only used to create the user."""
         return _digest([self.values, None if self.kind == USERS else self.secret])
 
 
-class Wishes(NamedTuple):
-    """The entries, each after those that it needs. `source` names where they come from."""
+class Spec(NamedTuple):
+    """The entries in dependency order. `source` names the file or variable, for messages."""
 
     source: str
-    entries: tuple[Wish, ...]
+    entries: tuple[Entry, ...]
 
     @property
     def digests(self) -> dict[str, str]:
-        return {wish.place: wish.digest for wish in self.entries}
+        return {entry.heading: entry.digest for entry in self.entries}
 
     @property
     def digest(self) -> str:
@@ -83,21 +82,21 @@ class Wishes(NamedTuple):
     def needs_policies(self) -> bool:
         """Whether an entry needs the format level that has policies."""
         return any(
-            one.kind in (POLICIES, GROUPS, PROVIDERS)
-            or (one.kind != BUCKETS and any(map(one.values.get, (*records.NARROWING, records.POLICY))))
-            for one in self.entries
+            entry.kind in (POLICIES, GROUPS, PROVIDERS)
+            or (entry.kind != BUCKETS and any(map(entry.values.get, (*records.NARROWING, records.POLICY))))
+            for entry in self.entries
         )
 
-    def find(self, kind: str, name: str) -> Wish | None:
-        """The entry of this name."""
-        wanted = _compared(kind, name)
+    def find(self, kind: str, name: str) -> Entry | None:
+        wanted = _name_key(kind, name)
         return next(
-            (one for one in self.entries if one.kind == kind and _compared(kind, one.name) == wanted), None
+            (entry for entry in self.entries if entry.kind == kind and _name_key(kind, entry.name) == wanted),
+            None,
         )
 
 
-def _compared(kind: str, name: str) -> bytes:
-    """Capitals count in the names of keys, policies and groups."""
+def _name_key(kind: str, name: str) -> bytes:
+    """Only the names of keys, policies and groups are case-sensitive."""
     return name.encode() if kind in (KEYS, POLICIES, GROUPS) else folded(name)
 
 
@@ -112,33 +111,33 @@ def _options(command: click.Command, *names: str) -> dict[str, click.Option]:
 def _options_of(command: click.Command, fields: Iterable[str]) -> dict[str, click.Option]:
     """The options that set these fields of the schema, by their keys in the file."""
     known = {str(option.name): option for option in option_keys(command).values()}
-    found: dict[str, click.Option] = {}
+    options: dict[str, click.Option] = {}
     for name in fields:
-        found |= _LIMITS if name == "limits" else {name.replace("_", "-"): known[name]}
-    return found
+        options |= _LIMITS if name == "limits" else {name.replace("_", "-"): known[name]}
+    return options
 
 
-def _tenant(name: str, table: Table, values: dict[str, Any]) -> Wish:
+def _tenant(name: str, table: Table, values: dict[str, Any]) -> Entry:
     if folded(name) == folded(records.OPERATORS_TENANT.name) and values.get("enabled") is False:
         raise Invalid("this is the tenant of the root key, which cannot be disabled")
-    return Wish(TENANTS, check_name(name), checked(values))
+    return Entry(TENANTS, check_name(name), checked(values))
 
 
-def _policy(name: str, table: Table, values: dict[str, Any]) -> Wish:
+def _policy(name: str, table: Table, values: dict[str, Any]) -> Entry:
     if name.lower() in BUILT_IN:
         raise Invalid("this policy is built in, and cannot be changed; choose another name")
     if not (text := _policy_text(table, "text", "file")):
         raise Invalid('a policy needs file = "NAME.json", or its JSON as text')
-    return Wish(
+    return Entry(
         POLICIES, Policies.check_name(name), {"tenant": records.OPERATORS_TENANT.name, "text": text} | values
     )
 
 
 def _policy_text(table: Table, inline: str, file: str) -> str | None:
     """The policy under the key `inline`, or in the file that the key `file` names; "" for `false`."""
-    table.either(inline, file)
+    table.at_most_one(inline, file)
     if file in table.values:
-        with about(file):
+        with error_context(file):
             document = read_policy(str(table.path(file)))
     elif (given := table.values.get(inline)) is None or given is False:
         return None if given is None else ""
@@ -149,27 +148,27 @@ def _policy_text(table: Table, inline: str, file: str) -> str | None:
     else:
         named = '; names go into policies = ["NAME"]' if inline == "policy" else ""
         raise Invalid(
-            f"{inline}: give the JSON of a policy, as a text or a table, not just {called(given)}{named}"
+            f"{inline}: give the JSON of a policy, as a text or a table, not just {type_name(given)}{named}"
         )
     with document.located():
         check_policy(document.text, new=False)
     return document.text
 
 
-def _group(name: str, table: Table, values: dict[str, Any]) -> Wish:
+def _group(name: str, table: Table, values: dict[str, Any]) -> Entry:
     if "policies" not in values:
         raise Invalid('a group needs policies, as in policies = ["readonly"]')
-    return Wish(GROUPS, Groups.check_name(name), {"tenant": records.OPERATORS_TENANT.name} | values)
+    return Entry(GROUPS, Groups.check_name(name), {"tenant": records.OPERATORS_TENANT.name} | values)
 
 
-def _provider(name: str, table: Table, values: dict[str, Any]) -> Wish:
-    return Wish(PROVIDERS, name, providers.provider_in(table) | values, table.secret("secret"))
+def _provider(name: str, table: Table, values: dict[str, Any]) -> Entry:
+    return Entry(PROVIDERS, name, providers.parse_provider(table) | values, table.secret("secret"))
 
 
-def _names(values: dict[str, Any]) -> dict[str, Any]:
+def _split_names(values: dict[str, Any]) -> dict[str, Any]:
     """Split the lists of policies and groups. An empty name is refused, as it may come from a template."""
     for key in values.keys() & {"policies", "groups"}:
-        if not all(names_in([one]) for one in values[key]):
+        if not all(names_in([name]) for name in values[key]):
             raise Invalid(f"{key} has an empty name; for none, write {key} = []")
         values[key] = sorted(names_in(values[key]))
         if len(values[key]) > MAX_ATTACHED:
@@ -177,23 +176,23 @@ def _names(values: dict[str, Any]) -> dict[str, Any]:
     return values
 
 
-def _user(name: str, table: Table, values: dict[str, Any]) -> Wish:
+def _user(name: str, table: Table, values: dict[str, Any]) -> Entry:
     if folded(name) == folded(ROOT.name):
         raise Invalid(f"the name {name!r} is the root key's; choose another one")
     values = checked(values)
     password = table.secret("password")
     if password is not None:
         check_password(password)
-    return Wish(USERS, check_name(name), values, password)
+    return Entry(USERS, check_name(name), values, password)
 
 
-def _bucket(name: str, table: Table, values: dict[str, Any]) -> Wish:
+def _bucket(name: str, table: Table, values: dict[str, Any]) -> Entry:
     if "title" in values:
         values["title"] = checked_title(values["title"])
-    return Wish(BUCKETS, check_bucket_name(name), values | settings.settings_in(table, name))
+    return Entry(BUCKETS, check_bucket_name(name), values | settings.parse_settings(table, name))
 
 
-def _key(name: str, table: Table, values: dict[str, Any]) -> Wish:
+def _key(name: str, table: Table, values: dict[str, Any]) -> Entry:
     secret = table.secret("secret")
     if "user" not in values or secret is None:
         raise Invalid("a key needs a user, and secret-file or secret-env")
@@ -210,19 +209,19 @@ def _key(name: str, table: Table, values: dict[str, Any]) -> Wish:
         )
     if grants or "read-only" in table.values:
         values["grants"] = grants
-    stored = [records.Grant(one.bucket or "", one.prefix, one.read, one.write) for one in grants]
+    stored = [records.Grant(grant.bucket or "", grant.prefix, grant.read, grant.write) for grant in grants]
     check_key(values.get("label", ""), stored or None, None)
     if (text := _policy_text(table, "policy", "policy-file")) is not None:
         values["policy"] = text
-    return Wish(KEYS, name, values, secret)
+    return Entry(KEYS, name, values, secret)
 
 
 class Kind(NamedTuple):
-    """One of the file's tables: the keys that are options of commands, the other keys, and how an entry is made."""
+    """A kind of entry: its keys that are command options, its other keys, and its parser."""
 
     options: Mapping[str, click.Option]
     others: tuple[str, ...]
-    read: Callable[[str, Table, dict[str, Any]], Wish]
+    read: Callable[[str, Table, dict[str, Any]], Entry]
 
 
 _LIMITS: Final = _options(tenants.set_, "quota", "quota-objects")
@@ -246,44 +245,43 @@ KINDS: Final = {
 }  # fmt: skip
 
 
-def read_wishes(file: Path | None, names: str = "") -> Wishes:
-    """Read a file, and add the buckets in `names`, the value of ATOLL_BUCKETS. Raises Invalid with the first mistake of
-    each entry."""
+def read_spec(file: Path | None, names: str = "") -> Spec:
+    """Read a file, and add the buckets in `names` (ATOLL_BUCKETS). Raises Invalid with each entry's first error."""
     entries = [] if file is None else _entries(file)
-    with about("ATOLL_BUCKETS"):
+    with error_context("ATOLL_BUCKETS"):
         listed = [check_bucket_name(name) for name in dict.fromkeys(names.replace(",", " ").split())]
-    described = {one.name for one in entries if one.kind == BUCKETS}
-    entries += [Wish(BUCKETS, name) for name in listed if name not in described]
-    entries.sort(key=lambda one: list(KINDS).index(one.kind))
+    described = {entry.name for entry in entries if entry.kind == BUCKETS}
+    entries += [Entry(BUCKETS, name) for name in listed if name not in described]
+    entries.sort(key=lambda entry: list(KINDS).index(entry.kind))
     source = "ATOLL_BUCKETS" if file is None else str(file)
     if len(entries) > MAX_ENTRIES:
         raise Invalid(f"{source} has {len(entries):,} entries; split it into files of up to {MAX_ENTRIES:,}")
-    return Wishes(source, tuple(entries))
+    return Spec(source, tuple(entries))
 
 
-def _entries(file: Path) -> list[Wish]:
-    found: dict[tuple[str, bytes], Wish] = {}
-    mistakes: list[str] = []
+def _entries(file: Path) -> list[Entry]:
+    entries: dict[tuple[str, bytes], Entry] = {}
+    errors: list[str] = []
     for kind, tables in read_toml(file).items():
         if kind not in KINDS:
-            mistakes.append(f"{file}: {kind} is unknown; {suggestion(kind, KINDS)}")
+            errors.append(f"{file}: {kind} is unknown; {suggestion(kind, KINDS)}")
             continue
         if not isinstance(tables, dict):
-            mistakes.append(f"{file}: {kind} is not a table; write a heading [{kind}.NAME] for each")
+            errors.append(f"{file}: {kind} is not a table; write a heading [{kind}.NAME] for each")
             continue
         options, others, read = KINDS[kind]
         for name, given in tables.items():
             try:
-                with about(f"{file}: {heading(kind, name)}"):
+                with error_context(f"{file}: {heading(kind, name)}"):
                     table = Table(kind, name, given, [*options, *others], file.absolute().parent)
-                    wish = read(name, table, _names(table.options(options)))
-                    decode({"bytes": wish.values.get("max_bytes")}, Limits, "quota")
-                    first = found.setdefault((kind, _compared(kind, wish.name)), wish)
-                    if first is not wish:
-                        raise Invalid(f"this is {first.place} again, as capitals do not count")
+                    entry = read(name, table, _split_names(table.options(options)))
+                    decode({"bytes": entry.values.get("max_bytes")}, Limits, "quota")
+                    first = entries.setdefault((kind, _name_key(kind, entry.name)), entry)
+                    if first is not entry:
+                        raise Invalid(f"this is {first.heading} again, as capitals do not count")
             except Invalid as problem:
-                mistakes.append(str(problem))
-    if mistakes:
-        more = [f"and {len(mistakes) - MISTAKES_SHOWN} more"] if len(mistakes) > MISTAKES_SHOWN else []
-        raise Invalid("\n".join(mistakes[:MISTAKES_SHOWN] + more))
-    return list(found.values())
+                errors.append(str(problem))
+    if errors:
+        more = [f"and {len(errors) - MAX_ERRORS} more"] if len(errors) > MAX_ERRORS else []
+        raise Invalid("\n".join(errors[:MAX_ERRORS] + more))
+    return list(entries.values())

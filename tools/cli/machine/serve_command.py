@@ -17,7 +17,7 @@ from peer.base.imports import import_server
 from peer.errors import Invalid
 from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
-from tools.cli.apply.command import apply_at_start, wishes
+from tools.cli.apply.command import apply_at_start, startup_spec
 from tools.cli.machine import braces
 from tools.cli.machine.peer_command import Given, Sectioned, peer_options
 from tools.clikit.common_options import Folder, confirms, current
@@ -117,7 +117,7 @@ def serve(
         state=Path(state) if state else None,
         forces_zone=file is not None and given.get("zone") in _zone_of_setup(file.path),
     )
-    wished = wishes(apply, buckets) is not None
+    wished = startup_spec(apply, buckets) is not None
     listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
     # Imported here, so that other commands do not import a peer.
     if rows is not None:
@@ -195,7 +195,7 @@ def _listed_in(file: Path) -> tuple[Path, ...]:
 
 def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
     """Apply the file as it is now, with the rights of the root key, through this machine's own port."""
-    wished = wishes(file, buckets)
+    wished = startup_spec(file, buckets)
     if wished is None:
         return
     with local_client(peer) as client:
