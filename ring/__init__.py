@@ -16,10 +16,10 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `epoch`      the record a ring change decides: members, table, seats, voters; its versioned encoding
 - `zones`      which copies suffice to acknowledge a chunk, and which members are its fallbacks
 - `space`      how much a ring holds, which losses it survives, and the best code for it
-- `room`       whether members have the room for their shares
-- `expansion`  which new disks give a ring room again
+- `room`       whether members have the capacity for their shares
+- `expansion`  which disks to add to a full ring
 - `changes`    each change that an operator or a joining peer can ask for, as a function from one epoch to the next
-- `wishes`     the code that an operator asks for, in words
+- `wishes`     parses an operator's choice of code: `auto`, `4+2` or `off`
 - `eviction`   which dead members are removed automatically, and when
 
 The package imports nothing else of this project, does no I/O, and reads no clock, random number or `hash()`. Tables are

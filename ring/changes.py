@@ -45,15 +45,15 @@ class ChangeRefused(ValueError):
 
 
 class Arrival(NamedTuple):
-    """A member that joins, in the place of the member with the id `instead` if that is given. With `same` it is that
-    peer itself, back under a new id, and keeps its weight, zone and state."""
+    """A joining member. `instead` is the id of the member that it replaces, if any. `same` means that it is that very
+    peer, back under a new id: it keeps its weight, zone and state."""
 
     member: Member
     instead: str = ""
     same: bool = False
 
 
-# --- what operators and peers want
+# --- changes that operators and peers request
 
 
 def admitted(base: Epoch, arrivals: Sequence[Arrival], copy_bytes: int = 0) -> Epoch:
@@ -61,68 +61,63 @@ def admitted(base: Epoch, arrivals: Sequence[Arrival], copy_bytes: int = 0) -> E
 
     The replicas rise towards `Epoch.wanted_replicas` as far as there are members, and room for copies of `copy_bytes`
     each. Refused if an id is known with another name or address, or if two members would have one name."""
-    _refuse_twice(arrivals)
-    for member in (one.member for one in arrivals):
+    _refuse_duplicates(arrivals)
+    for member in (arrival.member for arrival in arrivals):
         known = base.member(member.id)
-        if known is not None and _as(member, known) != member:
+        if known is not None and _inherit(member, known) != member:
             raise ChangeRefused(
                 "InvalidRequest", f"member {member.id} is already in the ring under another address"
             )
-    if all(base.member(one.member.id) for one in arrivals):
-        return removed(base, "", *(one.instead for one in arrivals))
-    _final(base)
-    members = _arrived(base, arrivals)
-    return _next(base, members, _risen(base, members, copy_bytes))
+    if all(base.member(arrival.member.id) for arrival in arrivals):
+        return removed(base, "", *(arrival.instead for arrival in arrivals))
+    _require_final(base)
+    members = _members_after(base, arrivals)
+    return _next(base, members, _raised_replicas(base, members, copy_bytes))
 
 
 def joined(base: Epoch, member: Member) -> Epoch:
-    """`admitted` for one member."""
     return admitted(base, [Arrival(member)])
 
 
 def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
-    """`admitted` for one member in the place of another. It gets most of the partitions of the old one."""
+    """Admit one member in the place of another, most of whose partitions it takes over."""
     return admitted(base, [Arrival(member, old_id)])
 
 
 def drained(base: Epoch, member_id: str, *more: str, leave: bool = False) -> Epoch:
-    """Take all partitions from members, which serve them until they have moved. Their state becomes DRAINING, or with
-    `leave` LEAVING, which marks them for a later `removed`. Refused if one is no member, or if fewer active members
-    than replicas, or than a code has fragments, would be left."""
+    """Move all partitions off these members, which serve them meanwhile. `leave` marks them for a later `removed`."""
     _refuse_vacancy(base, (member_id, *more))
-    return _in_state(base, (member_id, *more), LEAVING if leave else DRAINING)
+    return _with_state(base, (member_id, *more), LEAVING if leave else DRAINING)
 
 
 def undrained(base: Epoch, member_id: str, *more: str) -> Epoch:
-    """Give draining or leaving members their shares of the partitions again. Refused if one is no member."""
-    return _in_state(base, (member_id, *more), ACTIVE)
+    """Give draining or leaving members their shares of the partitions again."""
+    return _with_state(base, (member_id, *more), ACTIVE)
 
 
 def removed(base: Epoch, member_id: str, *more: str) -> Epoch:
-    """Remove those of these members that are in the ring. The caller checks that they are dead or hold no partition any
-    more. Refused if one is active and fewer active members than replicas would be left."""
-    gone = [one for one in base.members if one.id in (member_id, *more)]
+    """Remove members, ignoring unknown ids. The caller checks that they are dead or own no partitions."""
+    gone = [peer for peer in base.members if peer.id in (member_id, *more)]
     if not gone:
         return base
-    _final(base)
-    members = tuple(one for one in base.members if one not in gone)
+    _require_final(base)
+    members = tuple(peer for peer in base.members if peer not in gone)
     _refuse_too_few(base, members, gone)
     return _next(base, members)
 
 
 def alone(base: Epoch, member_id: str) -> Epoch:
-    """The ring of only this member, which must hold everything. The replicas stay, so that the next member gets copies."""
+    """Shrink the ring to this member, which must hold all data. `replicas` stays, so that the next member gets copies."""
     return _next(base, [_member(base, member_id)])
 
 
 def retired(base: Epoch, living: Sequence[str], dead: Sequence[str]) -> Epoch:
-    """`drained` with `leave` for the living members, and `removed` for the dead ones, in one change. Those that have
-    left already are skipped."""
+    """Drain the living members with `leave`, and remove the dead ones, in one change. Unknown ids are ignored."""
     _refuse_vacancy(base, living, dead)
-    wanted = _in_state(base, list(filter(base.member, (*living, *dead))), LEAVING)
+    wanted = _with_state(base, list(filter(base.member, (*living, *dead))), LEAVING)
     if wanted is base:
         return removed(base, "", *dead)
-    return replace(wanted, members=tuple(one for one in wanted.members if one.id not in dead))
+    return replace(wanted, members=tuple(peer for peer in wanted.members if peer.id not in dead))
 
 
 def redone(
@@ -130,39 +125,37 @@ def redone(
 ) -> Epoch:  # fmt: skip
     """Repeat an aborted change without members that died during it: those in `gone`, and those that `arrivals` replace.
 
-    `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. Return `base` if the dead
-    were only joining, and nobody else was. If the change would leave too few active members for its replicas, the dead
-    are only removed, which `removed` may refuse; so, too, if that keeps replicas in more zones. `copy_bytes` is as for
-    `admitted`."""
-    _refuse_twice(arrivals)
-    dead = {*gone, *(one.instead for one in arrivals)}
+    `joint` is the aborted epoch, and `base` the one after it. Returns `base` if the dead are exactly the members that
+    were joining. If repeating the change would leave too few active members, or put replicas in fewer zones, the dead
+    are only removed, which `removed` may refuse.
+    """
+    _refuse_duplicates(arrivals)
+    dead = {*gone, *(arrival.instead for arrival in arrivals)}
     if joint.joining <= dead and not any(map(base.member, dead)):
         return base
-    _final(base)
-    anew = repeated(base, joint, gone, arrivals, copy_bytes)
-    return removed(base, "", *gone) if anew is None else _next(base, *anew)
+    _require_final(base)
+    retry = repeated(base, joint, gone, arrivals, copy_bytes)
+    return removed(base, "", *gone) if retry is None else _next(base, *retry)
 
 
 def repeated(
     base: Epoch, joint: Epoch, gone: Collection[str], arrivals: Sequence[Arrival] = (), copy_bytes: int = 0
 ) -> tuple[list[Member], int] | None:  # fmt: skip
     """The members and replicas with which `redone` repeats a change; None if it drops the change."""
-    members = [one for one in _arrived(joint, arrivals) if one.id not in gone]
-    joining = any(one.id in joint.joining for one in members)
-    replicas = _risen(base, members, copy_bytes) if joining else joint.replicas
-    if _active(members) < min(replicas, _active(joint.members)):
+    members = [peer for peer in _members_after(joint, arrivals) if peer.id not in gone]
+    joining = any(peer.id in joint.joining for peer in members)
+    replicas = _raised_replicas(base, members, copy_bytes) if joining else joint.replicas
+    if _n_active(members) < min(replicas, _n_active(joint.members)):
         return None
-    without = [one for one in base.members if one.id not in gone]
-    if base.seats is not None and _active(members) < min(base.seats.code.width, _active(without)):
+    without = [peer for peer in base.members if peer.id not in gone]
+    if base.seats is not None and _n_active(members) < min(base.seats.code.width, _n_active(without)):
         return None  # SEAT-4
     crowded = zones_of(members) < min(replicas, zones_of(joint.members), zones_of(without))
-    return None if crowded and not arrivals and _active(without) >= base.replicas else (members, replicas)
+    return None if crowded and not arrivals and _n_active(without) >= base.replicas else (members, replicas)
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:
-    """Set another capacity (`Member.weight`, in bytes) or zone for a member. None keeps the present value. Return
-    `base` if neither changes. Refused if it is no member, or if `base` is joint. Raises ValueError for an invalid
-    capacity or zone."""
+    """Change a member's capacity (`Member.weight`, in bytes) or zone."""
     member = _member(base, member_id)
     wanted = replace(
         member,
@@ -171,29 +164,28 @@ def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: s
     )
     if wanted == member:
         return base
-    _final(base)
-    return _next(base, _with(base, wanted))
+    _require_final(base)
+    return _next(base, _replace_member(base, wanted))
 
 
 def with_replicas(base: Epoch, replicas: int) -> Epoch:
-    """Set the number of replicas for all partitions. From then on it no longer rises by itself. Refused if it is not
-    from 1 to MAX_REPLICAS, or if it is raised above the number of active members, or if it does not suit the code."""
+    """Set the number of replicas. From then on, it no longer rises as members join."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ChangeRefused(
             "InvalidArgument", f"replicas are from 1 to {MAX_REPLICAS}, not {str(replicas)[:20]}"
         )
     if replicas == base.replicas and not base.wanted_replicas:
         return base
-    _final(base)
+    _require_final(base)
     if replicas == base.replicas:
         return replace(base, number=base.number + 1, wanted_replicas=0)
     if base.code is not None and not 1 <= tolerated_losses(replicas) <= base.code.m:
         raise ChangeRefused(
             "InvalidRequest",
-            f"the code {base.code} needs from 3 to {_most_replicas(base.code)} replicas, not {replicas};"
+            f"the code {base.code} needs from 3 to {_max_replicas(base.code)} replicas, not {replicas};"
             f" change the code first (`atoll ring set-code`)",
         )
-    active = _active(base.members)
+    active = _n_active(base.members)
     if replicas > max(active, base.replicas):
         raise ChangeRefused(
             "TooFewPeers",
@@ -203,12 +195,12 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
 
 
 def with_code(base: Epoch, code: Code | None, *, least_bytes: int = LEAST_BYTES) -> Epoch:
-    """Have chunks above `least_bytes` stored under this code; with None as copies. No owner changes, so this takes one
-    final epoch. Refused if the code does not suit the ring (`refuse_code`). The caller checks that the data fits."""
+    """Store chunks above `least_bytes` under this code, or as copies if it is None. No owner changes, so no joint epoch
+    is needed. The caller checks that the data fits."""
     before = base.seats
     if code == base.code and (before is None or before.least_bytes == least_bytes):
         return base
-    _final(base)
+    _require_final(base)
     seats = None
     if code is not None:
         refuse_code(base, code, least_bytes)
@@ -221,7 +213,7 @@ def with_code(base: Epoch, code: Code | None, *, least_bytes: int = LEAST_BYTES)
 
 def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None:
     """Raise ChangeRefused, with the reason and the remedy, if this ring cannot have the code."""
-    active, losses = _active(base.members), tolerated_losses(base.replicas)
+    active, losses = _n_active(base.members), tolerated_losses(base.replicas)
     if base.format_level < CODES_LEVEL:
         raise ChangeRefused(
             "InvalidRequest",
@@ -249,63 +241,59 @@ def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None
         raise ChangeRefused(
             "InvalidRequest",
             f"with {base.replicas} replicas a write survives the loss of {losses} peers, and under {code} only of {code.m};"
-            f" choose more parity fragments, or run `atoll ring set-replicas {_most_replicas(code) - 1}` first",
+            f" choose more parity fragments, or run `atoll ring set-replicas {_max_replicas(code) - 1}` first",
         )
 
 
 def upgraded(base: Epoch, level: int) -> Epoch:
-    """Raise the format level to `level`. Return `base` if it has that level or a higher one. Otherwise refused if
-    `base` is joint."""
+    """Raise the format level to at least `level`."""
     if base.format_level >= level:
         return base
-    _final(base)
+    _require_final(base)
     return replace(base, number=base.number + 1, format_level=level)
 
 
 def rekeyed(base: Epoch, known: Epoch, access_key: str, secret_key: str) -> Epoch:
-    """Give the ring this root key in place of that of `known`; with "" as `access_key`, none. Return `base` if it has
-    it. Otherwise refused if `base` is joint, or has another key than `known`."""
-    has = base.root_access_key, base.root_secret_key
-    if has == (access_key, secret_key) or not (base.root_access_key or access_key):
+    """Replace the root key, provided that it is still that of `known`. An empty `access_key` disables it."""
+    current = base.root_access_key, base.root_secret_key
+    if current == (access_key, secret_key) or not (base.root_access_key or access_key):
         return base
-    if has != (known.root_access_key, known.root_secret_key):
+    if current != (known.root_access_key, known.root_secret_key):
         raise ChangeRefused("RootKeyChanged", "the root key was changed meanwhile; see `atoll audit`")
-    _final(base)
+    _require_final(base)
     return replace(base, number=base.number + 1, root_access_key=access_key, root_secret_key=secret_key)
 
 
 def with_cluster_key(base: Epoch, known: Epoch, record: bytes) -> Epoch:
-    """Give the ring this `key_record`. Return `base` if it uses that key. Otherwise refused if `base` is joint, or has
-    another record than `known`, or a member that `known` lacks: that one was not asked whether it has the key."""
+    """Replace `key_record`, provided that it is still that of `known`. Refused if a member has joined since, because
+    that member was not asked whether it has the key."""
     if base.key_record[:KEY_PRINT_BYTES] == record[:KEY_PRINT_BYTES]:
         return base
-    _final(base)
-    if base.key_record != known.key_record or any(known.member(one.id) is None for one in base.members):
+    _require_final(base)
+    if base.key_record != known.key_record or any(known.member(peer.id) is None for peer in base.members):
         raise ChangeRefused("ChangeUnderWay", "the ring or its key was changed meanwhile; run this again")
     return replace(base, number=base.number + 1, key_record=record)
 
 
 def rebalanced(base: Epoch) -> Epoch:
-    """Bring the table and the seats one step nearer to balance. Some changes take several steps (RING-5). Return `base`
-    if no owner or holder would change. Unlike the other changes, this does not refuse a joint `base`."""
+    """Bring the table and the seats one step nearer to balance. Some changes take several steps (RING-5)."""
     wanted = _next(base, base.members)
     return base if same_owners(base.table, wanted.table) and wanted.seats == base.seats else wanted
 
 
 def settled(base: Epoch) -> Epoch:
-    """Note that all fragments are where `base` wants them (SEAT-5). The caller has asked every member."""
+    """Record that all fragments are in their seats (SEAT-5). The caller has asked every member."""
     if not base.unsettled:
         return base
-    _final(base)
+    _require_final(base)
     return replace(base, number=base.number + 1, unsettled=False)
 
 
-# --- the two steps
+# --- joint epochs
 
 
 def joint_of(base: Epoch, wanted: Epoch) -> Epoch:
-    """The joint epoch between two final epochs: `wanted`, with the table and members of `base` as the previous ones,
-    and with the seats of `base` (SEAT-3)."""
+    """The joint epoch that leads from `base` to `wanted`. It keeps the seats of `base` (SEAT-3)."""
     return replace(
         wanted, number=base.number + 1, kind="joint", previous=base.table, previous_members=base.members,
         seats=base.seats, unsettled=base.unsettled,
@@ -313,8 +301,7 @@ def joint_of(base: Epoch, wanted: Epoch) -> Epoch:
 
 
 def completed(joint: Epoch) -> Epoch:
-    """The final epoch with the new table, and new seats. Use it only when each new owner holds all that a majority of
-    the old owners held."""
+    """The final epoch with the new table and seats. Each new owner must hold all that a majority of the old ones held."""
     seats = _seats_for(joint.seats, joint.previous_members, joint.members)
     return replace(
         joint, number=joint.number + 1, kind="final", previous=None, previous_members=(), seats=seats,
@@ -332,40 +319,37 @@ def aborted(joint: Epoch) -> Epoch:
     )  # fmt: skip
 
 
-def same_owners(one: Table, other: Table) -> bool:
+def same_owners(first: Table, second: Table) -> bool:
     """Whether every partition has the same owners in both tables. Their order does not count."""
-    return not any(True for _ in differing(one, other))
+    return not any(True for _ in differing(first, second))
 
 
-def differing(one: Table, other: Table) -> Sequence[int]:
+def differing(first: Table, second: Table) -> Sequence[int]:
     """The partitions whose sets of owners differ, in ascending order. The tables must have equally many partitions."""
-    pairs = zip(one.all_owners, other.all_owners, strict=True)
+    pairs = zip(first.all_owners, second.all_owners, strict=True)
     return [number for number, (old, new) in enumerate(pairs) if old != new and set(old) != set(new)]
 
 
 def too_few_for(members: Iterable[Member], replicas: int) -> str:
-    """Return "" if `members` has at least `replicas` active ones. Otherwise return a phrase for an error, such as "2
-    peers would be left for 3 replicas"."""
-    left = _active(members)
+    """A phrase for an error if there are fewer active members than replicas; otherwise ""."""
+    left = _n_active(members)
     return f"{left} peer{'s' * (left != 1)} would be left for {replicas} replicas" if left < replicas else ""
 
 
 def staying(epoch: Epoch) -> Epoch:
-    """The ring once its leaving members are gone, with their votes. They hold no partition in its table."""
-    members = tuple(one for one in epoch.members if one.state != LEAVING)
+    """The epoch without its leaving members, which own no partitions but may still be voters."""
+    members = tuple(peer for peer in epoch.members if peer.state != LEAVING)
     return epoch if members == epoch.members else replace(epoch, members=members)
 
 
 def zones_of(members: Iterable[Member]) -> int:
-    """How many zones have an active member."""
     return len({member.zone for member in members if member.state == ACTIVE})
 
 
-# --- inside
+# --- helpers
 
 
-def _final(base: Epoch) -> None:
-    """Raise ChangeRefused while another change is under way."""
+def _require_final(base: Epoch) -> None:
     if base.kind != "final":
         raise ChangeRefused(
             "ChangeUnderWay",
@@ -373,66 +357,63 @@ def _final(base: Epoch) -> None:
         )
 
 
-def _active(members: Iterable[Member]) -> int:
+def _n_active(members: Iterable[Member]) -> int:
     return sum(member.state == ACTIVE for member in members)
 
 
-def _arrived(ring: Epoch, arrivals: Sequence[Arrival]) -> list[Member]:
-    """The members of `ring` after these arrivals. Refused if a name is taken, in a joint epoch also by a previous member."""
-    gone = {one.instead for one in arrivals}
-    members = [one for one in ring.members if one.id not in gone]
+def _members_after(ring: Epoch, arrivals: Sequence[Arrival]) -> list[Member]:
+    gone = {other.instead for other in arrivals}
+    members = [other for other in ring.members if other.id not in gone]
     for member, instead, same in arrivals:
         if ring.member(member.id) is None:
-            _refuse_name(ring, member, but=gone)
+            _refuse_taken_name(ring, member, but=gone)
             old = ring.member(instead)
-            members.append(_as(old, member) if same and old is not None else member)
+            members.append(_inherit(old, member) if same and old is not None else member)
     return members
 
 
-def _risen(base: Epoch, members: Sequence[Member], copy_bytes: int) -> int:
-    """The most replicas, up to the wanted ones, for which these members suffice and have room; at least those of `base`."""
-    most = MAX_REPLICAS if base.code is None else _most_replicas(base.code)
-    more = range(min(base.wanted_replicas, _active(members), most), base.replicas, -1)
+def _raised_replicas(base: Epoch, members: Sequence[Member], copy_bytes: int) -> int:
+    """Raise the replicas towards `wanted_replicas`, as far as these members and their capacity allow."""
+    limit = MAX_REPLICAS if base.code is None else _max_replicas(base.code)
+    more = range(min(base.wanted_replicas, _n_active(members), limit), base.replicas, -1)
     return next((n for n in more if not overfull(members, n, copy_bytes, base.table)), base.replicas)
 
 
-def _most_replicas(code: Code) -> int:
-    """The most replicas whose promise the code keeps, too: f is at most m."""
+def _max_replicas(code: Code) -> int:
+    """With more replicas, `tolerated_losses` would exceed the code's m."""
     return 2 * code.m + 2
 
 
-def _in_state(base: Epoch, ids: Collection[str], state: str) -> Epoch:
-    changing = [one for member_id in ids if (one := _member(base, member_id)).state != state]
+def _with_state(base: Epoch, ids: Collection[str], state: str) -> Epoch:
+    changing = [peer for member_id in ids if (peer := _member(base, member_id)).state != state]
     if not changing:
         return base
-    _final(base)
-    members = [replace(one, state=state) if one in changing else one for one in base.members]
+    _require_final(base)
+    members = [replace(peer, state=state) if peer in changing else peer for peer in base.members]
     _refuse_too_few(base, members, changing)
     return _next(base, members)
 
 
 def _member(base: Epoch, member_id: str) -> Member:
-    """The member with this id. Raises ChangeRefused if there is none."""
     member = base.member(member_id)
     if member is None:
         raise ChangeRefused("NoSuchNode", f"there is no peer {member_id[:80]!r} in the ring")
     return member
 
 
-def _as(old: Member, member: Member) -> Member:
-    """`member` with the weight, zone and state of `old`."""
+def _inherit(old: Member, member: Member) -> Member:
     return replace(member, weight=old.weight, zone=old.zone, state=old.state)
 
 
-def _with(base: Epoch, member: Member) -> tuple[Member, ...]:
-    """The members of `base`, with `member` in the place of the one that has its id."""
-    return tuple(member if one.id == member.id else one for one in base.members)
+def _replace_member(base: Epoch, member: Member) -> tuple[Member, ...]:
+    return tuple(member if other.id == member.id else other for other in base.members)
 
 
-def _refuse_twice(arrivals: Sequence[Arrival]) -> None:
-    """Raise ChangeRefused if the arrivals have an id or a name twice, counting the ids that they replace."""
-    ids = [one.member.id for one in arrivals] + [one.instead for one in arrivals if one.instead]
-    for what, values in (("id", ids), ("name", [one.member.name for one in arrivals])):
+def _refuse_duplicates(arrivals: Sequence[Arrival]) -> None:
+    ids = [arrival.member.id for arrival in arrivals] + [
+        arrival.instead for arrival in arrivals if arrival.instead
+    ]
+    for what, values in (("id", ids), ("name", [arrival.member.name for arrival in arrivals])):
         if twice := [value for value, count in Counter(values).items() if count > 1]:
             raise ChangeRefused(
                 "InvalidRequest",
@@ -440,10 +421,8 @@ def _refuse_twice(arrivals: Sequence[Arrival]) -> None:
             )
 
 
-def _refuse_name(epoch: Epoch, member: Member, but: Collection[str]) -> None:
-    """Raise ChangeRefused if another member, except those in `but`, has the name of `member`. In a joint epoch the
-    previous members count too."""
-    if any(one.name == member.name for one in epoch.everybody if one.id not in (*but, member.id)):
+def _refuse_taken_name(epoch: Epoch, member: Member, but: Collection[str]) -> None:
+    if any(other.name == member.name for other in epoch.everybody if other.id not in (*but, member.id)):
         raise ChangeRefused(
             "InvalidRequest",
             f"the cluster has a peer named {member.name!r} already; choose another --name, or if that peer is lost for good,"
@@ -452,8 +431,7 @@ def _refuse_name(epoch: Epoch, member: Member, but: Collection[str]) -> None:
 
 
 def _refuse_too_few(base: Epoch, members: Sequence[Member], going: Sequence[Member]) -> None:
-    """Raise ChangeRefused if one of `going` is active, and `members` has fewer active ones than `base` has replicas."""
-    names = sorted(one.name for one in going if one.state == ACTIVE)
+    names = sorted(peer.name for peer in going if peer.state == ACTIVE)
     if names and (too_few := too_few_for(members, base.replicas)):
         raise ChangeRefused(
             "TooFewPeers",
@@ -462,11 +440,11 @@ def _refuse_too_few(base: Epoch, members: Sequence[Member], going: Sequence[Memb
 
 
 def _refuse_vacancy(base: Epoch, living: Collection[str], dead: Collection[str] = ()) -> None:
-    """Raise ChangeRefused if active members among `living` go, and too few would be left for the code (SEAT-4)."""
-    names = sorted(one.name for one in base.members if one.id in living and one.state == ACTIVE)
-    left = _active(one for one in base.members if one.id not in living and one.id not in dead)
+    """Refuse a drain that would leave too few active members for the code (SEAT-4)."""
+    names = sorted(peer.name for peer in base.members if peer.id in living and peer.state == ACTIVE)
+    left = _n_active(peer for peer in base.members if peer.id not in living and peer.id not in dead)
     if names and base.code is not None and left < base.code.width:
-        _final(base)
+        _require_final(base)
         raise ChangeRefused(
             "TooFewPeers",
             f"without {', '.join(names)}, {left} peer{'s' * (left != 1)} would be left for the {base.code.width} fragments"
@@ -475,7 +453,6 @@ def _refuse_vacancy(base: Epoch, living: Collection[str], dead: Collection[str] 
 
 
 def _unsettled(base: Epoch, seats: Seats | None) -> bool:
-    """Whether the epoch after `base` is unsettled if it has these seats (SEAT-5)."""
     return base.unsettled or base.seats not in (None, seats)
 
 
@@ -483,15 +460,14 @@ def _seats_for(seats: Seats | None, before: Sequence[Member], members: Sequence[
     """The next seats. A newcomer with the name of a member that goes inherits its seats: it may be the same disk."""
     if seats is None:
         return None
-    old, new = {one.id: one.name for one in before}, {one.id: one.name for one in members}
+    old, new = {peer.id: peer.name for peer in before}, {peer.id: peer.name for peer in members}
     arrived = {name: member_id for member_id, name in new.items() if member_id not in old}
     heirs = {gone: arrived.pop(name) for gone, name in old.items() if gone not in new and name in arrived}
     return reseated(seats, members, heirs)
 
 
 def _next(base: Epoch, members: Sequence[Member], replicas: int | None = None) -> Epoch:
-    """The epoch after `base` with these members, and a table and seats placed over the active ones. `replicas` None
-    keeps the present number. Raises ValueError if no member is active."""
+    """The epoch after `base` with these members. The table and the seats are placed over the active ones."""
     copies = base.replicas if replicas is None else replicas
     active = [member for member in members if member.state == ACTIVE]
     seats = _seats_for(base.seats, base.members, members)

@@ -29,7 +29,7 @@ class Circle:
     """
 
     def __init__(self, members: Iterable[Member]) -> None:
-        """Give each member tokens in proportion to its weight, at least one, whatever its state. Raises as `by_id`."""
+        """Give each member tokens in proportion to its weight, at least one, whatever its state."""
         ordered = by_id(members)
         total = sum(member.weight for member in ordered)
         self._tokens: dict[str, tuple[int, ...]] = {}
@@ -76,6 +76,5 @@ class Circle:
 
 @lru_cache(maxsize=300)
 def _tokens_of(member_id: str, count: int) -> tuple[int, ...]:
-    """The positions of a member's first `count` tokens, ascending."""
     name = bytes.fromhex(member_id)
     return tuple(sorted(position_of(name + number.to_bytes(4, "big")) for number in range(count)))

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ring.levels import CODES_LEVEL as CODES_LEVEL  # released name
 
 LEAST_BYTES = 256 * 1024
-"""Chunks up to this length keep their copies: their fragments would cost more in rows and seeks than they save."""
+"""Chunks up to this length are replicated: their fragments would cost more in rows and seeks than they save."""
 
 MAX_DATA, MAX_PARITY = 8, 4
 
@@ -17,7 +17,7 @@ _TEXT = re.compile(r"\s*([0-9]{1,4})\s*\+\s*([0-9]{1,4})\s*\Z")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Code:
-    """A code within the limits that hold for every ring. Raises ValueError, with the cause, for any other."""
+    """Checks only the limits that hold for every ring; see also `changes.refuse_code`."""
 
     k: int
     m: int
@@ -42,11 +42,10 @@ class Code:
 
     @staticmethod
     def parse(text: str) -> Code:
-        """The code that is written as "4+2"."""
-        found = _TEXT.match(text)
-        if found is None:
+        match = _TEXT.match(text)
+        if match is None:
             raise ValueError(f"a code is written as data+parity fragments, such as 4+2, not {text[:40]!r}")
-        return Code(int(found[1]), int(found[2]))
+        return Code(int(match[1]), int(match[2]))
 
 
 def tolerated_losses(replicas: int) -> int:

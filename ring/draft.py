@@ -20,11 +20,10 @@ from itertools import pairwise, product
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What a draft is balanced towards.
+    """The balance that a draft aims at.
 
-    One entry for each member: `zone_of`, its zone; `target`, the wanted number of replicas; `least` and `most`, the
-    numbers between which the member counts as balanced. One entry for each zone: `low` and `high`, the least and the
-    most replicas of one partition in it.
+    By member: `zone_of`; `target`, its ideal number of replicas; `least` and `most`, the range that counts as balanced.
+    By zone: `low` and `high`, the bounds on the replicas of one partition.
     """
 
     zone_of: tuple[int, ...]
@@ -39,13 +38,10 @@ class Draft:
     """The owners of each partition, and the bookkeeping to exchange them one by one.
 
     `rows[partition]` are its owners, `places[member]` the partitions of a member, and `surplus[member]` its number of
-    replicas above the target (negative: below). `fresh[partition]` are the owners placed in this step, which have
-    copied nothing yet, and `away[partition]` is the member that gave up a live replica in this step, if any (DRAFT-2).
-    `rows` is changed in place.
+    replicas above the target (negative: below). For `fresh` and `away`, see DRAFT-2. `rows` is changed in place.
     """
 
     def __init__(self, rows: list[list[int]], goal: Goal) -> None:
-        """Begin a step from the owners in `rows`: no replica is fresh, and no member is away."""
         self.rows = rows
         self.goal = goal
         self.fresh: list[set[int]] = [set() for _ in rows]
@@ -59,7 +55,6 @@ class Draft:
     # -- single changes ----------------------------------------------------------------------------
 
     def in_zone(self, partition: int, zone: int) -> int:
-        """How many replicas of a partition a zone holds."""
         zone_of = self.goal.zone_of
         count = 0
         for member in self.rows[partition]:
@@ -68,17 +63,15 @@ class Draft:
         return count
 
     def free(self, partition: int, leaver: int, taker: int) -> bool:
-        """Whether `taker` can replace `leaver` without an additional copy of data. That is so if `leaver` got the
-        replica only in this step, or if `taker` gave up its own in this step (DRAFT-2)."""
+        """Whether `taker` can replace `leaver` without copying more data (DRAFT-2)."""
         return leaver in self.fresh[partition] or self.away[partition] == taker
 
     def movable(self, partition: int, leaver: int, taker: int) -> bool:
-        """Whether `taker` can replace `leaver` without moving a second live replica of the partition in this step
-        (DRAFT-2)."""
+        """Whether `taker` can replace `leaver` without moving a second live replica in this step (DRAFT-2)."""
         return self.away[partition] is None or self.free(partition, leaver, taker)
 
     def fits(self, partition: int, leaver: int, taker: int) -> bool:
-        """Whether `taker` is no owner yet, and the bounds for zones allow it to replace `leaver` (DRAFT-1, DRAFT-3)."""
+        """Whether `taker` is not an owner yet, and the zone bounds let it replace `leaver` (DRAFT-1, DRAFT-3)."""
         if taker in self.rows[partition]:
             return False
         goal = self.goal
@@ -88,8 +81,6 @@ class Draft:
         )
 
     def add(self, partition: int, member: int) -> None:
-        """Add an owner to a partition that has too few. If the member is the partition's `away`, clear that; otherwise
-        mark its replica as `fresh` (DRAFT-2)."""
         self.rows[partition].append(member)
         if self.away[partition] == member:
             self.away[partition] = None
@@ -106,9 +97,7 @@ class Draft:
         self.surplus[member] -= 1
 
     def exchange(self, partition: int, leaver: int, taker: int) -> None:
-        """Make `taker` an owner of the partition instead of `leaver`. Unless the replica was fresh, `leaver` is then
-        away (DRAFT-2). The exchange must be `movable`, and `taker` no owner yet; the bounds for zones are not
-        checked."""
+        """Replace `leaver` by `taker` as an owner. Does not check the zone bounds."""
         assert self.movable(partition, leaver, taker) and taker not in self.rows[partition], (
             "DRAFT-1 and DRAFT-2"
         )
@@ -121,11 +110,10 @@ class Draft:
     # -- many changes ------------------------------------------------------------------------------
 
     def spread(self, partition: int) -> bool:
-        """Move one replica so that the zones of a partition come closer to their bounds (SHARE-2).
+        """Move one replica to bring the partition's zones closer to their bounds (SHARE-2). Call it until it returns False.
 
-        The replica moves out of a zone with too many, or into a zone with too few, or both. Among the moves that
-        DRAFT-2 allows, it prefers the giver with the largest surplus, then the taker with the smallest. Return whether
-        a replica was moved. Call it again until it returns False."""
+        Prefers the leaver with the largest surplus, then the taker with the smallest.
+        """
         goal, row = self.goal, self.rows[partition]
         counts = [0] * len(goal.low)
         for member in row:
@@ -147,12 +135,7 @@ class Draft:
         return False
 
     def give(self, taker: int, partitions: Iterable[int], *, free_only: bool) -> None:
-        """Move replicas from members above their targets to `taker`, until it has its target or each of `partitions`
-        was tried once, in order.
-
-        Of the owners that may give up their place, the one with the largest surplus does. With `free_only`, only
-        exchanges that copy no additional data are made.
-        """
+        """Move replicas of `partitions`, in order, from the owners with the largest surplus to `taker`, up to its target."""
         allowed = self.free if free_only else self.movable
         surplus, rows = self.surplus, self.rows
         for partition in partitions:
@@ -172,10 +155,10 @@ class Draft:
     def relay(self, sources: Sequence[int], sinks: Sequence[int], *, free_only: bool, most: int = 1) -> bool:
         """Move one replica's worth of load from a source to a sink, along the shortest chain of exchanges.
 
-        In a chain each member hands one partition to the next, so that only the load of its two ends changes. This works
-        where `give` cannot: when the sink owns the source's partitions already, or zones forbid the exchange. The search
-        is breadth first. With `free_only`, the chain copies no additional data. Return whether a chain was found; if
-        not, nothing has changed. Up to `most` replicas take the way over the same members, which saves as many searches.
+        In a chain each member hands one partition to the next, so that only the load of its two ends changes. This
+        works where `give` cannot: when the sink owns the source's partitions already, or zones forbid the exchange. The
+        search is breadth first. With `free_only`, the chain copies no additional data. Return whether a chain was
+        found; if not, nothing has changed. Up to `most` replicas follow the same chain, which saves a search for each.
         """
         wanted = set(sinks)
         # member -> (the member that gives to it, the partition)
@@ -186,12 +169,12 @@ class Draft:
             following: list[int] = []
             for giver in frontier:
                 for partition, takers in self._offers(giver, unreached, free_only):
-                    if self._used(giver, partition, reached_by):
+                    if self._chain_uses(giver, partition, reached_by):
                         continue
                     for taker in takers:
                         reached_by[taker] = (giver, partition)
                         if taker in wanted:
-                            self._repeat(self._hand_on(taker, reached_by), most - 1, free_only)
+                            self._repeat(self._apply_chain(taker, reached_by), most - 1, free_only)
                             return True
                     following.extend(takers)
                     unreached.difference_update(takers)
@@ -199,9 +182,8 @@ class Draft:
         return False
 
     def _offers(self, giver: int, unreached: set[int], free_only: bool) -> Iterator[tuple[int, list[int]]]:
-        """Each partition that `giver` may hand on, with those of `unreached` that may take it, ascending. The caller may
-        shrink `unreached` meanwhile. This is `free` or `movable`, and `fits`, for many members at once: `relay` spends
-        its time here."""
+        """Yield each partition that `giver` can hand over, with its possible takers in `unreached`, which may shrink
+        meanwhile. Inlines `free`, `movable` and `fits`, because `relay` spends its time here."""
         zone_of, high, fresh, away, rows = self.goal.zone_of, self.goal.high, self.fresh, self.away, self.rows
         zone = zone_of[giver]
         low = self.goal.low[zone]
@@ -215,14 +197,14 @@ class Draft:
             if takers:
                 zones = [zone_of[member] for member in rows[partition]]
                 may_leave = zones.count(zone) > low
-                if found := [
+                if eligible := [
                     m
                     for m in takers
                     if (to := zone_of[m]) == zone or (may_leave and zones.count(to) < high[to])
                 ]:
-                    yield partition, sorted(found)
+                    yield partition, sorted(eligible)
 
-    def _used(self, member: int, partition: int, reached_by: dict[int, tuple[int, int]]) -> bool:
+    def _chain_uses(self, member: int, partition: int, reached_by: dict[int, tuple[int, int]]) -> bool:
         """Whether the chain that ends at `member` contains an exchange in this partition already."""
         while member in reached_by:
             member, through = reached_by[member]
@@ -230,7 +212,7 @@ class Draft:
                 return True
         return False
 
-    def _hand_on(self, taker: int, reached_by: dict[int, tuple[int, int]]) -> list[int]:
+    def _apply_chain(self, taker: int, reached_by: dict[int, tuple[int, int]]) -> list[int]:
         """Make the exchanges of the chain that ends at `taker`. Return its members, from the source on."""
         chain = [taker]
         while taker in reached_by:
@@ -240,24 +222,24 @@ class Draft:
         return chain[::-1]
 
     def _repeat(self, chain: Sequence[int], most: int, free_only: bool) -> None:
-        """Hand up to `most` more replicas along these members, while the first has a surplus and the last a lack."""
+        """Move up to `most` more replicas along the chain, while its first member has a surplus and its last a deficit."""
         times = min(most, self.surplus[chain[0]], -self.surplus[chain[-1]])
         if times <= 0:
             return
         allowed = self.free if free_only else self.movable
         links = [(giver, taker, iter(list(self.places[giver]))) for giver, taker in pairwise(chain)]
         for _ in range(times):
-            found: dict[int, tuple[int, int]] = {}
+            exchanges: dict[int, tuple[int, int]] = {}
             for giver, taker, untried in links:
                 for partition in untried:
                     if (
-                        partition not in found
+                        partition not in exchanges
                         and allowed(partition, giver, taker)
                         and self.fits(partition, giver, taker)
                     ):
-                        found[partition] = giver, taker
+                        exchanges[partition] = giver, taker
                         break
                 else:
                     return
-            for partition, (giver, taker) in found.items():
+            for partition, (giver, taker) in exchanges.items():
                 self.exchange(partition, giver, taker)

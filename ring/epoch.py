@@ -42,7 +42,7 @@ VOTERS = 5
 
 
 KEY_PRINT_BYTES = 8
-"""A `key_record` begins with so many bytes that identify its key."""
+"""The length of the key's fingerprint, with which a `key_record` begins."""
 
 MAX_EPOCH_BYTES = 64 << 20
 """The largest encoded epoch. The largest tables, of power 16 with 16 replicas, have 2 MiB each; members take the rest."""
@@ -96,7 +96,6 @@ class Epoch:
     """The result of `encode`, kept because it is sent to every member that asks for the epoch."""
 
     def __post_init__(self) -> None:
-        """Sort both lists of members by id. Raises ValueError if a field is invalid or contradicts another."""
         object.__setattr__(self, "members", by_id(self.members))
         object.__setattr__(self, "previous_members", by_id(self.previous_members))
         if not isinstance(self.cluster_id, str) or _CLUSTER_ID.match(self.cluster_id) is None:
@@ -122,7 +121,7 @@ class Epoch:
             )
         self._check_tables()
         if self.seats is not None:
-            self._zones.update((one.id, one.zone) for one in self.members)
+            self._zones.update((peer.id, peer.zone) for peer in self.members)
             self._check_seats(self.seats)
 
     def _check_seats(self, seats: Seats) -> None:
@@ -130,13 +129,12 @@ class Epoch:
             raise ValueError(
                 f"the epoch's partition power is {self.partition_power}, not {seats.partition_power}"
             )
-        if unknown := set(seats.member_ids).difference(one.id for one in self.everybody):
+        if unknown := set(seats.member_ids).difference(peer.id for peer in self.everybody):
             raise ValueError(
                 f"the seats have holders that are not members of the epoch: {', '.join(sorted(unknown))}"
             )
 
     def _check_tables(self) -> None:
-        """Raise ValueError if the tables do not fit the epoch's other fields."""
         check_replicas(self.replicas)
         check_partition_power(self.partition_power)
         if self.kind not in ("final", "joint"):
@@ -154,9 +152,9 @@ class Epoch:
                 raise ValueError(
                     f"the epoch's partition power is {self.partition_power}, not {table.partition_power}"
                 )
-        _check_named(self.table, self.members)
+        _check_owners(self.table, self.members)
         if self.previous is not None and self.previous_members:
-            _check_named(self.previous, self.previous_members)
+            _check_owners(self.previous, self.previous_members)
 
     @property
     def order(self) -> tuple[int, int]:
@@ -164,7 +162,7 @@ class Epoch:
         return self.generation, self.number
 
     def member(self, member_id: str) -> Member | None:
-        """The member with this id; None if there is none. `previous_members` are not searched."""
+        """Does not search `previous_members`."""
         return next((member for member in self.members if member.id == member_id), None)
 
     @property
@@ -180,7 +178,9 @@ class Epoch:
         """The ids of the members that an abort of this epoch would leave out."""
         if not self.previous_members:
             return frozenset()
-        return frozenset(one.id for one in self.members).difference(one.id for one in self.previous_members)
+        return frozenset(peer.id for peer in self.members).difference(
+            peer.id for peer in self.previous_members
+        )
 
     @property
     def code(self) -> Code | None:
@@ -188,7 +188,7 @@ class Epoch:
 
     @property
     def has_fragments(self) -> bool:
-        """Whether any chunk may depend on fragments: there is a code, or a former one is not undone yet."""
+        """Whether any chunk may depend on fragments: there is a code, or chunks are still being converted from one."""
         return self.seats is not None or self.unsettled
 
     def coded(self, length: int) -> bool:
@@ -209,11 +209,11 @@ class Epoch:
     def enough(
         self, partition: int, indexes: Collection[int], machines: Mapping[str, str] | None = None
     ) -> bool:
-        """Whether the fragments in these seats suffice to acknowledge a chunk (FRAG-2): k + f, of which k remain without
-        any one zone, and without as many zones as a majority of the owners can spare. A loss of zones does not count if
-        even all k + m fragments would fail it. A holder that a joint epoch removes counts for nothing.
+        """Whether the fragments in these seats suffice to acknowledge a chunk (FRAG-2).
 
-        `machines` has the zone of each member, if the ring's may be wrong.
+        There must be k + f. Of these, k must survive the loss of any one zone, and of as many zones as a majority of
+        the owners survives, except for losses that even all k + m would not survive. Holders that a joint epoch removes
+        do not count. `machines` overrides the zone of each member, for when the ring's zones may be wrong.
         """
         seats = self.seats
         if seats is None:
@@ -223,17 +223,17 @@ class Epoch:
         if len(indexes) < k + f:
             return False
         zone_of = machines or self._zones
-        seated = {index: zone_of[one] for index, one in enumerate(row) if one and one in self._zones}
-        zones, whole = [seated[index] for index in seated if index in indexes], list(seated.values())
+        seated = {index: zone_of[peer] for index, peer in enumerate(row) if peer and peer in self._zones}
+        zones, full = [seated[index] for index in seated if index in indexes], list(seated.values())
         if len(zones) < k + f:
             return False
-        spared = min(f, (len(set(zone_of.values())) - 1) // 2) if f > 1 else 1
-        if any(_left(zones, lost) < k <= _left(whole, lost) for lost in range(2, spared + 1)):
+        max_lost = min(f, (len(set(zone_of.values())) - 1) // 2) if f > 1 else 1
+        if any(_surviving(zones, lost) < k <= _surviving(full, lost) for lost in range(2, max_lost + 1)):
             return False
-        if _left(zones, 1) >= k:
+        if _surviving(zones, 1) >= k:
             return True
-        outside = _left(whole, 1)
-        return outside == 0 or (outside < k and len(whole) == len(row))
+        outside = _surviving(full, 1)
+        return outside == 0 or (outside < k and len(full) == len(row))
 
     def voters(self) -> tuple[str, ...]:
         """The ids of the members that decide the next epoch, sorted: see `choose_voters`. From MACHINES_LEVEL on:
@@ -245,8 +245,8 @@ class Epoch:
         if self.format_level < MACHINES_LEVEL:
             return choose_voters(self.members)
         joining = self.joining
-        zone_of = {one.id: one.zone for one in self.members if one.id not in joining}
-        chosen = choose_voters([one for one in self.members if one.id in zone_of]) or choose_voters(
+        zone_of = {peer.id: peer.zone for peer in self.members if peer.id not in joining}
+        chosen = choose_voters([peer for peer in self.members if peer.id in zone_of]) or choose_voters(
             self.members
         )
         counts = Counter(map(zone_of.get, chosen))
@@ -261,7 +261,6 @@ class Epoch:
         return self._encoded[0]
 
     def _pack(self) -> bytes:
-        """The epoch as msgpack, including the root credentials in plain text."""
         packed: bytes = msgpack.packb(
             (
                 _WITH_KEY if self.key_record else _WITH_SEATS if self.has_fragments else _ENCODING,
@@ -278,12 +277,12 @@ class Epoch:
                 self._pack_previous(),
                 self.root_access_key,
                 self.root_secret_key,
-                *self._pack_last(),
+                *self._pack_optional(),
             )
         )
         return packed
 
-    def _pack_last(self) -> tuple[Any, ...]:
+    def _pack_optional(self) -> tuple[Any, ...]:
         seats = self.seats
         if not (self.has_fragments or self.key_record):
             return (self.wanted_replicas,) if self.wanted_replicas else ()
@@ -292,22 +291,18 @@ class Epoch:
         return (*last, self.key_record) if self.key_record else last
 
     def _pack_previous(self) -> Any:
-        """The field `previous` of the encoding: [table, members], only the table if its members are not known, or None
-        in a final epoch."""
         if self.previous is None or not self.previous_members:
             return None if self.previous is None else self.previous.encode()
         return [self.previous.encode(), [_pack_member(member) for member in self.previous_members]]
 
     @staticmethod
     def decode(data: bytes) -> Epoch:
-        """The epoch that `data` encodes. Raises ValueError, saying what is wrong, for anything else."""
         return _decode(data)
 
 
 # The same epoch is decoded several times: from its proposer, from answers of other members, and from the disk.
 @lru_cache(maxsize=4)
 def _decode(data: bytes) -> Epoch:
-    """Decode an epoch, caching the last four. Raises ValueError if it is malformed."""
     fields = _unpack(data)
     (_, generation, number, joint, cluster_id, members, replicas, power, level, chunk_bytes) = fields[:10]
     table, previous, access_key, secret_key, *last = fields[10:]
@@ -339,7 +334,7 @@ def _decode(data: bytes) -> Epoch:
     )
 
 
-def _left(zones: list[str], lost: int) -> int:
+def _surviving(zones: list[str], lost: int) -> int:
     """How many fragments, given the zone of each, remain without the `lost` zones that have the most."""
     return sum(sorted(map(zones.count, set(zones)))[:-lost])
 
@@ -351,8 +346,7 @@ def _unpack_seats(packed: Any) -> Seats:
     return Seats.decode(Code(k, m), least_bytes, _bytes(rows))
 
 
-def _check_named(table: Table, members: Sequence[Member]) -> None:
-    """Raise ValueError if the table has owners that are not among `members`."""
+def _check_owners(table: Table, members: Sequence[Member]) -> None:
     unknown = set(table.member_ids).difference(member.id for member in members)
     if unknown:
         raise ValueError(
@@ -379,7 +373,6 @@ def choose_voters(members: Sequence[Member]) -> tuple[str, ...]:
 
 
 def _pack_member(member: Member) -> tuple[Any, ...]:
-    """The member's eight fields for msgpack, and its state as a ninth unless it is active."""
     return (
         bytes.fromhex(member.id),
         member.name,
@@ -394,17 +387,15 @@ def _pack_member(member: Member) -> tuple[Any, ...]:
 
 
 def _unpack_members(packed: Any) -> tuple[Member, ...]:
-    """Decode a list of members. Raises ValueError if it is malformed, or not strictly ascending by id."""
     if type(packed) is not list:
         raise ValueError("malformed epoch: the members must be a list")
     members = tuple(_unpack_member(member) for member in packed)
-    if any(one.id >= other.id for one, other in pairwise(members)):
+    if any(first.id >= second.id for first, second in pairwise(members)):
         raise ValueError("malformed epoch: members must be distinct and ascending by id")
     return members
 
 
 def _unpack_member(packed: Any) -> Member:
-    """The inverse of `_pack_member`. Raises ValueError if the fields are malformed or spell out the active state."""
     if type(packed) is not list or len(packed) not in (8, 9):
         raise ValueError("malformed epoch: a member must be a list of eight or nine fields")
     if len(packed) == 9 and packed[8] == ACTIVE:
@@ -414,7 +405,6 @@ def _unpack_member(packed: Any) -> Member:
 
 
 def _unpack(data: bytes) -> list[Any]:
-    """The fields of an encoded epoch. Raises ValueError if it is malformed or of another version."""
     if len(data) > MAX_EPOCH_BYTES:
         raise ValueError(f"an epoch of {len(data)} bytes is larger than {MAX_EPOCH_BYTES}")
     try:
@@ -438,7 +428,6 @@ def _unpack(data: bytes) -> list[Any]:
 
 
 def _bytes(value: Any) -> bytes:
-    """Return `value` if it is bytes, else raise ValueError."""
     if type(value) is not bytes:
         raise ValueError(f"malformed epoch: bytes expected, not {type(value).__name__}")
     return value

@@ -1,7 +1,7 @@
-"""Automatic removal: which members that have been dead for long are removed from the ring, and if none, why not.
+"""Decides when dead members are removed from the ring automatically, and explains what prevents it.
 
-The functions are pure, like all of `ring`. `Sightings` records how long one peer has seen each other member dead, and
-`prospects` decides from that which member is removed. Times are seconds of the caller's monotonic clock.
+`Sightings` records how long one peer has seen each other member dead, and `pending_removals` decides which ones are
+removed. Times are seconds of the caller's monotonic clock.
 
 EVICT-1  A member counts as dead for as long as this peer itself has seen it dead without a break, while it was awake and
     saw a majority of every live ring alive (`sees_majority`); members that are joining do not count. A peer that has
@@ -40,7 +40,7 @@ from itertools import filterfalse
 from ring.changes import aborted, differing, repeated, too_few_for, zones_of
 from ring.epoch import Epoch
 from ring.members import ACTIVE, LEAVING, Member
-from ring.room import FULLEST, overfull
+from ring.room import MAX_FILL, overfull
 from ring.space import recoverable
 from ring.table import Table
 
@@ -51,11 +51,10 @@ FAR_AFTER_S = 86_400.0
 """The default for a whole machine behind an internet line (EVICT-9)."""
 
 STALLED_S = 60.0
-"""Dead joiners are given up after this time, if partitions lack a majority of their new owners without them (EVICT-4)."""
+"""Dead joining members are dropped after this time, if a partition lacks a majority of its new owners (EVICT-4)."""
 
 PAUSE_S = 5.0
-"""If two calls of `Sightings.update` are further apart, the peer was paused, and counts from zero (EVICT-1). Call it at
-least twice in this time."""
+"""A longer gap between calls of `Sightings.update` counts as a pause (EVICT-1). Call it at least twice in this time."""
 
 TURN_S = 5.0
 """Each living voter waits this much longer than the one before it until it proposes a removal (EVICT-6)."""
@@ -69,50 +68,43 @@ class Sightings:
         self._epoch: Epoch | None = None
         self._others: tuple[str, ...] = ()  # ids of the other members of `_epoch`
         self._rings: tuple[Sequence[Member], ...] = ()  # of which a majority must be alive
-        self._looked_s: float | None = None
+        self._updated_s: float | None = None
         self._dead: dict[str, float] = {}  # member id -> since when, in seconds
         self.restarts = 0  # how often counting began again from zero
-        self.apart = False  # whether the new or the old ring had no living majority at the last update
+        self.cut_off = False  # whether the new or the old ring had no living majority at the last update
 
     def update(self, epoch: Epoch, alive: Callable[[str], bool], now_s: float) -> None:
-        """Note which members are dead now. `alive(member)` must also be false for a member that this peer has never
-        heard of.
-
-        All times start again from zero if the last call was more than PAUSE_S ago, or if this call or the last one
-        found no living majority in the new or the old ring (EVICT-1).
-        """
+        """Record which members are dead now. `alive` must also be false for a member that this peer has never heard of."""
         if epoch is not self._epoch:
             self._epoch = epoch
-            self._others = tuple(one.id for one in epoch.everybody if one.id != self._me)
+            self._others = tuple(peer.id for peer in epoch.everybody if peer.id != self._me)
             joining = epoch.joining
-            self._rings = ([one for one in epoch.members if one.id not in joining], epoch.previous_members)
+            self._rings = ([peer for peer in epoch.members if peer.id not in joining], epoch.previous_members)
         dead = set(filterfalse(alive, self._others))
-        was_apart, self.apart = self.apart, not all(sees_majority(ring, dead) for ring in self._rings)
-        asleep = self._looked_s is not None and now_s - self._looked_s > PAUSE_S
-        if was_apart or self.apart or asleep:
-            self._count_from_zero(was_apart)
-        self._looked_s = now_s
+        was_cut_off, self.cut_off = (self.cut_off, not all(sees_majority(ring, dead) for ring in self._rings))
+        paused = self._updated_s is not None and now_s - self._updated_s > PAUSE_S
+        if was_cut_off or self.cut_off or paused:
+            self._count_from_zero(was_cut_off)
+        self._updated_s = now_s
         self._dead = {member: self._dead.get(member, now_s) for member in sorted(dead)}
 
-    def _count_from_zero(self, was_apart: bool) -> None:
-        self.restarts += bool(self._dead) and not was_apart
+    def _count_from_zero(self, was_cut_off: bool) -> None:
+        self.restarts += bool(self._dead) and not was_cut_off
         self._dead.clear()
 
     def answered(self, member: str) -> None:
-        """Restart the count for a member that seemed dead but has answered, from the last `update`. It stays listed as
-        dead. Does nothing for a member that is not listed."""
-        if self._looked_s is not None and member in self._dead:
-            self._dead[member] = self._looked_s
+        """Restart the timer of a member that seemed dead but has answered. It stays listed as dead."""
+        if self._updated_s is not None and member in self._dead:
+            self._dead[member] = self._updated_s
 
     def dead_s(self) -> dict[str, float]:
         """Member id -> for how many seconds it had been dead at the last `update`."""
-        return {member: (self._looked_s or 0.0) - since_s for member, since_s in self._dead.items()}
+        return {member: (self._updated_s or 0.0) - since_s for member, since_s in self._dead.items()}
 
 
 @dataclass(frozen=True, slots=True)
-class Prospect:
-    """What will happen to a dead member. It is removed in `left_s` seconds (0: now). If `left_s` is None, `why_not` says
-    what prevents the removal."""
+class PendingRemoval:
+    """A dead member is removed in `left_s` seconds. If that is None, `why_not` says what prevents it."""
 
     member: str
     dead_s: float
@@ -122,22 +114,20 @@ class Prospect:
 
     @property
     def due(self) -> bool:
-        """Whether the member is to be removed now: its time is up and nothing prevents the removal."""
         return self.left_s is not None and self.left_s <= 0
 
 
-def prospects(
+def pending_removals(
     epoch: Epoch, dead_s: Mapping[str, float], evict_after_s: float = EVICT_AFTER_S,
     known_obstacles: Mapping[str, str] | None = None, far: Collection[str] = (),
-) -> list[Prospect]:  # fmt: skip
-    """For each dead member of the epoch, when its removal is due or what prevents it; the longest dead first. `dead_s`
-    is the result of `Sightings.dead_s`. With `evict_after_s` 0 no member is removed. `known_obstacles` is the result of
-    `obstacles` for these members, if the caller has it already. Those in `far` are given FAR_AFTER_S (EVICT-9)."""
+) -> list[PendingRemoval]:  # fmt: skip
+    """When each dead member will be removed, or why not; longest dead first. An `evict_after_s` of 0 disables removal.
+    `known_obstacles` is a cached result of `obstacles`. Members in `far` get FAR_AFTER_S (EVICT-9)."""
     if known_obstacles is None:
         known_obstacles = obstacles(epoch, dead_s.keys())
-    found = []
-    living = {one.zone for one in epoch.members if one.id not in dead_s} if dead_s else ()
-    in_living = {one.id for one in epoch.members if one.id in dead_s and one.zone in living}
+    result = []
+    living = {item.zone for item in epoch.members if item.id not in dead_s} if dead_s else ()
+    in_living = {item.id for item in epoch.members if item.id in dead_s and item.zone in living}
     for group in _groups(epoch, known_obstacles):
         stalls = group <= epoch.joining and _without_majority(epoch.table, dead_s.keys())
         last_s = min((dead_s[member] for member in group if not known_obstacles[member]), default=0.0)
@@ -148,29 +138,29 @@ def prospects(
             left_s = after_s - last_s
             if member in in_living:
                 left_s = min(left_s, 2 * after_s - dead_s[member])
-            found.append(
-                Prospect(member, dead_s[member], None, why_not)
+            result.append(
+                PendingRemoval(member, dead_s[member], None, why_not)
                 if why_not
-                else Prospect(member, dead_s[member], max(0.0, left_s), overdue_s=max(0.0, -left_s))
+                else PendingRemoval(member, dead_s[member], max(0.0, left_s), overdue_s=max(0.0, -left_s))
             )
-    return sorted(found, key=lambda one: (-one.dead_s, one.member))
+    return sorted(result, key=lambda item: (-item.dead_s, item.member))
 
 
 def of_dead_machines(epoch: Epoch, dead: Collection[str], host_of: Callable[[str], str]) -> set[str]:
-    """The dead members of whose machine no member lives. Several machines may share a zone. A member that died before
+    """The members of machines that are completely dead. Several machines may share a zone. A member that died before
     its machine moved still has the address with which the others joined."""
-    machine_of = {one.id: (one.zone, host_of(one.id)) for one in epoch.everybody}
+    machine_of = {peer.id: (peer.zone, host_of(peer.id)) for peer in epoch.everybody}
     living = {machine for member, machine in machine_of.items() if member not in dead}
-    living |= {(one.zone, one.host) for one in epoch.everybody if one.id not in dead}
+    living |= {(peer.zone, peer.host) for peer in epoch.everybody if peer.id not in dead}
     return {member for member, machine in machine_of.items() if machine not in living}
 
 
-def next_to_go(epoch: Epoch, known: Iterable[Prospect]) -> list[Prospect]:
-    """Those of `prospects` that are to be removed now, in one change (EVICT-5)."""
-    due = {one.member: one for one in known if one.due}
+def due_removals(epoch: Epoch, pending: Iterable[PendingRemoval]) -> list[PendingRemoval]:
+    """The members to remove now, in one change (EVICT-5)."""
+    due = {removal.member: removal for removal in pending if removal.due}
     first = next(iter(due), None)
     group = next((group for group in _groups(epoch, due) if first in group), frozenset())
-    return [one for one in due.values() if one.member in group]
+    return [removal for removal in due.values() if removal.member in group]
 
 
 def obstacles(
@@ -182,18 +172,22 @@ def obstacles(
     groups = _groups(epoch, dead)
     if not groups:
         return {}
-    for_all = lost_majorities(epoch, dead) or _zones(epoch.members, dead) or _fragments(epoch, dead, lacking)
+    common = (
+        lost_majorities(epoch, dead)
+        or _zone_obstacle(epoch.members, dead)
+        or _fragment_obstacle(epoch, dead, lacking)
+    )
     awaited = _awaited(epoch)
-    waits = epoch.kind == "joint" or any(one.state == LEAVING for one in epoch.members)
-    holds_up = waits and sum(map(len, groups)) == 1
-    found: dict[str, str] = {}
+    waits = epoch.kind == "joint" or any(peer.state == LEAVING for peer in epoch.members)
+    blocking = waits and sum(map(len, groups)) == 1
+    result: dict[str, str] = {}
     for group in groups:
-        why_not = _obstacle(epoch, group, awaited, for_all, copy_bytes, fragment_bytes, holds_up)
-        found |= dict.fromkeys(group, why_not)
-        idle = frozenset(one.id for one in epoch.members if one.id in group and one.state != ACTIVE)
+        why_not = _obstacle(epoch, group, awaited, common, copy_bytes, fragment_bytes, blocking)
+        result |= dict.fromkeys(group, why_not)
+        idle = frozenset(peer.id for peer in epoch.members if peer.id in group and peer.state != ACTIVE)
         if why_not and idle:
-            found |= dict.fromkeys(idle, _obstacle(epoch, idle, awaited, for_all, copy_bytes, fragment_bytes))
-    return found
+            result |= dict.fromkeys(idle, _obstacle(epoch, idle, awaited, common, copy_bytes, fragment_bytes))
+    return result
 
 
 def sees_majority(members: Collection[Member], dead: Collection[str]) -> bool:
@@ -205,34 +199,32 @@ def sees_majority(members: Collection[Member], dead: Collection[str]) -> bool:
     for member in members:
         zones[member.zone].append(member.id not in dead)
     if len(zones) < 3:
-        return _most([member.id not in dead for member in members])
-    return _most([_most(alive) for alive in zones.values()])
+        return _is_majority([member.id not in dead for member in members])
+    return _is_majority([_is_majority(alive) for alive in zones.values()])
 
 
 def turn_s(epoch: Epoch, me: str, dead: Collection[str]) -> float | None:
-    """How many seconds `me` waits before it proposes a removal that is due; None if it proposes none, because it is no
-    voter, is only joining or is in `dead` (EVICT-6)."""
+    """How long `me` waits before it proposes a removal that is due; None if it must not propose one (EVICT-6)."""
     before = {member.id for member in epoch.previous_members or epoch.members}
     living = [voter for voter in epoch.voters() if voter in before and voter not in dead]
     return living.index(me) * TURN_S if me in living else None
 
 
 def waits_for(joint: Epoch, member_id: str, *more: str) -> bool:
-    """Whether a change cannot complete without these members: in the new table one of them owns a partition whose owners
-    change. False for a final epoch."""
+    """Whether the change cannot complete without one of these members. False for a final epoch."""
     return not _awaited(joint).isdisjoint((member_id, *more))
 
 
 def is_changing(epoch: Epoch) -> bool:
-    """Whether a change is under way whose next step may need the word of every member."""
-    return epoch.kind == "joint" or epoch.unsettled or any(one.state == LEAVING for one in epoch.members)
+    """Whether a change is under way whose next step may need an answer from every member."""
+    return epoch.kind == "joint" or epoch.unsettled or any(peer.state == LEAVING for peer in epoch.members)
 
 
 def can_spare(epoch: Epoch, member_id: str) -> bool:
     """Whether the voters and all owners, old and new, keep a majority without this member, and each partition k holders."""
     gone = [member_id]
     lost = lost_majorities(epoch, gone) or _without_majority(epoch.table, gone) or lost_fragments(epoch, gone)
-    return not lost and _most([voter != member_id for voter in epoch.voters()])
+    return not lost and _is_majority([voter != member_id for voter in epoch.voters()])
 
 
 def lost_majorities(epoch: Epoch, dead: Collection[str], of: str = "") -> str:
@@ -253,12 +245,11 @@ def duration_text(seconds: float) -> str:
     return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
 
 
-# --- inside
+# --- helpers
 
 
 def _awaited(epoch: Epoch) -> frozenset[str]:
-    """All owners, in the new table, of the partitions whose owners change, including owners that stay. Empty for a
-    final epoch."""
+    """All owners, in the new table, of the partitions whose owners change. That includes owners that stay."""
     if epoch.previous is None:
         return frozenset()
     changing = differing(epoch.previous, epoch.table)
@@ -274,13 +265,12 @@ def _without_majority(table: Table, dead: Collection[str], of: str = "") -> int:
 
 
 def _groups(epoch: Epoch, dead: Collection[str]) -> list[frozenset[str]]:
-    """The dead members that go together: those of one zone. In a joint epoch those that are joining, and those that it
-    removes already, are apart from the rest."""
+    """Group the dead members by zone, to be removed together. Those that a joint epoch adds or removes are separate."""
     joining, staying = epoch.joining, {member.id for member in epoch.members}
     groups: defaultdict[tuple[str, bool, bool], set[str]] = defaultdict(set)
-    for one in epoch.everybody:
-        if one.id in dead:
-            groups[one.zone, one.id in joining, one.id in staying].add(one.id)
+    for peer in epoch.everybody:
+        if peer.id in dead:
+            groups[peer.zone, peer.id in joining, peer.id in staying].add(peer.id)
     return [frozenset(group) for group in groups.values()]
 
 
@@ -288,31 +278,30 @@ def _obstacle(
     epoch: Epoch,
     group: frozenset[str],
     awaited: Collection[str],
-    for_all: str,
+    common: str,
     copy_bytes: int,
     fragment_bytes: int,
-    holds_up: bool = False,
+    blocking: bool = False,
 ) -> str:
-    """What prevents the removal of these members; "" if nothing does. `awaited` is the result of `_awaited`. `for_all`
-    is the obstacle under EVICT-3 and EVICT-8, or ""."""
-    before, anew = epoch, None
+    """What prevents the removal of this group, or "". `common` is the obstacle to any removal (EVICT-3, EVICT-8)."""
+    before, retry = epoch, None
     if epoch.previous is not None:
         if group.isdisjoint(awaited):
             return "the ring is being changed; that must end first"
         if group <= epoch.joining:
             return ""  # the ring before the change was without them
         before = aborted(epoch)
-        anew = repeated(before, epoch, group, copy_bytes=copy_bytes)
-    had = before.members if anew is None else epoch.members
-    left, replicas = anew or ([one for one in had if one.id not in group], before.replicas)
-    if not any(one.id in group and one.state == ACTIVE for one in had):
-        return for_all
-    if why_not := too_few_for(left, replicas) or for_all:
+        retry = repeated(before, epoch, group, copy_bytes=copy_bytes)
+    members = before.members if retry is None else epoch.members
+    left, replicas = retry or ([peer for peer in members if peer.id not in group], before.replicas)
+    if not any(peer.id in group and peer.state == ACTIVE for peer in members):
+        return common
+    if why_not := too_few_for(left, replicas) or common:
         return why_not
-    if (zones := zones_of(left)) < min(replicas, zones_of(before.members)) and not holds_up:
+    if (zones := zones_of(left)) < min(replicas, zones_of(before.members)) and not blocking:
         return f"{zones} machine{'s' * (zones != 1)} would be left for {replicas} replicas"
     if full := overfull(left, replicas, copy_bytes, before.table, before.seats, fragment_bytes):
-        return f"{_some(sorted(one.name for one in full))} would be more than {int(100 * FULLEST)} % full"
+        return f"{_abbreviated(sorted(peer.name for peer in full))} would be more than {int(100 * MAX_FILL)} % full"
     return ""
 
 
@@ -324,39 +313,39 @@ def lost_fragments(epoch: Epoch, dead: Collection[str]) -> str:
     return f"{some} fewer than the {epoch.seats.code.k} living holders that {epoch.code} needs"
 
 
-def _fragments(epoch: Epoch, dead: Collection[str], lacking: Collection[str]) -> str:
-    """Why chunks may need the fragments of the dead, as a sentence; "" if they do not (EVICT-8)."""
+def _fragment_obstacle(epoch: Epoch, dead: Collection[str], lacking: Collection[str]) -> str:
+    """Why chunks may need the fragments of dead members, or "" (EVICT-8)."""
     if not epoch.has_fragments:
         return ""
     if lost := lost_fragments(epoch, dead):
         return lost
     joining = epoch.joining
-    gone = [one for one in epoch.everybody if one.id in dead and one.id not in joining]
+    gone = [peer for peer in epoch.everybody if peer.id in dead and peer.id not in joining]
     if (
         epoch.unsettled
         and len(gone) > 1
-        and (len({one.zone for one in gone}) > 1 or not recoverable(epoch).zones)
+        and (len({peer.zone for peer in gone}) > 1 or not recoverable(epoch).zones)
     ):
         return f"{len(gone)} peers are dead, and may have fragments that were still to be moved"
-    if names := sorted(one.name for one in epoch.members if one.id in lacking and one.id not in dead):
-        too_few = too_few_for((one for one in epoch.members if one.id not in dead), epoch.replicas)
+    if names := sorted(peer.name for peer in epoch.members if peer.id in lacking and peer.id not in dead):
+        too_few = too_few_for((peer for peer in epoch.members if peer.id not in dead), epoch.replicas)
         remedy = "" if too_few else "; if it is lost for good, `atoll node remove` removes it"
-        return f"chunks are missing on {_some(names)}, and may need its fragments{remedy}"
+        return f"chunks are missing on {_abbreviated(names)}, and may need its fragments{remedy}"
     return ""
 
 
-def _some(names: Sequence[str]) -> str:
+def _abbreviated(names: Sequence[str]) -> str:
     return ", ".join(names[:3]) + ", ..." * (len(names) > 3)
 
 
-def _zones(members: Iterable[Member], dead: Collection[str]) -> str:
-    """How many zones are completely dead, as a sentence that names up to three; "" if at most one is (EVICT-3)."""
+def _zone_obstacle(members: Iterable[Member], dead: Collection[str]) -> str:
+    """The obstacle if more than one zone is completely dead, or "" (EVICT-3)."""
     living = {member.zone for member in members if member.id not in dead}
     gone = sorted({member.zone for member in members if member.zone not in living})
     if len(gone) < 2:
         return ""
-    return f"{len(gone)} zones are dead ({_some(gone)})"
+    return f"{len(gone)} zones are dead ({_abbreviated(gone)})"
 
 
-def _most(votes: Sequence[bool]) -> bool:
+def _is_majority(votes: Sequence[bool]) -> bool:
     return 2 * sum(votes) > len(votes)

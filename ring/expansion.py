@@ -1,4 +1,4 @@
-"""Which new disks give a ring room again. No table is placed, because status asks: fair shares stand for it."""
+"""Suggests new disks for a full ring. Uses fair shares, because placing a table is too slow for `atoll status`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from ring.members import Member
 from ring.shares import fair_shares
 
 TARGET_FILL = 0.8
-"""Afterwards no member uses more of its room. That is below the first alert, and lets the replicas rise."""
+"""The highest fill level after the expansion. It is below the first alert, and lets the replicas rise."""
 MAX_ROUNDS = 32
 
 
 class Load(NamedTuple):
-    """The stored data, without copies and parity, and the form in which it is wanted."""
+    """The logical size of the data, without copies and parity, and the wanted redundancy."""
 
     copied_bytes: int
     coded_bytes: int
@@ -29,12 +29,12 @@ class Load(NamedTuple):
         copies = fair_shares(members, self.replicas)
         if (code := self.code) is None:
             return {
-                one: float(share) * (self.copied_bytes + self.coded_bytes) for one, share in copies.items()
+                peer: float(share) * (self.copied_bytes + self.coded_bytes) for peer, share in copies.items()
             }
         seats = fair_shares(members, code.width, code.m)
         return {
-            one: float(copies[one] * self.copied_bytes + seats[one] * self.coded_bytes / code.k)
-            for one in copies
+            peer: float(copies[peer] * self.copied_bytes + seats[peer] * self.coded_bytes / code.k)
+            for peer in copies
         }
 
 
@@ -50,7 +50,7 @@ def disks_needed(
         for number, zone in enumerate(added.elements()):
             disks[replace(rooms[0][0], id=f"{number:e>16}", zone=zone, weight=weight)] = room
         held = load.spread(list(disks))
-        fill, zone = max((held[one.id] / max(1, size), one.zone) for one, size in disks.items())
+        fill, zone = max((held[peer.id] / max(1, size), peer.zone) for peer, size in disks.items())
         return zone if fill > TARGET_FILL else None
 
     added = Counter[str]()

@@ -23,12 +23,10 @@ def position_of(token: bytes) -> int:
 
 
 def partition_start(partition: int, partition_power: int) -> int:
-    """The first position of a partition on the circle."""
     return partition << (POSITION_BITS - partition_power)
 
 
 def check_partition_power(partition_power: object) -> None:
-    """Raise ValueError unless `partition_power` is an integer that a cluster can be founded with."""
     if type(partition_power) is not int or not MIN_PARTITION_POWER <= partition_power <= MAX_PARTITION_POWER:
         raise ValueError(
             f"a partition power is {MIN_PARTITION_POWER} to {MAX_PARTITION_POWER}, not {partition_power!r}"

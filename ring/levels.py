@@ -10,10 +10,8 @@ from typing import Final, NamedTuple
 
 
 class Needs(NamedTuple):
-    """What a peer needs in a ring of one level."""
-
     database: int
-    """Format of its database. Earlier software does not open it, as it would take what it cannot read for garbage."""
+    """The database format. Earlier software refuses to open it, as it would mistake rows that it cannot read for garbage."""
     wire: int
     """The lowest wire level of peers that it may talk with."""
     since: str = ""
@@ -52,25 +50,25 @@ MACHINES_LEVEL = GIVEN_LEVEL = _level(4, since="0.9.0", database=6, wire=5)
 `serve --apply` has applied. Earlier software refuses such keys, and does not keep them revoked."""
 
 CODES_LEVEL = _level(5, since="0.10.0", database=7, wire=6)
-"""An erasure code, and fragments. Earlier software takes their records for free space."""
+"""An erasure code, and fragments. Earlier software mistakes their records for free space."""
 
 IDENTITY_LEVEL = _level(6, since="0.12.0", database=8, wire=7)
 """Policies of users, groups and keys, temporary keys, providers, another root key or none. Earlier software ignores them."""
 
 SEEKS_LEVEL = _level(7, since="0.14.0", database=9, wire=8)
-"""Records with sums of their blocks, and messages for ranges and for the index of keys, which spare a hard disk its seeks.
-Earlier software takes such records for lost, and does not keep the index."""
+"""Records with block checksums, and messages for ranges and for the key index, all of which save disk seeks. Earlier
+software treats such records as lost, and does not maintain the index."""
 
 CLUSTER_KEY_LEVEL = LAPSE_LEVEL = VOCABULARY_LEVEL = _level(8, since="0.15.0", database=10, wire=9)
 """Another cluster key (`Epoch.key_record`), sign-ins that lapse, more names in policies. Earlier software does not read such
 an epoch, opens no secret that a former key has sealed, and lets lapsed keys in."""
 
 SHARES_LEVEL = _level(9, since="0.16.0", database=11, wire=10)
-"""Shares with people, and links that receive files. Earlier software takes them for links that show files."""
+"""Shares with people, and links that receive files. Earlier software mistakes them for links that show files."""
 
 CONTENT_LEVEL = _level(10, since="0.17.0", database=12, wire=11)
-"""Objects under keys of clients, compressed chunks, websites, storage classes. Earlier software serves ciphertext as the
-object, and takes compressed chunks for garbage."""
+"""SSE-C, compressed chunks, websites, storage classes. Earlier software serves ciphertext as the object, and mistakes
+compressed chunks for garbage."""
 
 SERIALS_LEVEL = _level(11, since="0.18.0", database=13, wire=12)
 """A serial for every claim of a backup. Earlier software claims without one, and writes to a backup that is held."""
@@ -86,16 +84,15 @@ CLOSED_LEVEL = _level(14, since="0.21.0", database=16, wire=16)
 """Buckets that are closed while they are restored. Earlier software serves them half filled."""
 
 TAGS_LEVEL = XXH3_LEVEL = TOMBSTONES_LEVEL = _level(15, since="0.24.0", database=17, wire=17)
-"""Chunks that are encrypted in blocks, each with a tag, and fragments whose sums are XXH3. Earlier software takes both for
-damaged. It also refuses a listing that asks for packed tombstones."""
+"""Chunks that are encrypted in blocks, each with a tag, and fragments whose sums are XXH3. Earlier software treats both
+as damaged. It also refuses a listing that asks for packed tombstones."""
 
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
 
 
 def needs(level: int) -> Needs:
-    """The database format and the wire level that a peer needs in a ring of this format level. For a level above READS
-    these are the needs of READS, as the peer refuses such a ring anyway (EPOCH-5)."""
+    """A level above READS is treated as READS, since the peer refuses such a ring anyway (EPOCH-5)."""
     return NEEDS[min(max(level, 1), READS)]
 
 

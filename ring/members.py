@@ -44,7 +44,6 @@ class Member:
     state: str = ACTIVE
 
     def __post_init__(self) -> None:
-        """Raise ValueError if a field has the wrong type or is out of its bounds."""
         check_member_id(self.id)
         for label in (self.name, self.host, self.zone):
             if not isinstance(label, str) or len(label.encode()) > MAX_TEXT_BYTES:
@@ -63,20 +62,16 @@ class Member:
 
 
 def check_member_id(member_id: object) -> None:
-    """Raise ValueError unless `member_id` is 16 lower-case hex digits."""
     if not isinstance(member_id, str) or _MEMBER_ID.match(member_id) is None:
         raise ValueError(f"a member id is 16 lower-case hex digits, not {member_id!r}")
 
 
 def by_id(members: Iterable[Member]) -> tuple[Member, ...]:
-    """The members sorted by id. All computations on the ring use this order, so that equal members give equal tables.
-
-    Raises ValueError if two members share an id, or if there are more than a table can hold.
-    """
+    """Sort and validate members. Every computation uses this order, so that equal members give equal tables."""
     ordered = tuple(sorted(members, key=lambda member: member.id))
-    for one, other in pairwise(ordered):
-        if one.id == other.id:
-            raise ValueError(f"two members share the id {one.id}")
+    for first, second in pairwise(ordered):
+        if first.id == second.id:
+            raise ValueError(f"two members share the id {first.id}")
     if len(ordered) > MAX_MEMBERS:
         raise ValueError(f"a ring has at most {MAX_MEMBERS} members, not {len(ordered)}")
     return ordered

@@ -38,19 +38,13 @@ TOLERANCE = Fraction(1, 50)
 """A member counts as balanced if it is within 2 %, or within one partition, of its fair share."""
 
 FEW_MEMBERS = 16
-"""Up to so many candidates are ordered by bisection, which is cheaper for them than a walk that meets all members."""
+"""Up to this many candidates are ordered by bisection, which is cheaper than a walk over all members."""
 
 Rows = Sequence[Sequence[str | None]]
 
 
 def place(previous: Table | None, members: Sequence[Member], replicas: int, partition_power: int) -> Table:
-    """The next table for these members: as balanced as one step allows (RING-5), and close to `previous` (None: there
-    is none yet). Each member gets its share, whatever its `state`.
-
-    Pure: it uses only integers, exact fractions and sorted ids. Raises ValueError if there are no members or more than
-    MAX_MEMBERS, if two have the same id, if `replicas` or `partition_power` is out of range, or if the previous table
-    has another partition power.
-    """
+    """The next table: close to `previous`, and as balanced as one step allows (RING-5). Ignores the members' states."""
     check_partition_power(partition_power)
     check_replicas(replicas)
     ordered = by_id(members)
@@ -66,11 +60,10 @@ def place(previous: Table | None, members: Sequence[Member], replicas: int, part
 
 
 def place_rows(
-    before: Rows, members: Sequence[Member], width: int, *, zone_most: int
+    before: Rows, members: Sequence[Member], width: int, *, zone_cap: int
 ) -> list[list[str]]:  # fmt: skip
-    """`place` for rows that may have gaps, under the zone rule of `zone_bounds` with `zone_most`. Of each row that is
-    returned, only the newcomers are in the order of the walk."""
-    step = _Step(before, by_id(members), width, zone_most).run()
+    """`place` for seats (SEAT-2): rows may have gaps, and only each row's newcomers are in the order of the walk."""
+    step = _Step(before, by_id(members), width, zone_cap).run()
     rows = []
     for partition, (row, fresh) in enumerate(zip(step.draft.rows, step.draft.fresh, strict=True)):
         new = [step.ids[m] for m in row if m in fresh]
@@ -83,21 +76,20 @@ def place_rows(
 class _Step:
     """One run of `place`: the draft, with what is needed to choose owners by the walk and by zone."""
 
-    def __init__(self, before: Rows, members: tuple[Member, ...], replicas: int, zone_most: int) -> None:
-        """Compute the goal, and begin the draft with the owners in `before` that are still members."""
+    def __init__(self, before: Rows, members: tuple[Member, ...], replicas: int, zone_cap: int) -> None:
         self.ids = tuple(member.id for member in members)
         self.index = {member_id: at for at, member_id in enumerate(self.ids)}
         self.replicas, self.power = replicas, len(before).bit_length() - 1
         self.width = min(replicas, len(members))
         # Wide rows on unequal disks need thousands of chains; a search for each would take many seconds.
-        self.at_once = len(before) if zone_most else 1
+        self.batch = len(before) if zone_cap else 1
         self.circle = Circle(members)
         rows = [[self.index[owner] for owner in row if owner in self.index] for row in before]
         held = [0] * len(members)
         for row in rows:
             for member in row:
                 held[member] += 1
-        self.goal = _goal(members, held, replicas, len(rows), zone_most)
+        self.goal = _goal(members, held, replicas, len(rows), zone_cap)
         self.draft = Draft(rows, self.goal)
 
     def run(self) -> _Step:
@@ -122,16 +114,13 @@ class _Step:
                 draft.drop(partition, max(spare or row, key=lambda m: (crowded[m] > 0, draft.surplus[m], m)))
 
     def fill(self) -> None:
-        """Give each missing replica to the first member of the walk that is below its target and whose zone may take
-        one. If there is none, a member at or above its target gets it (`_burden`)."""
-        hungry = {member for member, surplus in enumerate(self.draft.surplus) if surplus < 0}
+        """Give each missing replica to the first eligible member of the walk that is below its target."""
+        underfull = {member for member, surplus in enumerate(self.draft.surplus) if surplus < 0}
         for partition, row in enumerate(self.draft.rows):
             if len(row) < self.width:
-                self._fill(partition, hungry)
+                self._fill(partition, underfull)
 
-    def _fill(self, partition: int, hungry: set[int]) -> None:
-        """Fill the missing replicas of one partition. `hungry` are the members below their targets; one that reaches its
-        target is removed from it."""
+    def _fill(self, partition: int, underfull: set[int]) -> None:
         draft, zone_of, low, high = self.draft, self.goal.zone_of, self.goal.low, self.goal.high
         row = draft.rows[partition]
         counts = [0] * len(low)
@@ -140,39 +129,35 @@ class _Step:
         reserved = sum(max(0, need - count) for need, count in zip(low, counts, strict=True))
 
         def take(member: int) -> None:
-            """Make the member an owner, and update `counts`, `reserved` and `hungry`."""
             nonlocal reserved
             zone = zone_of[member]
             reserved -= counts[zone] < low[zone]
             counts[zone] += 1
             draft.add(partition, member)
             if draft.surplus[member] >= 0:
-                hungry.discard(member)
+                underfull.discard(member)
 
-        def welcome(member: int) -> bool:
-            """Whether the member may become an owner: it is none yet, its zone has room, and it takes no place that
-            another zone needs for its minimum."""
+        def is_eligible(member: int) -> bool:
+            """The member's zone must have room, and it must not take a slot that another zone needs for its minimum."""
             zone = zone_of[member]
             if member in row or counts[zone] >= high[zone]:
                 return False
             return counts[zone] < low[zone] or self.width - len(row) > reserved
 
-        for member in self._walk(partition, hungry):
-            if member in hungry and welcome(member):
+        for member in self._walk(partition, underfull):
+            if member in underfull and is_eligible(member):
                 take(member)
                 if len(row) == self.width:
                     return
         while len(row) < self.width:  # no member below its target may own it; `balance` corrects this choice
-            take(min(filter(welcome, range(len(self.ids))), key=self._burden))
+            take(min(filter(is_eligible, range(len(self.ids))), key=self._overload))
 
-    def _burden(self, member: int) -> tuple[bool, int]:
-        """A sort key for members that could take one more replica, best first: (whether it would exceed the member's
-        tolerance, the member's surplus). Such an excess would have to be moved on, at a cost (RING-4)."""
+    def _overload(self, member: int) -> tuple[bool, int]:
+        """A sort key. Members that would exceed their tolerance come last: the excess would have to move again (RING-4)."""
         return len(self.draft.places[member]) >= self.goal.most[member], self.draft.surplus[member]
 
     def _walk(self, partition: int, wanted: set[int]) -> Iterator[int]:
-        """The `wanted` members in the order of the walk. If more than FEW_MEMBERS are wanted, it yields all members, so
-        the caller must filter."""
+        """The `wanted` members in the order of the walk. May yield other members too, so the caller must filter."""
         index = self.index
         if len(wanted) > FEW_MEMBERS:
             return (index[member_id] for member_id in self.circle.walk(partition, self.power))
@@ -180,15 +165,13 @@ class _Step:
         return iter([index[member_id] for member_id in few])
 
     def respread(self) -> None:
-        """Bring the replicas of each partition back into the bounds for zones, as far as one step allows (RING-5). They
-        may be outside after zones came or went."""
+        """Restore the zone bounds after zones were added or removed, as far as one step allows (RING-5)."""
         for partition in range(len(self.draft.rows)):
             while self.draft.spread(partition):
                 pass
 
     def balance(self) -> None:
-        """Exchange owners to bring the members towards their targets. Exchanges that copy data are made only for
-        members outside their tolerance."""
+        """Move members towards their targets. Data is copied only for members outside their tolerance."""
         self._give(free_only=True)
         while self._relay_free():
             pass
@@ -205,30 +188,27 @@ class _Step:
         )
 
     def _give(self, *, free_only: bool) -> None:
-        """Give replicas to members below their targets, the neediest first. With `free_only` this copies no additional
-        data; without, only members below their tolerance get any."""
+        """Give replicas to the members below their targets, the largest deficit first."""
         draft, goal = self.draft, self.goal
         for taker in sorted(range(len(self.ids)), key=lambda m: (draft.surplus[m], m)):
-            hungry = draft.surplus[taker] < 0
-            if hungry and (free_only or len(draft.places[taker]) < goal.least[taker]):
+            underfull = draft.surplus[taker] < 0
+            if underfull and (free_only or len(draft.places[taker]) < goal.least[taker]):
                 draft.give(taker, self._nearest(taker), free_only=free_only)
 
     def _relay_free(self) -> bool:
-        """Bring two members one replica closer to their targets without copying additional data. Return whether that was
-        possible."""
+        """Try to bring two members closer to their targets without copying more data."""
         over, under = self._off_target()
-        return bool(over) and self.draft.relay(over, under, free_only=True, most=self.at_once)
+        return bool(over) and self.draft.relay(over, under, free_only=True, most=self.batch)
 
     def _relay_live(self) -> bool:
-        """Move one replica's worth of load from or to a member that is outside its tolerance, even if that copies data.
-        Return whether that was possible."""
+        """Try to move load from or to a member that is outside its tolerance, even if that copies data."""
         draft, goal = self.draft, self.goal
         over, under = self._off_target()
         for member, places in enumerate(draft.places):
-            excess, lack = len(places) - goal.most[member], goal.least[member] - len(places)
-            if excess > 0 and draft.relay([member], under, free_only=False, most=min(excess, self.at_once)):
+            excess, deficit = len(places) - goal.most[member], goal.least[member] - len(places)
+            if excess > 0 and draft.relay([member], under, free_only=False, most=min(excess, self.batch)):
                 return True
-            if lack > 0 and draft.relay(over, [member], free_only=False, most=min(lack, self.at_once)):
+            if deficit > 0 and draft.relay(over, [member], free_only=False, most=min(deficit, self.batch)):
                 return True
         return False
 
@@ -238,7 +218,6 @@ class _Step:
         return [m for m, n in enumerate(surplus) if n > 0], [m for m, n in enumerate(surplus) if n < 0]
 
     def table(self) -> Table:
-        """The table of this step. The owners of each partition are in the order of the walk."""
         ids, index = self.ids, self.index
         rows = []
         for partition, row in enumerate(self.draft.rows):
@@ -248,16 +227,15 @@ class _Step:
 
 
 def _goal(
-    members: tuple[Member, ...], held: Sequence[int], replicas: int, partitions: int, zone_most: int
+    members: tuple[Member, ...], held: Sequence[int], replicas: int, partitions: int, zone_cap: int
 ) -> Goal:
-    """The goal of a step: whole targets, the tolerated range around each fair share, and the bounds for zones. `held`
-    is the number of partitions that each member owns now."""
+    """`held` is the number of partitions that each member owns now."""
     names = sorted({member.zone for member in members})
     number = {name: at for at, name in enumerate(names)}
     zone_of = tuple(number[member.zone] for member in members)
-    by_member = fair_shares(members, replicas, zone_most)
+    by_member = fair_shares(members, replicas, zone_cap)
     shares = [by_member[member.id] for member in members]
-    bounds = zone_bounds({name: zone_of.count(number[name]) for name in names}, replicas, zone_most)
+    bounds = zone_bounds({name: zone_of.count(number[name]) for name in names}, replicas, zone_cap)
     bands = [tolerated(share * partitions) for share in shares]
     return Goal(
         zone_of=zone_of,
@@ -270,6 +248,6 @@ def _goal(
 
 
 def tolerated(fair: Fraction) -> tuple[int, int]:
-    """The least and the most whole partitions that count as balanced for a fair share of partitions (RING-3)."""
+    """The range of partition counts that is balanced for this fair share (RING-3)."""
     slack = max(fair * TOLERANCE, Fraction(1))
     return max(0, math.ceil(fair - slack)), math.floor(fair + slack)

@@ -1,4 +1,4 @@
-"""Whether members have the room for their shares of the data."""
+"""Checks whether members have the capacity for their shares of the data."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from ring.seats import Seats
 from ring.shares import fair_shares
 from ring.table import Table
 
-FULLEST = Fraction(9, 10)
-"""A change that nobody asked for fills no member beyond this part of its capacity."""
+MAX_FILL = Fraction(9, 10)
+"""An automatic change fills no member beyond this fraction of its capacity."""
 
 
 def bytes_of_a_copy(table: Table, used: Mapping[str, int]) -> int:
@@ -29,9 +29,8 @@ def overfull(
     members: Iterable[Member], replicas: int, copy_bytes: int, present: Table, seats: Seats | None = None,
     fragment_bytes: int = 0,
 ) -> list[Member]:  # fmt: skip
-    """The active members whose share would be larger than in `present` or in `seats`, and whose copies and fragments
-    would fill them beyond FULLEST. The shares follow the zone rules: with as many zones as replicas, only the rest of a
-    zone can take over from one of its members."""
+    """The active members whose share would grow, and fill them beyond MAX_FILL. Shares follow the zone rules: with as
+    many zones as replicas, only the rest of a zone can take over from one of its members."""
     active = [member for member in members if member.state == ACTIVE]
     if not active or not (copy_bytes or fragment_bytes):
         return []
@@ -46,7 +45,7 @@ def overfull(
             needed[member_id] = needed.get(member_id, 0) + share * size
             if size and tolerated(share * present.partitions)[0] > held(member_id):
                 growing.add(member_id)
-    return [one for one in active if one.id in growing and needed[one.id] > FULLEST * one.weight]
+    return [peer for peer in active if peer.id in growing and needed[peer.id] > MAX_FILL * peer.weight]
 
 
 def _bytes_of_one(held_by: Callable[[str], int], partitions: int, used: Mapping[str, int]) -> int:

@@ -65,7 +65,7 @@ class Seats:
     @property
     def member_ids(self) -> tuple[str, ...]:
         """The members that have a seat, sorted."""
-        return tuple(sorted(one for one in self._counts if one is not None))
+        return tuple(sorted(holder for holder in self._counts if holder is not None))
 
     @property
     def vacant(self) -> int:
@@ -73,7 +73,6 @@ class Seats:
         return self._counts[None]
 
     def holders(self, partition: int) -> Row:
-        """The holders of a partition by index; None is a vacant seat."""
         return self.rows[partition]
 
     def seat_of(self, member: str, partition: int) -> int | None:
@@ -100,7 +99,6 @@ class Seats:
 
     @staticmethod
     def decode(code: Code, least_bytes: int, data: bytes) -> Seats:
-        """The seats whose rows `data` encodes. Raises ValueError, saying what is wrong, for anything else."""
         if len(data) < _HEADER.size:
             raise ValueError(f"seats of {len(data)} bytes are cut short")
         power, count = _HEADER.unpack_from(data)
@@ -136,7 +134,7 @@ def reseated(before: Seats, members: Sequence[Member], heirs: Mapping[str, str])
     that begin with their seats."""
     rows: Sequence[Row] = before.rows
     if heirs:
-        rows = [tuple(one and heirs.get(one, one) for one in row) for row in rows]
+        rows = [tuple(holder and heirs.get(holder, holder) for holder in row) for row in rows]
     return _seated(before.code, before.least_bytes, rows, members)
 
 
@@ -145,10 +143,10 @@ def _seated(code: Code, least_bytes: int, before: Sequence[Row], members: Sequen
     return _placed(code, least_bytes, rows, tuple(member for member in members if member.state == ACTIVE))
 
 
-@lru_cache(maxsize=1)  # a change asks for its plan, for each proposal and for its completion
+@lru_cache(maxsize=1)  # one change places the same seats for its plan, each proposal and its completion
 def _placed(code: Code, least_bytes: int, before: tuple[Row, ...], active: tuple[Member, ...]) -> Seats:
     rows = []
-    for old, holders in zip(before, place_rows(before, active, code.width, zone_most=code.m), strict=True):
-        new = (one for one in holders if one not in old)
-        rows.append(tuple([one if one in holders else next(new, None) for one in old]))  # SEAT-1
+    for old, holders in zip(before, place_rows(before, active, code.width, zone_cap=code.m), strict=True):
+        new = (holder for holder in holders if holder not in old)
+        rows.append(tuple([holder if holder in holders else next(new, None) for holder in old]))  # SEAT-1
     return Seats(code, least_bytes, tuple(rows))

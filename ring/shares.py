@@ -30,31 +30,28 @@ from ring.members import Member
 ZERO, ONE = Fraction(0), Fraction(1)
 
 
-def zone_bounds(sizes: Mapping[str, int], replicas: int, zone_most: int = 0) -> dict[str, tuple[int, int]]:
-    """The least and the most replicas of one partition in each zone (SHARE-2). `sizes` is the number of members in each
-    zone. With `zone_most` the rule is SEAT-2, with that number for m."""
+def zone_bounds(sizes: Mapping[str, int], replicas: int, zone_cap: int = 0) -> dict[str, tuple[int, int]]:
+    """The minimum and maximum replicas of a partition in each zone (SHARE-2), given the member count of each.
+    A nonzero `zone_cap` selects SEAT-2 instead, and is its m.
+    """
     wanted = min(replicas, sum(sizes.values()))
     ceiling = 1
     while sum(min(ceiling, size) for size in sizes.values()) < wanted:
         ceiling += 1
-    if zone_most:
-        return {zone: (0, min(max(ceiling, zone_most), size)) for zone, size in sizes.items()}
+    if zone_cap:
+        return {zone: (0, min(max(ceiling, zone_cap), size)) for zone, size in sizes.items()}
     return {zone: (min(ceiling - 1, size), min(ceiling, size)) for zone, size in sizes.items()}
 
 
-def fair_shares(members: Sequence[Member], replicas: int, zone_most: int = 0) -> dict[str, Fraction]:
-    """Each member's fair share in copies of the key space, from 0 to 1, by member id.
-
-    The shares add up to the number of owners of a partition. `zone_most` is as for `zone_bounds`. Raises ValueError if
-    there are no members.
-    """
+def fair_shares(members: Sequence[Member], replicas: int, zone_cap: int = 0) -> dict[str, Fraction]:
+    """Each member's fair share, from 0 to 1, by member id. For `zone_cap`, see `zone_bounds`."""
     if not members:
         raise ValueError("a ring needs at least one member")
     zones: dict[str, list[Member]] = {}
-    for member in sorted(members, key=lambda one: one.id):
+    for member in sorted(members, key=lambda peer: peer.id):
         zones.setdefault(member.zone, []).append(member)
-    bounds = zone_bounds({zone: len(inside) for zone, inside in zones.items()}, replicas, zone_most)
-    filled = [_Zone([one.weight for one in inside], *bounds[zone]) for zone, inside in zones.items()]
+    bounds = zone_bounds({zone: len(inside) for zone, inside in zones.items()}, replicas, zone_cap)
+    filled = [_Zone([peer.weight for peer in inside], *bounds[zone]) for zone, inside in zones.items()]
     level = _common_level(filled, min(replicas, len(members)))
     shares = {}
     for inside, zone_level in zip(zones.values(), filled, strict=True):
@@ -68,7 +65,6 @@ class _Zone:
     """One zone in the water-filling: how many copies it holds at a level (copies per unit of weight)."""
 
     def __init__(self, weights: Sequence[int], low: int, high: int) -> None:
-        """`weights`: those of the zone's members. `low`, `high`: the least and the most copies that it holds (SHARE-2)."""
         self.weights = sorted(weights)
         self.sums = [0, *accumulate(self.weights)]
         self.low, self.high = Fraction(low), Fraction(high)
@@ -95,24 +91,23 @@ class _Zone:
                 return level
         raise AssertionError("a zone cannot hold more copies than it has members")
 
-    def bends(self) -> set[Fraction]:
+    def breakpoints(self) -> set[Fraction]:
         """The levels at which `bounded` may change its slope."""
         caps = {Fraction(1, weight) for weight in self.weights}
         return caps | {self.level_for(self.low), self.level_for(self.high)}
 
 
-def _common_level(filled: Sequence[_Zone], copies: int) -> Fraction:
-    """The level at which all zones together hold `copies`. Between two `bends` the sum is linear."""
-    bends = sorted(set().union({ZERO}, *(zone_level.bends() for zone_level in filled)))
+def _common_level(zones: Sequence[_Zone], copies: int) -> Fraction:
+    """The level at which all zones together hold `copies`. Between two `breakpoints` the sum is linear."""
+    breakpoints = sorted(set().union({ZERO}, *(zone.breakpoints() for zone in zones)))
 
     def total(level: Fraction) -> Fraction:
-        """The copies that all zones together hold at a level."""
-        return sum((zone_level.bounded(level) for zone_level in filled), ZERO)
+        return sum((zone.bounded(level) for zone in zones), ZERO)
 
-    at = bisect_left(bends, Fraction(copies), key=total)
+    at = bisect_left(breakpoints, Fraction(copies), key=total)
     if at == 0:
-        return bends[0]
-    left, right = bends[at - 1], bends[at]
+        return breakpoints[0]
+    left, right = breakpoints[at - 1], breakpoints[at]
     below, above = total(left), total(right)
     return left + (right - left) * (copies - below) / (above - below)
 
@@ -142,9 +137,7 @@ def whole_targets(
 
 
 def _rounded(exact: Sequence[Fraction], held: Sequence[int], total: int) -> list[int]:
-    """Each number rounded up or down so that they add up to `total`. `total` must lie between the sums of all rounded
-    down and all rounded up. Numbers whose entry in `held` is above their floor are rounded up first, then those with
-    the largest remainders."""
+    """Round each number up or down so that they add up to `total`, with the preferences of `whole_targets`."""
     floors = [int(value) for value in exact]
     candidates = [at for at, value in enumerate(exact) if value != floors[at]]
     candidates.sort(key=lambda at: (held[at] <= floors[at], floors[at] - exact[at], at))

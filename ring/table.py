@@ -43,7 +43,6 @@ class Table:
     _counts: dict[str, int] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        """Check the fields, then compute each partition's owner ids and each member's count. Raises ValueError."""
         _check_header(self.member_ids, self.partition_power, self.replicas)
         _check_rows(self.rows, 1 << self.partition_power, len(self.member_ids), self.width)
         ids = self.member_ids
@@ -55,12 +54,10 @@ class Table:
 
     @property
     def partitions(self) -> int:
-        """How many partitions there are: 2**partition_power."""
         return 1 << self.partition_power
 
     @property
     def width(self) -> int:
-        """How many owners every partition has: `replicas`, or the number of members if that is lower."""
         return min(self.replicas, len(self.member_ids))
 
     def owners(self, partition: int) -> tuple[str, ...]:
@@ -71,7 +68,6 @@ class Table:
 
     @property
     def all_owners(self) -> tuple[tuple[str, ...], ...]:
-        """The owners of every partition, indexed by partition."""
         return self._owners
 
     def partitions_of(self, member_id: str) -> int:
@@ -88,7 +84,6 @@ class Table:
 
     @staticmethod
     def decode(data: bytes) -> Table:
-        """The table that `data` encodes. Raises ValueError, saying what is wrong, for anything else."""
         if len(data) < _HEADER.size:
             raise ValueError(f"a table of {len(data)} bytes is cut short")
         version, power, replicas, count = _HEADER.unpack_from(data)
@@ -116,19 +111,17 @@ class Table:
 
 
 def _check_header(member_ids: tuple[str, ...], partition_power: int, replicas: int) -> None:
-    """Raises ValueError if these cannot be the fields of a table."""
     check_partition_power(partition_power)
     check_replicas(replicas)
     if not 1 <= len(member_ids) <= MAX_MEMBERS:
         raise ValueError(f"a table has from 1 to {MAX_MEMBERS} members, not {len(member_ids)}")
     for member_id in member_ids:
         check_member_id(member_id)
-    if any(one >= other for one, other in pairwise(member_ids)):
+    if any(first >= second for first, second in pairwise(member_ids)):
         raise ValueError("the member ids of a table must be distinct and ascending")
 
 
 def _check_rows(rows: tuple[tuple[int, ...], ...], partitions: int, members: int, width: int) -> None:
-    """Raise ValueError unless each partition has `width` distinct owners, given by valid indexes."""
     if len(rows) != partitions:
         raise ValueError(f"a table of {partitions} partitions cannot have {len(rows)} rows")
     wrong = {
@@ -142,7 +135,6 @@ def _check_rows(rows: tuple[tuple[int, ...], ...], partitions: int, members: int
 
 
 def check_replicas(replicas: object) -> None:
-    """Raise ValueError unless `replicas` is an integer from 1 to MAX_REPLICAS."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ValueError(f"replicas must be from 1 to {MAX_REPLICAS}, not {replicas!r}")
 
@@ -157,10 +149,7 @@ class Move:
 
 
 def moves(old: Table, new: Table) -> Iterator[Move]:
-    """The replicas to copy to get from `old` to `new`, ordered by partition. The order of owners does not count.
-
-    A replica that is only dropped is not a move. Raises ValueError if the two tables have different partition powers.
-    """
+    """The replicas to copy to get from `old` to `new`, by partition. A replica that is only dropped is not a move."""
     if old.partition_power != new.partition_power:
         raise ValueError("the two tables have different partition powers")
     for partition in range(new.partitions):

@@ -1,4 +1,4 @@
-"""The code that an operator asks for, in words: `auto`, `4+2` or `off`."""
+"""Parses and applies an operator's choice of erasure code: `auto`, `4+2` or `off`."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from ring.space import choose_code
 AUTO, OFF = "auto", "off"
 
 
-def understood(text: str) -> str:
-    """AUTO, OFF, or a code as `str(Code)` writes it. Raises ValueError with the cause, and with what to write instead."""
+def parse_code_choice(text: str) -> str:
+    """Return AUTO, OFF or a code such as "4+2". Errors suggest what to write instead."""
     word = text.strip().lower()
     if word == AUTO:
         return AUTO
@@ -23,19 +23,19 @@ def understood(text: str) -> str:
         raise ValueError(
             f"{text.strip()} names only the parity fragments; give data+parity, as in 4+{parity[1]}, or auto"
         )
-    if two := re.fullmatch(r"([0-9]{1,2})\s*[-,:;/x. ]\s*([0-9]{1,2})", word):
+    if pair := re.fullmatch(r"([0-9]{1,2})\s*[-,:;/x. ]\s*([0-9]{1,2})", word):
         raise ValueError(
-            f"a code is written as data+parity fragments; if that is what {text.strip()} means, write {two[1]}+{two[2]}"
+            f"a code is written as data+parity fragments; if that is what {text.strip()} means, write {pair[1]}+{pair[2]}"
         )
     if "+" not in word:
         raise ValueError(f"a code is auto, off, or data+parity fragments as in 4+2, not {text[:40]!r}")
     return str(Code.parse(word))
 
 
-def with_wish(base: Epoch, wish: str) -> Epoch:
-    """`with_code` for a result of `understood`. AUTO is refused if even the narrowest code would be."""
-    if wish != AUTO:
-        return with_code(base, None if wish == OFF else Code.parse(wish))
+def with_code_choice(base: Epoch, choice: str) -> Epoch:
+    """`with_code` for a result of `parse_code_choice`. AUTO is refused if even the narrowest code would be."""
+    if choice != AUTO:
+        return with_code(base, None if choice == OFF else Code.parse(choice))
     parity = min(max(1, tolerated_losses(base.replicas)), MAX_PARITY)
     refuse_code(base, Code(max(2, parity), parity))
     return with_code(base, choose_code(base))

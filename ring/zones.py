@@ -17,11 +17,11 @@ from ring.epoch import Epoch
 from ring.table import Table
 
 FALLBACKS_PER_ZONE = 2
-"""The first may be full, or at its limit of hints."""
+"""More than one, because the first may be full, or at its limit of hints."""
 
 
 class Quorum(NamedTuple):
-    """What SPREAD-1 asks of one partition's copies."""
+    """The requirements of SPREAD-1 for one partition. Each owner has a *slot*, which it or its fallback fills."""
 
     slots: int
     zones: int
@@ -61,7 +61,7 @@ class Quorum(NamedTuple):
         return self.zones_of(member for member in members if member not in self.joining)
 
     def is_possible(self, members: Collection[str]) -> bool:
-        """Whether these members suffice if each fills another slot."""
+        """Whether these members suffice if each fills a different slot."""
         return len(members) >= self.slots and self.is_spread(members)
 
     def is_met(self, copies: Mapping[str, str]) -> bool:
@@ -69,12 +69,12 @@ class Quorum(NamedTuple):
         return len(set(copies.values())) >= self.slots and self.is_spread(copies)
 
     def replaces(self, owner: str, fallback: str) -> bool:
-        """Whether the quorum surely holds when the owner has the copy instead of its fallback, wherever the others are."""
+        """Whether the quorum still holds if the copy moves from the fallback to its owner, wherever the other copies are."""
         if owner in self.joining:
             return False
         zone_of = self.zone_of
-        is_alone = len(set(zone_of.values())) == len(zone_of)  # then each slot is filled in another zone
-        return self.zones == 1 or is_alone or zone_of.get(owner) == zone_of.get(fallback)
+        distinct = len(set(zone_of.values())) == len(zone_of)  # then all slots are in different zones
+        return self.zones == 1 or distinct or zone_of.get(owner) == zone_of.get(fallback)
 
 
 @lru_cache(maxsize=1024)
@@ -87,8 +87,8 @@ def zones_needed(zones: tuple[str, ...]) -> int:
 def spreads(before: Table, after: Table, zone_of: Mapping[str, str]) -> bool:
     """Whether the remaining former owners of some partition are in fewer zones than SPREAD-1 asks for under `after`."""
     return any(
-        len({zone_of[one] for one in old if one in zone_of})
-        < zones_needed(tuple(zone_of[one] for one in new))
+        len({zone_of[owner] for owner in old if owner in zone_of})
+        < zones_needed(tuple(zone_of[owner] for owner in new))
         for old, new in set(zip(before.all_owners, after.all_owners, strict=True))
     )
 

@@ -16,15 +16,15 @@ from ring.changes import ChangeRefused
 from ring.epoch import Epoch
 from ring.hashing import MIN_PARTITION_POWER
 from ring.members import Member
-from ring.wishes import AUTO, OFF, with_wish
+from ring.wishes import AUTO, OFF, with_code_choice
 
 
 def first_epoch(config: PeerConfig, code: str, members: Sequence[Member]) -> Epoch:
     """Raises Invalid if the code does not suit these disks and options. With `auto` it falls back to plain copies."""
     epoch = join.founding_epoch(config, *members, grows=True)
     try:
-        # `with_wish` returns the next epoch, but this must stay the first.
-        return replace(with_wish(epoch, code or OFF), number=epoch.number)
+        # `with_code_choice` returns the next epoch, but this must stay the first.
+        return replace(with_code_choice(epoch, code or OFF), number=epoch.number)
     except ChangeRefused as error:
         if code == AUTO:
             return epoch

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Any
 
 from peer.errors import invalid_argument
-from ring.wishes import understood
+from ring.wishes import parse_code_choice
 
 
 def parse_code(text: str | None) -> str:
     """Validate the value of `--code`, and return it as `MachineConfig.code`."""
     try:
-        return "" if text is None else understood(text)
+        return "" if text is None else parse_code_choice(text)
     except ValueError as error:
         raise invalid_argument(f"--code: {error}") from None
 

@@ -32,14 +32,14 @@ from ring.eviction import (
     FAR_AFTER_S,
     PAUSE_S,
     STALLED_S,
-    Prospect,
+    PendingRemoval,
     Sightings,
+    due_removals,
     duration_text,
     is_changing,
-    next_to_go,
     obstacles,
     of_dead_machines,
-    prospects,
+    pending_removals,
     turn_s,
 )
 
@@ -70,7 +70,7 @@ class Eviction(Worker):
         self._far: set[str] = set()  # the dead members that are given a day
         self._others_see_far = False
         self._sightings = Sightings(replica.me)
-        self._prospects: list[Prospect] = []
+        self._prospects: list[PendingRemoval] = []
         self._sizes = Sizes()
         self._lacked_s: dict[str, float] = {}  # member -> when it last reported missing chunks
         self._failed: set[str] = set()  # REMOVE-4
@@ -89,7 +89,9 @@ class Eviction(Worker):
         dead". If this worker has not run for PAUSE_S, it counts as paused, and each text names the command that resumes
         it. Empty without a majority, because no time is counted then (EVICT-1)."""
         if self._looked_s is None or self.env.now() - self._looked_s <= PAUSE_S:
-            return {} if self._sightings.apart else {one.member: self._words(one) for one in self._prospects}
+            return (
+                {} if self._sightings.cut_off else {one.member: self._words(one) for one in self._prospects}
+            )
         epoch = self._replica.epochs.current
         others = [member.id for member in epoch.everybody] if epoch is not None else []
         dead = [member for member in others if member != self._replica.me and not self._seen(member)]
@@ -97,7 +99,7 @@ class Eviction(Worker):
             dead, "and not removed automatically: `atoll repair resume eviction` allows it again"
         )
 
-    def _words(self, one: Prospect) -> str:
+    def _words(self, one: PendingRemoval) -> str:
         """How long a dead member has been dead, and whether and when it will be removed. Follows "NAME is dead"."""
         for_s = duration_text(one.dead_s)
         if one.left_s is None:
@@ -141,7 +143,7 @@ class Eviction(Worker):
             self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._sizes)
         stalls = len(dead_s) == 1 and self._failed.issuperset(dead_s) and is_changing(epoch)
         after_s = min(self._after_s, STALLED_S) if stalls else self._after_s
-        self._prospects = prospects(epoch, dead_s, after_s, self._obstacles, self._far)
+        self._prospects = pending_removals(epoch, dead_s, after_s, self._obstacles, self._far)
         held_back = [one for one in self._prospects if one.why_not]
         self.detail |= {
             "dead": len(dead_s),
@@ -200,24 +202,24 @@ class Eviction(Worker):
         """Whether a removal is in progress."""
         return self._removing is not None and not self._removing.done()
 
-    def _sentence(self, epoch: Epoch, held_back: list[Prospect]) -> str:
+    def _sentence(self, epoch: Epoch, held_back: list[PendingRemoval]) -> str:
         """A sentence for `atoll repair status` on what prevents a removal: that this peer sees no majority alive, or
         else why the first member of `held_back` stays. "" if there is neither."""
-        if self._sightings.apart:
+        if self._sightings.cut_off:
             return "this peer does not see a majority of the members alive"
         if not held_back:
             return ""
         return f"{_name(epoch, held_back[0].member)} is dead {self._words(held_back[0])}"
 
-    def _mine(self, epoch: Epoch) -> list[Prospect]:
+    def _mine(self, epoch: Epoch) -> list[PendingRemoval]:
         """The members to remove now (EVICT-5), if it is this peer's turn to propose that (EVICT-6)."""
-        going = next_to_go(epoch, self._prospects)
+        going = due_removals(epoch, self._prospects)
         if not going:
             return []
         wait_s = turn_s(epoch, self._replica.me, [one.member for one in self._prospects])
         return going if wait_s is not None and going[0].overdue_s >= wait_s else []
 
-    async def _remove(self, epoch: Epoch, going: list[Prospect], dead: set[str]) -> None:
+    async def _remove(self, epoch: Epoch, going: list[PendingRemoval], dead: set[str]) -> None:
         """Remove members from the ring, unless a last check speaks against it or `epoch` is no longer in force
         (REMOVE-2). A change of the ring that waits for them is aborted first (EVICT-4). If they stay, set `last_error`,
         and let `step` start no removal for AGAIN_S."""

@@ -23,7 +23,7 @@ from ring.changes import ChangeRefused, staying, zones_of
 from ring.code import tolerated_losses
 from ring.epoch import Epoch
 from ring.members import ACTIVE
-from ring.space import FIVE, Survives, room_of, survives, usable_bytes, with_five_replicas
+from ring.space import SAFER_REPLICAS, Tolerance, room_of, survives, usable_bytes, with_five_replicas
 from ring.table import moves
 
 FULLEST = 0.95
@@ -205,7 +205,7 @@ def is_mirror(ring: Epoch, served: Collection[str]) -> bool:
 def space_and_safety(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
     """A ring's usable space, and the losses that it survives when fully redundant. `served`: see `is_mirror`."""
     ring = staying(ring)  # without the members that are leaving
-    survived = Survives(peers=1, zones=0) if is_mirror(ring, served) else survives(ring)
+    survived = Tolerance(peers=1, zones=0) if is_mirror(ring, served) else survives(ring)
     needs_every_machine = survived.peers and not survived.zones and zones_of(ring.members) > 1
     return {
         "code": None if ring.code is None else str(ring.code),
@@ -223,7 +223,7 @@ def suggest_five_replicas(ring: Epoch) -> str:
         return ""
     return (
         f"If 2 disks fail at once, listings and other requests can stop, because metadata has {ring.replicas} copies."
-        f" With `atoll ring set-replicas {FIVE}` they would go on. {describe_replica_costs(ring, FIVE)}"
+        f" With `atoll ring set-replicas {SAFER_REPLICAS}` they would go on. {describe_replica_costs(ring, SAFER_REPLICAS)}"
     )
 
 

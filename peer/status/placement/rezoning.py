@@ -26,7 +26,7 @@ from peer.status.capacity import forecast
 from peer.status.members import Snapshot
 from peer.status.tolerance.zones import RealZonesEpoch
 from ring.members import Member
-from ring.room import FULLEST
+from ring.room import MAX_FILL
 
 POLL_INTERVAL_S = 3.0
 MAX_POLL_INTERVAL_S = 60.0
@@ -117,10 +117,12 @@ def _is_unsafe_to_change(snapshot: Snapshot) -> bool:
 
 
 def _overfull_member(snapshot: Snapshot, epoch: RealZonesEpoch) -> Member | None:
-    """A member that the corrected zones would fill beyond FULLEST, and further than now; None if there is none."""
+    """A member that the corrected zones would fill beyond MAX_FILL, and further than now; None if there is none."""
     data = forecast.estimate_stored(
         epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering}
     )
     before, after = forecast.fill_fractions(epoch, data), forecast.fill_fractions(epoch.rezoned, data)
-    overfull = [member_id for member_id, fill in after.items() if fill > FULLEST and fill > before[member_id]]
+    overfull = [
+        member_id for member_id, fill in after.items() if fill > MAX_FILL and fill > before[member_id]
+    ]
     return epoch.member(overfull[0]) if overfull else None

@@ -41,7 +41,7 @@ from ring.eviction import lost_fragments, lost_majorities
 from ring.levels import READS as NEWEST_FORMAT_LEVEL
 from ring.members import ACTIVE, LEAVING, Member
 from ring.space import recoverable
-from ring.wishes import AUTO, understood, with_wish
+from ring.wishes import AUTO, parse_code_choice, with_code_choice
 
 Change = Callable[[Epoch], Epoch]
 
@@ -133,12 +133,12 @@ class RingAdmin:
         It is refused if it does not suit the ring, or if the data would not fit.
         """
         try:
-            normalized_code = understood(code)
+            normalized_code = parse_code_choice(code)
         except ValueError as error:
             raise invalid_argument(str(error)) from None
 
         def change(base: Epoch) -> Epoch:
-            wanted = with_wish(base, normalized_code)
+            wanted = with_code_choice(base, normalized_code)
             if wanted is not base:
                 forecast.refuse_overfull(base, wanted, self._estimate_stored(base))
             return wanted

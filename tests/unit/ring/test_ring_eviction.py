@@ -28,12 +28,12 @@ from ring.eviction import (
     PAUSE_S,
     STALLED_S,
     TURN_S,
-    Prospect,
+    PendingRemoval,
     Sightings,
+    due_removals,
     duration_text,
-    next_to_go,
     obstacles,
-    prospects,
+    pending_removals,
     turn_s,
     waits_for,
 )
@@ -55,18 +55,18 @@ def epoch_of(cluster: list[Member], replicas: int = 3) -> Epoch:
 
 
 def dead_for(seconds: float, *who: Member) -> dict[str, float]:
-    """The argument `dead_s` of `prospects`: each of these members has been dead for so many seconds."""
+    """The argument `dead_s` of `pending_removals`: each of these members has been dead for so many seconds."""
     return {one.id: seconds for one in who}
 
 
-def to_remove(epoch: Epoch, dead_s: dict[str, float], after_s: float) -> Prospect | None:
+def to_remove(epoch: Epoch, dead_s: dict[str, float], after_s: float) -> PendingRemoval | None:
     """The member to remove now, or None."""
-    return next((one for one in prospects(epoch, dead_s, after_s) if one.due), None)
+    return next((one for one in pending_removals(epoch, dead_s, after_s) if one.due), None)
 
 
 def why_not(epoch: Epoch, dead_s: dict[str, float], after_s: float = AFTER_S) -> str:
     """The reason why none of the dead members is removed, which must be the same for all."""
-    (why,) = {one.why_not for one in prospects(epoch, dead_s, after_s)}
+    (why,) = {one.why_not for one in pending_removals(epoch, dead_s, after_s)}
     return why
 
 
@@ -77,7 +77,7 @@ def test_a_dead_member_is_removed_when_its_time_has_come() -> None:
     """Goal: a member is removed once it was dead for the set time. Before that the policy says how much is left."""
     four = members(4)
     epoch = epoch_of(four)
-    (soon,) = prospects(epoch, dead_for(AFTER_S - 60, four[1]), AFTER_S)
+    (soon,) = pending_removals(epoch, dead_for(AFTER_S - 60, four[1]), AFTER_S)
     assert (soon.member, soon.left_s, soon.why_not, soon.due) == (four[1].id, 60.0, "", False)
     assert to_remove(epoch, dead_for(AFTER_S - 0.1, four[1]), AFTER_S) is None
     now = to_remove(epoch, dead_for(AFTER_S, four[1]), AFTER_S)
@@ -130,7 +130,7 @@ def test_the_member_that_was_dead_longest_is_removed_first() -> None:
     epoch = drained(drained(epoch, one.id), other.id)
     now = to_remove(epoch, {one.id: AFTER_S, other.id: AFTER_S + 1}, AFTER_S)
     assert now is not None and now.member == other.id
-    told = [one.member for one in prospects(epoch, {one.id: AFTER_S, other.id: AFTER_S + 1}, AFTER_S)]
+    told = [one.member for one in pending_removals(epoch, {one.id: AFTER_S, other.id: AFTER_S + 1}, AFTER_S)]
     assert told == [other.id, one.id]
 
 
@@ -138,7 +138,7 @@ def test_the_member_that_was_dead_longest_is_removed_first() -> None:
 
 
 def going(epoch: Epoch, dead_s: dict[str, float]) -> set[str]:
-    return {one.member for one in next_to_go(epoch, prospects(epoch, dead_s, AFTER_S))}
+    return {one.member for one in due_removals(epoch, pending_removals(epoch, dead_s, AFTER_S))}
 
 
 def test_a_dead_machine_stays_if_copies_would_share_another_one() -> None:
@@ -227,7 +227,7 @@ def test_a_machine_with_most_of_the_disks_is_one_machine() -> None:
     assert going(epoch, watch.seen.dead_s()) == set(ids(large))
     watch = Watch(epoch, large[0])
     watch.update(machines(0, 1, 1, 1))
-    assert watch.seen.apart
+    assert watch.seen.cut_off
 
 
 # --- while the ring changes (EVICT-4)
@@ -360,9 +360,9 @@ def test_all_times_dead_are_reset_after_this_peer_was_cut_off() -> None:
     five = members(5)
     watch = Watch(epoch_of(five), five[0])
     watch.update(five[2:], 10 * AFTER_S)
-    assert watch.seen.apart and watch.due is None
+    assert watch.seen.cut_off and watch.due is None
     watch.update(five[4:], AFTER_S - 1)
-    assert not watch.seen.apart and watch.due is None
+    assert not watch.seen.cut_off and watch.due is None
 
 
 def test_the_time_dead_is_reset_when_a_member_answers_a_call() -> None:
@@ -384,7 +384,7 @@ def test_in_a_joint_epoch_a_majority_of_both_rings_must_be_alive() -> None:
     grown = replace(base, members=tuple(seven), table=place(base.table, seven, 3, POWER))
     watch = Watch(joint_of(base, grown), seven[6])
     watch.update(seven[:2])
-    assert watch.seen.apart
+    assert watch.seen.cut_off
 
 
 def test_only_living_voters_remove_members_and_take_turns_by_id() -> None:
@@ -439,7 +439,7 @@ def test_a_removal_keeps_enough_members_and_living_majorities(
     gone = data.draw(st.lists(st.sampled_from(cluster), unique=True, max_size=4))
     dead_s = {one.id: data.draw(st.sampled_from((0.0, 10.0, AFTER_S, 1e6))) for one in gone}
     now = to_remove(epoch, dead_s, AFTER_S)
-    for one in prospects(epoch, dead_s, AFTER_S):
+    for one in pending_removals(epoch, dead_s, AFTER_S):
         assert (one.left_s is None) == bool(one.why_not)
     if now is None:
         return

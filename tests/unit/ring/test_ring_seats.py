@@ -22,7 +22,7 @@ from ring.members import ACTIVE
 from ring.placement import tolerated
 from ring.seats import Row, Seats, first_seats, reseated
 from ring.shares import fair_shares
-from ring.space import Survives, choose_code, recoverable, usable_bytes
+from ring.space import Tolerance, choose_code, recoverable, usable_bytes
 from tests.support.effort import examples
 from tests.support.ring_samples import TB, clusters, coded_ring, disks, ids, machines, member, members
 from tools.lab.sim.space_table import moved_by
@@ -323,10 +323,12 @@ def test_auto_gains_space_and_what_is_said_to_be_recoverable_is(cluster: list[An
 
 def test_vacant_seats_and_crowded_zones_lower_what_is_recoverable() -> None:
     base = coded_ring(machines(2, 2, 2, 2), "6+2")
-    assert recoverable(base) == Survives(peers=2, zones=1) and usable_bytes(base) == 6 * TB
-    assert recoverable(c.removed(base, member(101).id)) == Survives(peers=1, zones=0)
-    assert recoverable(coded_ring(machines(3, 3), "4+2")) == Survives(peers=2, zones=0)
-    assert recoverable(coded_ring(members(8), "4+4")) == Survives(peers=2, zones=2), "heads have three copies"
+    assert recoverable(base) == Tolerance(peers=2, zones=1) and usable_bytes(base) == 6 * TB
+    assert recoverable(c.removed(base, member(101).id)) == Tolerance(peers=1, zones=0)
+    assert recoverable(coded_ring(machines(3, 3), "4+2")) == Tolerance(peers=2, zones=0)
+    assert recoverable(coded_ring(members(8), "4+4")) == Tolerance(peers=2, zones=2), (
+        "heads have three copies"
+    )
 
 
 # --- the encoding

@@ -15,7 +15,7 @@ from ring.changes import ChangeRefused, drained, with_code, with_replicas
 from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch
 from ring.placement import place
-from ring.wishes import understood, with_wish
+from ring.wishes import parse_code_choice, with_code_choice
 from tools.lab.sim.cluster.first_ring import founding_epoch, member
 
 TB = 10**12
@@ -29,7 +29,7 @@ def ring(machines: int, disks: int, code: str = "off") -> Epoch:
         founding_epoch(members[0]), members=tuple(members), replicas=3, partition_power=8, format_level=CODES_LEVEL,
         table=place(None, members, 3, 8),
     )  # fmt: skip
-    return with_wish(first, code)
+    return with_code_choice(first, code)
 
 
 def reports(epoch: Epoch, small: int = 0, copies: int = 0, coded: int = 0) -> dict[str, Any]:
@@ -155,9 +155,9 @@ def test_the_terms_of_a_ring(shape: tuple[int, int, str], code: str, usable_tb: 
 
 def test_auto_is_refused_with_the_reason_where_no_code_fits() -> None:
     with pytest.raises(ChangeRefused, match="atoll ring upgrade"):
-        with_wish(replace(ring(3, 1), format_level=CODES_LEVEL - 1), "auto")
+        with_code_choice(replace(ring(3, 1), format_level=CODES_LEVEL - 1), "auto")
     with pytest.raises(ChangeRefused, match="set-replicas 3"):
-        with_wish(with_replicas(ring(3, 1), 2), "auto")
+        with_code_choice(with_replicas(ring(3, 1), 2), "auto")
 
 
 @pytest.mark.parametrize(
@@ -165,7 +165,7 @@ def test_auto_is_refused_with_the_reason_where_no_code_fits() -> None:
     [("4+2", "4+2"), (" 04 + 2\n", "4+2"), ("OFF", "off"), ("False", "off"), ("Auto", "auto")],
 )
 def test_a_code_is_understood_as_people_type_it(typed: str, meant: str) -> None:
-    assert understood(typed) == meant
+    assert parse_code_choice(typed) == meant
 
 
 @pytest.mark.parametrize(
@@ -182,4 +182,4 @@ def test_a_code_is_understood_as_people_type_it(typed: str, meant: str) -> None:
 )
 def test_what_is_no_code_gets_its_cause(typed: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
-        understood(typed)
+        parse_code_choice(typed)

@@ -17,7 +17,7 @@ from peer.status.verdict.answers import MOVING
 from ring.changes import ChangeRefused
 from ring.epoch import Epoch
 from ring.space import survives
-from ring.wishes import AUTO, with_wish
+from ring.wishes import AUTO, with_code_choice
 from tools.cli.backup.restore import opened_target
 from tools.cli.setup.checks import balanced_ring, usable_capacity
 from tools.cli.setup.host import Host
@@ -142,7 +142,7 @@ def offer_safer_code(host: Host) -> None:
 def _with_auto_code(ring: Epoch) -> Epoch | None:
     """Return the ring with the erasure code that Atoll would choose for it. None if no code is possible."""
     with suppress(ChangeRefused):
-        return with_wish(ring, AUTO)
+        return with_code_choice(ring, AUTO)
     return None
 
 
