@@ -23,7 +23,7 @@ ORIGINAL_CODES: Final = frozenset(
         "requests_failing", "restore_stopped", "unavailable",
     }
 )  # fmt: skip
-"""The fault codes that versions 0.24 to 0.27 detect. Never add one. A fault is a code, or "CODE SUBJECT"."""
+"""The fault codes that versions 0.24 to 0.27 detect. Never add one."""
 
 
 class Channel:

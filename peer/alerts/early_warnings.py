@@ -1,8 +1,7 @@
 """Detects the faults that do no harm yet but need attention in time, so that alerts report them. Does no I/O.
 
-They are slow or unreliable disks, expiring certificates, a broken installation, and space that is running out. A fault is
-a string: a code, or "CODE SUBJECT". `reported` has the faults that the operator has already been alerted to. Such a fault
-is kept while it is unknown whether it has ended, and ends only with some margin, so that it does not flap.
+They are slow or unreliable disks, expiring certificates, a broken installation, and space that is running out. A reported
+fault is kept while it is unknown whether it has ended, and ends only with some margin, so that it does not flap.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Derives from the cluster's status the faults that the operator is alerted to. Does no I/O.
 
-A fault is a string: a code, or a code and its subject, as in "degraded" or "down nas-1-disk2". Peers store and exchange
-these strings. `reported` has the faults that the operator has already been alerted to. Such a fault is kept while it is
-unknown whether it has ended; otherwise a worsening outage would be announced as a recovery.
+A reported fault is kept while it is unknown whether it has ended; otherwise a worsening outage would be announced as a
+recovery.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Composes the text of an alert: which faults have begun or ended, and then what `atoll status` shows. Does no I/O.
 
-A fault is a string: a code, or a code and its subject, as in "degraded" or "down nas-1-disk2". Like the status that a
-user with the role viewer sees, a message names no bucket or key.
+Like the status that a user with the role viewer sees, a message names no bucket or key.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides when a receiver of alerts (a mail address or webhook) gets a message, and which peer sends it. Does no I/O.
+"""Decides when a receiver gets a message, and which peer sends it. Does no I/O.
 
 Every peer that is configured with the receiver runs a `Notifier`. Every few seconds the peer **polls**: it asks all peers
 for their health, from which it derives the current faults, and for the `NotifierState` of their notifiers. All notifiers

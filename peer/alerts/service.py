@@ -1,12 +1,6 @@
 """Polls cluster health and sends alerts. Every peer that has `--alert` runs this loop.
 
-A `Notifier` is a state machine that decides when a receiver (a mail address or webhook) gets a message, and which peer
-sends it; normally that is the peer with the lowest id. A poll fetches every peer's status report, which includes the
-states of its notifiers.
-
-Each receiver has a `Channel` of two notifiers, for the sake of rolling upgrades. The **original** one handles the kinds of
-fault that Atoll 0.27 knows. The **extended** one handles newer kinds, and hides them from old peers, which cannot detect
-them and would announce them as resolved.
+A poll fetches every peer's status report, which includes the states of its notifiers. Normally the lowest id sends.
 
 Polls are expensive, so a peer leaves them to its **predecessors**: the peers with a lower id that have all its receivers,
 and so would send before it, unless a cut link is in the way. The first rule below saves polls in a quiet cluster, and the
@@ -61,8 +55,6 @@ WATCHER_TIMEOUT_POLLS: Final = 2.5
 
 
 class Alerts:
-    """The alerts of one peer. `board` is memory shared with the supervisor, the process that starts a machine's peers."""
-
     def __init__(
         self,
         env: Env,

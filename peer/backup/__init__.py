@@ -5,6 +5,17 @@ peers **sync** each changed key: list its files at the target, read it from the 
 put costs the backup one entry in memory on each owner. The cluster keeps no list of what it has copied, because the file
 names at the target show that. Start at `service`, and read `leader.claims` for the central rule.
 
+Terms (`target` defines the stored files, and `leader` defines rounds, gaps and comparisons):
+
+- An **area** is a set of keys: a bucket, `.accounts` or `.buckets` (bucket settings). The last two form the **catalog**.
+- A write is **noted** once a journal has its row and ballot; `noted` maps row keys to ballots. Consensus may not have
+  decided such a write yet, so a read forces the decision. Otherwise the write could take effect later, and be missed.
+- An **order** asks a peer to sync a key. Orders run in **lanes** by size, so that large keys do not delay small ones.
+- The cluster's **generation** rises with `atoll recover epoch`, which continues without lost peers and may lose objects.
+- A **full restore** fills an empty cluster from a whole backup. The operator may start it several times, to resume it or
+  to fetch newer files; each start is a **run**. In a **takeover**, that cluster becomes the target's writer.
+- A **plain** backup is not encrypted. `spool` is a directory for listings that are too long for memory.
+
     service         runs this peer's part in all backups, and elects their leaders
     configurator    adds, changes and removes backups
     target_checks   tests a new target

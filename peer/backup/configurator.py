@@ -1,20 +1,16 @@
 """Adds, changes and removes backups, for `atoll backup add` and the like.
 
-The cluster keeps each backup's settings in a `Backup` row, whose dictionary `more` holds optional fields. A request is
-applied to a draft of that row. If the change concerns the **target**, the folder or S3 store that receives the backup, the
-draft is committed only if the target passes a write test and this cluster may write there. A folder can be tested only on
-its own machine, so such a request is forwarded to a peer there.
+A request is applied to a draft of the `Backup` row. If the change concerns the target, the draft is committed only if the
+target passes a write test and this cluster may write there. A folder can be tested only on its own machine, so such a
+request is forwarded to a peer there.
 
-The target's **marks** are its control files. One, `marks.marker`, has the backup's id. Another, `marks.writer`, names the
-one cluster that may write. The operator must `confirm` in three cases:
+The operator must `confirm` in three cases:
 
-- A **takeover**: this cluster was restored from another cluster's target, and wants to become its writer.
-- The cluster's **generation** has risen. That counter is raised by `atoll recover epoch`, which forces a cluster to go on
-  without lost peers. Data may then be missing, so until the confirmation the backup records no deletions (BACKUP-3).
-- The target is newer than this cluster, which was started from old disks or has a clone. Until the confirmation the backup
-  writes nothing (BACKUP-6).
+- A takeover.
+- The cluster's generation has risen. Until the confirmation the backup records no deletions (BACKUP-3).
+- The target is newer than this cluster. Until the confirmation the backup writes nothing (BACKUP-6).
 
-In the last two cases the backup is said to be **held**.
+In the last two cases the backup is held.
 
 The digests in a target's file names are keyed with a **salt**. If it is lost, all metadata files at the target must be
 written again. So the salt is stored before the marks are written, in an extra row that looks like a removed backup. Then
@@ -135,7 +131,6 @@ class BackupConfigurator:
         members: Members,
         spool: Path | None = None,
     ) -> None:
-        """`sealer` encrypts secrets with the cluster's key. `spool` is a directory for listings too long for memory."""
         self._spool = spool
         self._replica = replica
         self._backups = backups
@@ -146,7 +141,6 @@ class BackupConfigurator:
         replica.serve(messages.BackupSet, self._on_forwarded, votes=False)
 
     async def apply(self, name: str, request: BackupToSet) -> Backup:
-        """Add or change a backup, and return it."""
         if NAME.fullmatch(name) is None:
             raise invalid_argument(
                 f"{name[:80]!r} is not a name for a backup; use up to 63 lower-case letters, digits and dashes"

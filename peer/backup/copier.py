@@ -1,12 +1,4 @@
-"""Syncs, prunes and verifies the files of one key at a backup's **target**, the storage that holds the backup.
-
-To **sync** a key is to write whatever the target lacks of it. The key is read from an `Area`: a bucket, or a pseudo-bucket
-that holds accounts or settings. Each of its versions is an `Item`.
-
-Each key has one folder at the target. Files there never change. A **content** holds the bytes of a version, a **record**
-holds its metadata and names its content, and a **removal** says that it was deleted. The records and removals of one
-version form a **slot**, in which each file supersedes those that have an earlier time in their names. A folder's `Listing`
-may be too long for memory, so it is read in **windows**: `Folder`s that hold only some of the slots.
+"""Syncs, prunes and verifies the files of one key at the target.
 
 Several peers may sync the same key at once, without a lock. Two rules make that safe:
 
@@ -44,8 +36,7 @@ MAX_PASSES: Final = 4
 MAX_ABORTED_UPLOADS: Final = 2
 """A sync gives up after this many uploads were cut off because the version's bytes had been deleted."""
 MAX_WITNESS_AGE_US: Final = 600 * SECOND_US
-"""A **witness** is a file that the caller reads again later, to detect a rollback of the target. It must be recent, because
-the target may have moved older files to archive storage."""
+"""A witness (WITNESS-1) must be recent, because the target may have moved older files to archive storage."""
 MAY_BE_LOST: Final = "lost"
 """A flag: the target may have lost files of this key. What it lacks is then written under its old time, not as a new change.
 Peers send the flag to each other as an extra entry in a list of file names, `distrusted`."""
@@ -108,14 +99,11 @@ class Copier:
         spool: Path | None = None,
         is_damaged: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
-        """
-        salt              32 bytes; the secret key of the metadata digests in the names of records
+        """salt              32 bytes; the secret key of the metadata digests in the names of records
         pace              waits until the rate limit allows a number of bytes
         since_us          when this peer learned of the backup, usually when it started
         max_clock_lag_us  returns how far this peer's clock may be behind
-        spool             a directory for long listings
-        is_damaged        whether the target is known to be damaged; existing contents are then verified before reuse
-        """
+        is_damaged        whether the target is known to be damaged; existing contents are then verified before reuse"""
         self.lister = Lister(store, spool)
         self._env = env
         self._store = store
@@ -143,10 +131,8 @@ class Copier:
     ) -> SyncResult:
         """Write what the target lacks of a key. Raise VersionChanged if the key changed during every attempt to copy it.
 
-        noted       recent writes to the key that consensus may not have decided yet, as database row -> Paxos ballot.
-                    `area` decides them before it reads, so that none takes effect afterwards without being copied
         deletions   whether removals may be written
-        after_us    the time up to which the backup was declared complete; new changes get later times
+        after_us    the last claim; new changes get later times
         distrusted  the names of files that are listed but damaged, or whose put failed but may still arrive. It may also
                     contain MAY_BE_LOST
         """
@@ -192,9 +178,7 @@ class Copier:
         )
 
     async def prune(self, folder: Folder | Listing, pruning: Pruning) -> int:
-        """Delete the files that were superseded before `pruning.horizon`, the start of the retention period.
-
-        Also delete old **orphans**: contents that no record names. Return the number of deleted files."""
+        """Delete the files that were superseded before `pruning.horizon`, and old orphans. Return how many were deleted."""
         listing = Listing(folder) if isinstance(folder, Folder) else folder
         # `pruning` gives up once the target has refused many deletions in a row. Then a search for orphans is pointless.
         orphans = await listing.orphans(pruning.horizon) if pruning.can_continue else []

@@ -1,12 +1,7 @@
-"""Chooses the date of a record (a version's metadata) or a removal (its deletion) that the backup writes for a change.
+"""Chooses the date of a record or removal: the time in its name.
 
-Such a file has a time in its name, its **date**. A restore to a point in time ignores the files that are dated later. So a
-file is normally dated when its change happened. Two rules can force a later date.
-
-First, the files about one version form a **slot**, in which the file with the latest date counts. So a new file must be
-dated after the other files of its slot.
-
-Second, the backup regularly makes a **claim**: it tells users that it is complete up to some time.
+A restore to a point in time ignores later files, so a file is normally dated when its change happened. But it must be dated
+after the other files of its slot, and after the last claim:
 
 COPIER-7  A restore to a time that was claimed must always give the same result. So a change that is found after a claim is
     dated after that claim, even if it happened before. Only a file that replaces a lost one may be dated before a claim.
@@ -24,7 +19,7 @@ from peer.replication.env import Env
 
 
 def next_time_in(folder: Folder, slot: str) -> int:
-    """Return the earliest date that is after all files of a slot. `folder` has a key's files, by slot and oldest first."""
+    """Return the earliest date that is after all files of a slot."""
     files = folder.slots.get(slot)
     return files[-1].time_us + 1 if files else 0
 
@@ -42,7 +37,6 @@ class FileDater:
         self._max_clock_lag_us = max_clock_lag_us
 
     async def choose_time(self, job: SyncJob, folder: Folder, slot: str, changed_us: int) -> int:
-        """Return the date of a new file in `slot`, for a change that happened at `changed_us`."""
         after_slot_us = next_time_in(folder, slot)
         # If the storage may have lost files, the new file only puts back what the claim had promised.
         would_alter_claim = changed_us <= job.claim_us and not job.may_be_lost

@@ -1,15 +1,4 @@
-"""Writes the files for one version of a key to a backup's storage, the **target**. The caller decides what to write.
-
-The version is given as an `Item`. Each key has one `Folder` at the target, with three kinds of files, which never change:
-
-- A `Content` holds the bytes of a version.
-- A `Record` holds a version's metadata. Its name has a digest of that metadata, and names the content.
-- A `Removal` is an empty file, which says that a version was deleted.
-
-Records and removals are **dated**: a restore to a point in time ignores those whose names have a later time. The records
-and removals of one version form a **slot**, in which the file with the latest date counts. All versions of a key that were
-written without versioning (S3's null versions) share one slot, because each replaces the one before.
-"""
+"""Writes the files for one version of a key to the target. The caller decides what to write."""
 
 from __future__ import annotations
 
@@ -56,7 +45,6 @@ class FileWriter:
         dater: FileDater,
         renamed: RenamedContents,
     ) -> None:
-        """`salt` is the secret key of the digests in the names of records."""
         self.is_encrypted = bool(cipher.suffix)  # only the names of encrypted files have a suffix
         self._env = env
         self._store = store
@@ -67,7 +55,6 @@ class FileWriter:
         self._renamed = renamed
 
     def digest(self, bucket: str, key: bytes, item: Item) -> str:
-        """Return the digest of a version's metadata, as the name of its record has it."""
         description = VersionDescription(bucket, key, item.version, item.null, item.state, size=item.size)
         return state_digest(self._salt, description)
 

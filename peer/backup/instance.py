@@ -2,16 +2,10 @@
 
 It owns the connection to the target and the `Copier`, which writes the files of one key. It adds four things:
 
-- It checks that this cluster may write there. At the target, the **marker** file must have the backup's id, and the
-  **writer** file must name this cluster (BACKUP-3). And the `Lineage`, a record of this cluster's own writes, must show that
-  no later state or clone of the cluster has written there (BACKUP-6).
-- It keeps track of the last **claim**, the statement that the backup is complete up to a time. File names carry a time, and
-  new files must be dated after the claim, or they would alter a restore to that time.
+- It checks that this cluster may write there, by the marker and the writer mark (BACKUP-3) and the `Lineage` (BACKUP-6).
+- It keeps track of the last claim, because new files must be dated after it (COPIER-7).
 - It hides the buckets that the backup is not set to copy, or **cover**.
 - It slows transfers down to this peer's share of the backup's rate limit.
-
-Keys are read from an `Area`: a bucket, or one of two pseudo-buckets that form the catalog. One holds the accounts, and
-BUCKETS holds each bucket's settings. A backup is encrypted if it has a `recipient`, a public key; otherwise it is plain.
 """
 
 from __future__ import annotations
@@ -98,8 +92,8 @@ class BackupInstance:
         since_us: int = 0,
         spool: Path | None = None,
     ) -> None:
-        """`on_transferred` is called with each number of bytes sent or read back. `since_us` is when this peer learned
-        of the backup, and `spool` is a directory for long listings."""
+        """`on_transferred` is called with each number of bytes sent or read back. `since_us` is when this peer learned of
+        the backup."""
         self._replica, self._env = replica, replica.env
         self._objects = objects
         self._options = options
@@ -140,14 +134,13 @@ class BackupInstance:
     def held(self) -> bool:
         """Whether deletions and pruning must wait for an operator's confirmation (BACKUP-3).
 
-        A forced recovery raises the cluster's generation, and may have lost objects, which must not count as deleted. The
-        confirmation copies the new generation into the backup's settings."""
+        The confirmation copies the cluster's new generation into the backup's settings."""
         return self._replica.epoch.generation != self.backup.generation
 
     def batched(self, lane: int) -> int:
         """Return how many keys may wait for a shared fsync, in addition to those that a peer is copying.
 
-        `lane` is a class of keys by size. The result is 0 unless the target is a local disk without a rate limit."""
+        The result is 0 unless the target is a local disk without a rate limit."""
         waiting_by_lane = self._options.batched
         is_fast_folder = self.backup.address.startswith("/") and not self.backup.bytes_per_s
         return waiting_by_lane[lane] if is_fast_folder and lane < len(waiting_by_lane) else 0
@@ -183,14 +176,7 @@ class BackupInstance:
         distrusted: Sequence[str],
         after_us: int,
     ) -> SyncResult:
-        """Write what the target lacks of a key.
-
-        by_folder   if set, `key` holds the names of several keys' folders at the target, one per line
-        noted       the recent writes to the key that the peers have reported (row key -> ballot)
-        distrusted  names of damaged or doubtful files. The list may also hold the flag MAY_BE_LOST: the target may have
-                    lost files, so the copier may replace them under their original times, even before the claim
-        after_us    the last claim that the backup's leader knows of
-        """
+        """Like `Copier.sync`. With `by_folder`, `key` holds the names of several keys' folders, one per line."""
         await self.require_writable(self._options.guard_s)
         async with self._claim_lock:
             await self._refresh_claim()

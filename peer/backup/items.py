@@ -1,10 +1,6 @@
 """The interface through which a backup reads the cluster.
 
-An **area** is a set of keys with versions: either a bucket, or a part of the catalog (accounts, bucket settings). An
-**item** is one version of a key. The copier knows only these types, so it treats objects and accounts alike.
-
-A key is stored in one or more database rows. The peers that store a row decide each write by consensus. Each of them
-**notes** the row and the write's ballot when it accepts the write. That is how the backup learns which keys to read.
+An **item** is one version of a key. The copier knows only these types, so it treats objects and accounts alike.
 """
 
 from __future__ import annotations
@@ -69,10 +65,7 @@ class Area(Protocol):
     async def page(
         self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
     ) -> Page:
-        """Read a key's versions linearizably. `start` is the `next` of the previous page.
-
-        `noted` maps row keys to the ballots of noted writes. Such a write may not be decided yet. The read forces a
-        decision, because the backup would miss a write that took effect after the read."""
+        """Read a key's versions linearizably, once the `noted` writes are decided. `start` is the previous page's `next`."""
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         """Return when a version that `page` did not find was removed, or a later time."""

@@ -1,7 +1,7 @@
 """A bounded log, in memory, of the rows that this peer has recently committed.
 
-The leader of a backup polls every peer's journal to learn which keys have changed. An entry is a row's key with the
-consensus ballot of the write. If a leader falls behind or the peer crashes, the next pull reports a gap.
+An entry is a row's key with the consensus ballot of the write. If a leader falls behind or the peer crashes, the next pull
+reports a gap.
 
 JOURNAL-3  A clean stop saves the journal. The next start continues it if the database is unchanged (SUMMARY-1), and notes
     every commit from the first. A snapshot of the disk can be started many times, with different commits each time. So each

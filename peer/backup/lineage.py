@@ -4,7 +4,7 @@ That happens if the cluster was started from a disk snapshot, or if a clone of i
 copies share the cluster's id, so they are told apart by **serials**: numbered, empty files at the target. The cluster
 records its own serials in a row, the ledger. After writing a serial, it deletes the older ones from the target.
 
-LINEAGE-1  Each claim (the statement that the backup is complete up to a time) gets a serial: the next number, with a
+LINEAGE-1  Each claim gets a serial: the next number, with a
     nonce. The serial is recorded in the ledger, then written to the target, and only then is the claim written. So neither
     a crash nor a lost reply leaves a serial at the target that the cluster does not know.
 LINEAGE-2  If the target's highest serial is not recorded, another copy of the cluster wrote it. No clock is involved. The
@@ -44,8 +44,6 @@ class BackupIsNewer(Conflict):
 
 
 class Lineage:
-    """Checks and writes the serials of one target."""
-
     def __init__(self, replica: Replica, backup: Backup, store: Store) -> None:
         self._env, self._cluster_id = replica.env, replica.epoch.cluster_id
         self._table = BackupTable(replica)

@@ -1,8 +1,6 @@
 """Reads the versions of a bucket's objects for the backup. `BucketArea` implements `items.Area`.
 
-A key's current version is in its head row, and its older versions are in history rows. Each row is a consensus register.
-The counter of a register's ballot is a time in microseconds, so a ballot also shows when the row last changed. Small
-objects are stored inline, in an attachment of their row that is called its side; larger ones are stored in chunks.
+The counter of a register's ballot is a time in microseconds, so a ballot also shows when the row last changed.
 
 All reads run with the system's rights. With a caller's rights, a key that the caller may not read would look deleted.
 """
@@ -34,8 +32,8 @@ from peer.replication.replica import Replica
 PAGE: Final = 1000
 """The rows that one scan request returns."""
 MAX_VERSIONS: Final = 5000
-"""A `Page` has about this many versions at most. A full page must put its key into the last lane (size class for copying),
-so this number times the worker's `VERSION_BYTES` must exceed the second lane's size in `Options.lanes`."""
+"""A `Page` has about this many versions at most. A full page must put its key into the last lane, so this number times the
+worker's `VERSION_BYTES` must exceed the second lane's size in `Options.lanes`."""
 MAX_READ_ATTEMPTS: Final = 3
 """How often a key's history is read if its head keeps changing."""
 BLOCK_BYTES: Final = 1024 * 1024
@@ -71,15 +69,12 @@ class BucketArea:
     async def page(
         self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
     ) -> Page:
-        """Read some versions of a key. `noted` maps rows to the ballots of writes that must be decided before the read.
-
-        This takes one round trip in a bucket without versions. Otherwise it takes three, plus one per noted history row."""
+        """Takes one round trip in a bucket without versions. Otherwise it takes three, plus one per noted history row."""
         return await self._in_bucket(partial(self._read_page, key=key, noted=noted, start=start)) or Page([])
 
     async def _read_page(
         self, bucket: Bucket, key: bytes, noted: Mapping[bytes, bytes], start: bytes
     ) -> Page:
-        """Have the noted writes decided, read the current and the older versions, and date each by its ballot."""
         history = self._objects.history(bucket, key)
         decided_rows = {
             row: await self._read_decided(bucket, row, ballot)

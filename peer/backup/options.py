@@ -1,8 +1,4 @@
-"""The intervals and limits of backups. Simulations and tests shorten them.
-
-Each backup has a leader. In each round it polls the peers' journals of recent writes, and has the peers copy the changed
-keys to the target. A comparison lists both the cluster and the target, to find what the journals have missed.
-"""
+"""The intervals and limits of backups. Simulations and tests shorten them."""
 
 from __future__ import annotations
 
@@ -47,9 +43,7 @@ class Options:
     those that are being copied: one number for each of the first two `lanes`."""
     cover_waits: int = 30
     cover_wait_s: float = 60.0
-    """A deletion may be half of a rename whose new name is not copied yet. So a deletion is final ("covered") only
-    after a moment in which the whole backup matched the cluster. If a key changes constantly, no such moment comes. So the
-    wait also ends once the backup has caught up `cover_waits` times, at least `cover_wait_s` apart (COVER-3)."""
+    """A deletion is covered at the latest after `cover_waits` catch-ups, at least `cover_wait_s` apart (COVER-3)."""
 
 
 DEFAULT = Options()

@@ -1,8 +1,5 @@
 """The rows in which the cluster stores its backups, and `BackupTable`, which reads and changes them.
 
-A backup writes files to a **target**, a folder or an S3 store. Its **claim** is the statement that it is complete up to a
-time. In a **takeover**, a cluster that was restored from a target becomes the one that writes to it.
-
 The rows are in the table SYSTEM, which has a numbered key space for each subsystem. A record is serialized as a tuple, so
 its fields cannot change. Newer fields are entries of its dictionary `more`.
 
@@ -85,8 +82,7 @@ class Backup(NamedTuple):
     """When the backup was added. A `Progress` row is valid only for this value. So the value is reset, to discard the
     progress, when an operator lets a cluster that was started from old disks resume the backup (BACKUP-6)."""
     generation: int
-    """The cluster's generation when the backup was created or last confirmed. A forced recovery, which may lose objects,
-    raises the cluster's generation. The backup then records no deletions until an operator confirms (BACKUP-3)."""
+    """The cluster's generation when the backup was created or last confirmed (BACKUP-3)."""
     removed: bool = False
     """The row stays in case the backup is added again: the cluster cannot read the salt from an encrypted target."""
     more: dict[str, Any] | None = None
@@ -95,7 +91,6 @@ class Backup(NamedTuple):
 class Secrets(NamedTuple):
     credentials: Credentials | None
     salt: bytes
-    """The key of the hashes in the target's file names."""
 
 
 def sealed_about(backup_id: str) -> bytes:
@@ -120,7 +115,7 @@ def unseal_bytes(sealer: Sealer, backup_id: str, sealed: bytes) -> Secrets:
 
 
 class Progress(NamedTuple):
-    """Written by the backup's leader, the peer that directs the copying. Other peers only add requests for a check."""
+    """Written by the backup's leader. Other peers only add requests for a check."""
 
     term: int = 0
     """Each new leader draws a new term, which stops the previous leader from writing."""
@@ -187,10 +182,7 @@ class Progress(NamedTuple):
 
 
 class Ledger(NamedTuple):
-    """The last serials that this cluster has written to a target. The row stays when the backup is removed.
-
-    A serial is a numbered, empty file that is written before each claim. If the target has a newer serial than these, the
-    cluster was rolled back or cloned, and must not write there (LINEAGE-2)."""
+    """The last serials that this cluster has written to a target (LINEAGE-2). The row stays when the backup is removed."""
 
     serials: tuple[list[int], ...] = ()
     """Each is [number, time of the claim, nonce]."""

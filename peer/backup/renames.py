@@ -1,7 +1,6 @@
 """Avoids uploading a renamed object again: the target duplicates the content file that it has under the former name.
 
-At the target, each version has a content file with its bytes, and a record file whose name includes the content's size
-and hash. Encrypted content is not bound to its path, so duplicating it needs no private key.
+Encrypted content is not bound to its path, so duplicating it needs no private key.
 
 A renamed version remembers its former names, each as a bucket, a key and a version id.
 

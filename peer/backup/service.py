@@ -1,9 +1,7 @@
 """Runs one peer's part in all backups of the cluster.
 
-Every peer keeps a journal of its recent writes, and copies keys when a leader orders it. Each backup has one leader, which
-polls the journals and maintains the **claim**, the statement that the backup is complete up to a time. This module follows
-the backups' stored settings, elects the leaders, handles their messages, and reports each backup's status. A backup writes
-to a **target**: an S3 store, or a folder on one machine.
+This module follows the backups' stored settings, elects the leaders, handles their messages, and reports each backup's
+status.
 
 A peer that knows of no backup sends and reads nothing. The peers that store the backups' rows notice a new backup when they
 commit it, and notify its leader. All other peers learn of it from the leader's first poll.
@@ -124,8 +122,8 @@ class Backups:
         spool: Path | None = None,
         is_stuck: Callable[[str], bool] = lambda _: False,
     ) -> None:
-        """`spool` is a directory for long listings, which no other peer may use. `is_stuck(member)` says whether a member
-        cannot store the newest epoch of the ring. The others then refuse its requests, so it cannot lead."""
+        """No other peer may use `spool`. `is_stuck(member)` says whether a member cannot store the newest epoch of the ring.
+        The others then refuse its requests, so it cannot lead."""
         if spool is not None:
             listings.delete_leftovers(spool)
         self._spool = spool

@@ -1,7 +1,4 @@
-"""The arguments and counters of one sync, which copies what a backup lacks of one or more keys.
-
-The backup is stored at its **target**, a folder or an S3 store. All steps of a sync share one `SyncJob`.
-"""
+"""The arguments and counters that all steps of one sync share."""
 
 from __future__ import annotations
 
@@ -14,11 +11,9 @@ from peer.backup.items import Area
 @dataclass
 class SyncJob:
     area: Area
-    """Where the keys are read: a bucket, or a pseudo-bucket that holds the accounts or the bucket settings."""
     may_write_removals: bool
     """Whether the target may be told of deletions. False while the cluster may have lost objects by accident."""
     claim_us: int
-    """The time up to which the backup was last declared complete."""
     distrusted: Collection[str]
     """The names of files about which a listing of the target misleads. Either the file is listed but damaged, or it is
     not listed but may still arrive, because its put failed, for example by a timeout."""
@@ -28,7 +23,7 @@ class SyncJob:
     written_files: int = 0
     written_bytes: int = 0
     witnesses: tuple[str, ...] = ()
-    """The first and the last file written. If one of them is missing later, the target was rolled back."""
+    """The first and the last file written."""
 
     # These describe the key that is being synced.
     listed_files: int = 0

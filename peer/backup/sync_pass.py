@@ -1,15 +1,5 @@
 """Compares one key in the cluster with a listing of its files in a backup, and has the missing files written.
 
-The cluster's versions of the key come as `Item`s, in pages. The backup has three kinds of files for a key:
-
-- A **content** holds the bytes of a version.
-- A **record** holds a version's metadata. Its name has a digest of that metadata, so a listing shows what was copied.
-- A **removal** is an empty file, which says that a version was deleted.
-
-Each record and removal has a time and a **slot** in its name. In each slot, the file with the latest time counts. The slot
-is the version id, except that all null versions (those written without versioning) share one slot. A `Listing` may be too
-long for memory, so it is read in **windows**: `Folder`s that hold only the slots that were asked for.
-
 COPIER-2  A record is written after its complete content, and a removal after all records from the same read of the cluster.
 COPIER-4  A record or removal whose put has failed may still arrive. Call it a **late** file. The next sync gets its name in
     `job.distrusted`, and writes a file with a later time into its slot. So the late file cannot bring back an old state.
@@ -104,8 +94,7 @@ class SyncPass:
     async def write_missing(self, key: bytes, page: Page, noted: Mapping[bytes, bytes]) -> int:
         """Write the files that the listing lacks. Return a checksum of the versions, by which the caller notices a change.
 
-        `page` is the key's first page. `noted` names writes to the key that may still be undecided; reading a page forces
-        their decision, so that none takes effect unseen."""
+        `page` is the key's first page."""
         area = self._job.area  # the key's bucket, or the accounts, or the buckets' settings
         if self._listing.files + len(page.items) > MAX_BATCHED:
             CURRENT_WRITER.set(None)  # the puts of this task no longer wait for a batch

@@ -1,12 +1,8 @@
 """Decides whether a restored cluster may take over its backup, and what a repeated restore may do. Does no I/O.
 
-A backup is stored at its **target**, to which only one cluster writes. A **full restore** fills a new, empty cluster from
-the target: with the newest state, or with `--at TIME` that of an earlier time. The operator may start that command several
-times, to resume it or to fetch newer files. Each start is a **run**.
-
-In a **takeover**, the new cluster becomes the target's writer. From then on, whatever it lacks counts as deleted. That is
-dangerous if the old cluster has kept writing: say the restore was a rehearsal on Monday, and the takeover is on Friday. So
-the restore stores a **snapshot**, a few digests of the target's file names, and later steps compare the target with it.
+After a takeover, whatever the new cluster lacks counts as deleted. That is dangerous if the old cluster has kept writing:
+say the restore was a rehearsal on Monday, and the takeover is on Friday. So the restore stores a **snapshot**, a few digests
+of the target's file names, and later steps compare the target with it.
 
 TAKEOVER-1  A full restore stores a snapshot of the target before it sends anything, even with `--at`. The cluster may take
     the target over only if the target has not changed since, and a run with that snapshot has finished.
@@ -65,8 +61,8 @@ class TargetChange(Enum):
     NOT_NOTED = auto()
     """There is no snapshot to compare with, because an older version of Atoll began the restore."""
     SAME_SERIAL = auto()
-    """The target was too large to list in time. Only its **serial** was compared, a counter that the writer raises as it
-    makes progress. The serial is the same, but that does not rule out writes in the last minute."""
+    """The target was too large to list in time. Its serial is the same, which does not rule out writes in the last
+    minute."""
     OTHER_SERIAL = auto()
     """As above, but the serial has changed."""
 

@@ -1,12 +1,4 @@
-"""The refusals and warnings for the decisions of `takeover`. Peers and the command line both use them.
-
-In a takeover, a cluster that was restored from a backup's target becomes the cluster that writes to it. It is refused if
-the target has changed since the restore began, which a snapshot of its file names shows. A target that is too large to
-list in time is compared only by its serial, a counter that its writer raises: the result is SAME_SERIAL or OTHER_SERIAL.
-NOT_NOTED means that the restore stored no snapshot.
-
-The messages name two options. `--at TIME` restores an earlier state, and `--confirm` carries out the takeover.
-"""
+"""The refusals and warnings for the decisions of `takeover`. Peers and the command line both use them."""
 
 from __future__ import annotations
 

@@ -3,9 +3,6 @@
 The JSON is called the version's **state**. It omits everything that depends on how a cluster stores the bytes, so a restored
 version has the same state as the original, and is not copied again.
 
-The cluster keeps the metadata in a `Head`. Its optional fields are in the map `more`: `fields.X.of(more)` reads one, and
-`fields.X.into(more, value)` returns a map with it set, unless the value is empty.
-
 An ETag with a dash is a hash over the hashes of the object's **chunks**, whose size is a setting of the cluster. So a client
 that verifies a download must know the chunk size of the cluster that computed the ETag.
 """

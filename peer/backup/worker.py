@@ -3,11 +3,7 @@
 An order usually names one key, and has a ticket number. The leader polls: each message brings new orders, and lists all
 tickets whose outcome it still waits for. So a lost reply loses nothing, and an order that is no longer listed is dropped.
 
-Keys are copied in **lanes** by size, so that large keys do not hold up small ones. If a key turns out to be too large for
-its lane, the worker reports that, and the leader orders it again for the right lane.
-
-If the target is a local disk, the files of many keys are **batched** to share one fsync. A key that only waits for that
-fsync does not count against its lane's limit on concurrent keys (`LaneLimiter`).
+If a key turns out to be too large for its lane, the worker reports that, and the leader orders it again for the right lane.
 """
 
 from __future__ import annotations
@@ -76,15 +72,12 @@ class OrderFailed(Record, code=FAILED):
 
 class Order(NamedTuple):
     area: str
-    """A bucket's name, `.accounts` or `.buckets`."""
     key: bytes
     by_folder: bool = False
-    """Each key has one folder at the target. If this is set, the order is for several keys that are known only by the names
-    of their folders, and `key` holds those names, one per line."""
+    """If set, `key` holds the folder names of several keys, one per line."""
     lane: int = 0
     distrusted: tuple[str, ...] = ()
-    """Names of the key's files that are damaged, or whose put failed but may still arrive. Besides names, this can hold the
-    flag `copier.MAY_BE_LOST`, which says that the target may have lost files."""
+    """See `Copier.sync`."""
 
     def folders(self) -> list[str]:
         return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]
@@ -112,7 +105,7 @@ class _Session:
         self.after_us = 0
         """The time up to which the backup is complete. New files are dated after it."""
         self.queues: list[deque[tuple[int, Order, dict[bytes, bytes]]]] = [deque() for _ in range(lanes)]
-        """Entries are (ticket, order, noted). `noted` has the recent writes that the copy must include (row -> ballot)."""
+        """Entries are (ticket, order, noted)."""
         self.running: list[dict[int, asyncio.Task[None]]] = [{} for _ in range(lanes)]
         self.limiters = [
             LaneLimiter(width, partial(self._has_queue, lane), wake)

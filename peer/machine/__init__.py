@@ -3,6 +3,13 @@
 The supervisor scans the disks, makes a plan for them, starts the peers of members, and enrolls new disks in the cluster.
 It repeats that whenever something changes. Start reading at `supervisor`.
 
+- A *scan* is what was read from one data directory. A *member* is a directory that belongs to a cluster.
+- The *roster* is the machine's list of its disks. Each disk has a copy, and so has the machine's state directory.
+- A directory is *served* if it gets a peer. The operator *approves* a doubtful one by creating DIR/use-this-disk.
+- *Rows* are a peer's database, DIR/rows. With `--rows` that is a link to a faster disk.
+- The peers share the ports for clients. Their peer ports count up from the machine's *first port*, which `--join` names.
+- A *job* is work that may hang on a disk or the network, and so runs in a child process.
+
 Processes
     supervisor        starts and restarts the peers, and reports when the machine is ready
     children          forks child processes, and receives their messages

@@ -1,9 +1,8 @@
 """Gets a machine's new disks admitted to the ring, all in one change.
 
 `bootstrap` finds the cluster, or creates it with these disks as members. If the cluster exists without them, this module
-asks a seed (a member that answered) to admit them. Each disk is an `Arrival`. Its field `member` is the new member, and its
-field `instead` is the name or id of a dead member that it replaces, or "". A member's *zone* is the name of its machine.
-Clock and network are passed in, so a simulator can run this code.
+asks a seed to admit them. Each disk is an `Arrival`. Its field `member` is the new member, and its field `instead` is the
+name or id of a dead member that it replaces, or "". Clock and network are passed in, so a simulator can run this code.
 """
 
 from __future__ import annotations

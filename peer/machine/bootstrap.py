@@ -1,10 +1,10 @@
 """The protocol by which machines with empty disks find their cluster, or agree to create it.
 
-Each machine repeatedly asks every entry of its `--join` list, including its own. A machine that knows an epoch (a version
-of the ring) answers with it, which ends the search. The others answer with an **offer**: their disks and options, and the
-first epoch that they have accepted, if any. If all offers agree, the machine with the lowest address gets a **ticket** (a
-random number) from each machine, and then proposes the first epoch to all. This resembles the two phases of Paxos, but
-needs every machine. Clock, network and disk are passed in, so a simulator can run this code.
+Each machine repeatedly asks every entry of its `--join` list, including its own. A machine that knows an epoch answers with
+it, which ends the search. The others answer with an **offer**: their disks and options, and the first epoch that they have
+accepted, if any. If all offers agree, the machine with the lowest address gets a **ticket** (a random number) from each
+machine, and then proposes the first epoch to all. This resembles the two phases of Paxos, but needs every machine. Clock,
+network and disk are passed in, so a simulator can run this code.
 
 Names and messages call the creation of a cluster its *founding*. These rules make it safe:
 
@@ -91,13 +91,11 @@ class Candidate:
     """This machine, as it takes part in the protocol."""
 
     members: tuple[Member, ...]
-    """Its new disks."""
     entries: tuple[HostPort, ...]
     """The addresses to ask."""
     port_count_at: Callable[[HostPort], int]
     """How many consecutive ports, from that of an entry on, may belong to that machine's peers."""
     terms: Mapping[str, str]
-    """The options in which all machines must agree, under the names that the operator knows."""
     may_bootstrap: bool
     """False if the machine shows signs of having been a member."""
     accepted: Epoch | None

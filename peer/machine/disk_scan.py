@@ -1,7 +1,6 @@
 """Reads what one data directory holds: a member of a cluster, nothing yet, or something unusable.
 
 `atoll serve` and `atoll setup` plan from these scans. A disk may hang, so the supervisor runs each scan in its own process.
-"Rows" are a peer's database. It is in DIR/rows, which is a link to a faster disk if `--rows` is used.
 """
 
 from __future__ import annotations
@@ -53,9 +52,7 @@ class DiskScan:
     """The `damage` is that a member's disk refuses writes. It can still be copied."""
     in_use: str = ""
     record: DiskRecord | None = None
-    """DIR/machine.json: a copy of the roster (the machine's list of its disks), and this disk's place in it."""
     approved: bool = False
-    """The operator has created DIR/use-this-disk, to have the directory used despite signs of trouble."""
 
     # Only for the directory of a member:
     member: str = ""

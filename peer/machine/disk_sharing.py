@@ -1,8 +1,7 @@
 """Finds directories of a machine that are on the same physical disk, which could then hold two copies of the same data.
 
-A machine is one zone. With at least as many zones as replicas it holds at most one copy of an object, so its directories
-may share a disk. With an erasure code it may still hold several fragments of one object. `--trial` accepts both risks.
-A directory's "rows" are its database, which `--rows` can put on another disk.
+A machine is one zone. With at least as many zones as replicas it holds at most one copy of an object, so its directories may
+share a disk. With an erasure code it may still hold several fragments of one object. `--trial` accepts both risks.
 """
 
 from __future__ import annotations
@@ -22,10 +21,7 @@ class DiskSharing:
     """Tracks which directory uses which disk. It starts with the `members`, and new directories are added one by one."""
 
     def __init__(self, machine: MachineConfig, members: Mapping[Path, DiskScan], *, is_listed: bool) -> None:
-        """`members` are the directories that are in the cluster already.
-
-        `is_listed` says whether the list of machines in `--join` includes this one.
-        """
+        """`is_listed` says whether the list of machines in `--join` includes this one."""
         self._members, self._rows = members, machine.rows
         # Use both the command line (`machine.given`) and the ring as each member last saw it (`scan.known`).
         rings = [scan.known for scan in members.values()]

@@ -1,9 +1,5 @@
 """Plans what `atoll serve` does with each of its directories (`make_plan`), and prepares one for its peer (`prepare`).
 
-The plan is made from a scan of each directory and from the roster, the machine's list of its disks. Every disk holds a
-copy of the roster in DIR/machine.json, and the machine's state directory holds another. A directory is *served* if it gets
-a peer process. The operator *approves* a doubtful one by creating DIR/use-this-disk (USE_FILE).
-
 DISK-1  A member is identified by what its directory holds. Its name and port depend neither on its path nor on the order
     of the paths.
 DISK-2  Nothing is written where a disk is not mounted, or where a member is missing and it is unclear why.

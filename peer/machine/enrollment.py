@@ -1,8 +1,8 @@
 """Makes a machine's new disks members of a cluster. They create a new cluster, or join an existing one.
 
-This runs in a child of the supervisor, before each disk gets its peer process. It obtains an epoch (one version of the ring)
-that has the disks as members, and stores it and the cluster key on each. `bootstrap` and `admission` hold the protocols;
-this module connects them to real sockets and directories. `machine.code` is the erasure code that the operator asks for.
+This runs in a child of the supervisor, before each disk gets its peer process. It obtains an epoch that has the disks as
+members, and stores it and the cluster key on each. `bootstrap` and `admission` hold the protocols; this module connects them
+to real sockets and directories.
 """
 
 from __future__ import annotations
@@ -59,12 +59,11 @@ async def enroll(
 ) -> None:
     """Create a cluster with the `new` disks, or have them admitted to one. It is safe to repeat this after any crash.
 
-    `members` are the machine's disks that are in the cluster already. There is no deadline; `report` receives what the
-    call is waiting for.
+    There is no deadline; `report` receives what the call is waiting for.
 
-    A new disk may replace a dead member of this machine. `mount_warning` is a message that the new directories may be just
-    the mount points of unmounted disks. If it is given, they replace nobody until the operator creates DIR/use-this-disk.
-    Whenever that file appears, or a disk is mounted at a path, the process exits, and the supervisor plans again.
+    A new disk may replace a dead member of this machine. With a `mount_warning`, it replaces nobody until the operator
+    creates DIR/use-this-disk. Whenever that file appears, or a disk is mounted at a path, the process exits, and the
+    supervisor plans again.
 
     On return at least one of `new` is a member. The supervisor calls again for the rest. These are disks that were added
     after the first epoch was agreed, or disks that a cluster of version 0.8.0 or older admits only one at a time.

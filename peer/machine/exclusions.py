@@ -1,7 +1,6 @@
 """The messages that tell the operator why no peer process is started for a data directory, and what to do.
 
-Most functions are named after the problem that they describe. "Rows" are a peer's database, which `--rows` can put on
-another disk. Do not reword the texts that `peer.base.uncoded` matches: older peers recognise them by their words.
+Do not reword the texts that `peer.base.uncoded` matches: older peers recognise them by their words.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Builds the first epoch (version of the ring) of a cluster that `atoll serve` creates.
-
-`code` is the erasure code that `--code` asks for: `auto`, `off`, one such as `4+2`, or "" if the option is not given.
-"""
+"""Builds the first epoch of a cluster that `atoll serve` creates. `code` is `MachineConfig.code`."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
 """Finds this machine in the list of `--join`, and chooses the addresses that it listens on and advertises.
 
-A machine runs one peer for each disk, on consecutive ports. The list names each machine by its host and its *first* peer
-port, and all machines may be given the same list. This machine's entry has the machine's first port, and the host from
-`--advertise` or `--host`. Without these options, the entry's host must resolve to an address of the machine, or be the
-machine's host name.
+All machines may be given the same list. This machine's entry has the machine's first port, and the host from `--advertise`
+or `--host`. Without these options, the entry's host must resolve to an address of the machine, or be the machine's host
+name.
 
 Nothing is sent to other machines. A wrong result does no harm to data: before the machine creates a cluster, it calls
 every entry over the network, and checks that one of the answers is its own.

@@ -1,8 +1,8 @@
 """Turns the empty directory of a new disk into that of a cluster member, without starting a peer.
 
 The steps are: store a member id; store the accepted proposal, if machines are creating a cluster together; and install the
-cluster key and the epoch (the version of the ring that has this member). DIR/peer.json is written last, so after a crash
-the disk is still new, and continues with the same id.
+cluster key and the epoch. DIR/peer.json is written last, so after a crash the disk is still new, and continues with the same
+id.
 """
 
 from __future__ import annotations

@@ -1,15 +1,7 @@
 """Gives each peer of a machine a name, such as "nas-disk2", and a peer port, on which other peers call it.
 
-A machine runs one peer for each data directory (one disk each). The peer ports count up from the machine's *first port*.
-Some peer should have that port, because the `--join` lists of other machines name only that one. A disk keeps its name and
-port once it has them, and a replacement takes over those of the dead disk.
-
-The *roster* is the machine's stored list of its disks, with their names and ports. `check` compares it with the directories:
-
-    check.scans    what was read from each directory that the operator has given
-    check.present  the directories that hold a cluster member, each with its entry in the roster
-    check.running  the directories whose peer is running
-    check.active   the roster's entries, also of absent disks, except for those that were replaced or removed
+Some peer should have the first port, because the `--join` lists of other machines name only that one. A disk keeps its name
+and port once it has them, and a replacement takes over those of the dead disk.
 """
 
 from __future__ import annotations
@@ -31,7 +23,7 @@ _SUFFIX_BYTES = len("-disk999-0000")
 
 
 class PeerNumbering:
-    """`served` are the directories that get a peer. `replaces` maps a new disk to the dead one that it replaces."""
+    """`replaces` maps a new disk to the dead one that it replaces."""
 
     def __init__(
         self, check: RosterCheck, served: Mapping[Path, DiskScan], replaces: Mapping[Path, RosterEntry]

@@ -1,11 +1,7 @@
 """Builds the configuration of each peer of a machine. It writes nothing.
 
-A machine runs one peer for each data directory (one disk each). Its peers share one S3 port and one API port, but each has
-its own name and peer port. Their *zone* tells the ring that they are on one machine, so that it keeps copies elsewhere.
-
-An option on the command line (`machine.given`) overrides what a disk has stored from its last start (`scan.options`). A
-*scan* is what was read from one directory. `scan.member` is set if the disk is a member of the cluster already. A new disk
-has stored nothing, so it inherits the options of the machine's first member.
+An option on the command line (`machine.given`) overrides what a disk has stored from its last start (`scan.options`). A new
+disk has stored nothing, so it inherits the options of the machine's first member.
 """
 
 from __future__ import annotations
@@ -66,12 +62,7 @@ class PeerOptions:
         served: Mapping[Path, DiskScan],
         replaces: Mapping[Path, RosterEntry],
     ) -> None:
-        """`identity` has the machine's addresses. `served` are the directories that get a peer, and `replaces` maps a new
-        disk to the dead one that it replaces.
-
-        `check.scans` has all given directories, served or not, and `check.present` those that hold a member.
-        `check.previous` is what the machine has stored about itself at its last start.
-        """
+        """`replaces` maps a new disk to the dead one that it replaces."""
         self._machine, self._check, self._served, self._replaces = machine, check, served, replaces
         first_member = next((check.scans[path] for path in check.present), DiskScan())
         self._inherited = {

@@ -1,10 +1,7 @@
 """Keeps the plan of `atoll serve` up to date: which of the machine's data directories get a peer process, and why not.
 
-Each disk has one directory. A *scan* reads what a directory holds (a cluster member, nothing yet, or something unusable),
-and the *plan* is computed from the scans of all directories. The supervisor, the machine's main process, carries it out.
-
-Every scan and every write is a *job* in a child process, so a disk that hangs delays the others only until a deadline.
-A job's `value` is its result, or None while it has none.
+Every scan and every write is a job, so a disk that hangs delays the others only until a deadline. A job's `value` is its
+result, or None while it has none.
 """
 
 from __future__ import annotations
@@ -32,10 +29,7 @@ RESCAN_INTERVAL_S = 3.0
 
 
 class Planner:
-    """Holds the latest scans, and the plan made from them.
-
-    `wait_for_jobs` blocks until the given jobs have ended, or until a deadline.
-    """
+    """`wait_for_jobs` blocks until the given jobs have ended, or until a deadline."""
 
     plan: MachinePlan
 

@@ -1,12 +1,4 @@
-"""Compares a machine's directories with its roster, to find which disks are present and which are absent.
-
-The *roster* is the machine's list of its disks. Every disk stores a copy (`scan.record.roster`), and the copy with the
-highest `serial` is the newest. A *scan* is what was read from one directory. `scan.member` is the id of the cluster member
-that the directory holds, or "" if it is empty. That id changes when a peer rejoins, so the roster identifies a disk by its
-*key*, the first id that it ever had. A disk is *retired* if another has replaced it, or the operator has had it removed.
-
-This module also computes the next roster. It does no I/O.
-"""
+"""Compares the scans with the roster, to find which disks are present, and computes the next roster. Does no I/O."""
 
 from __future__ import annotations
 
@@ -127,8 +119,8 @@ class RosterCheck:
     def updated_roster(self, zone: str, ports: tuple[int, int, int], rows: Path | None) -> Roster:
         """Return the next roster. Its serial rises only if something has changed.
 
-        `ports` are the S3, API and first peer port. `rows` is the directory on a separate disk that holds the peers'
-        databases, if there is one. The roster remembers its mount point like those of the data directories.
+        `ports` are the S3, API and first peer port. The roster remembers the mount point of `rows` like those of the data
+        directories.
         """
         previous = self.previous
         if not self.present:

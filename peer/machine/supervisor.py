@@ -5,7 +5,7 @@ child that enrolls all new disks. The peers share the two ports for clients, and
 each peer, on which the supervisor also posts the state of the disks.
 
 The supervisor decides nothing about the ring, and all its knowledge comes from the disks, so it loses nothing if it is
-killed. It touches neither disks nor network, because either may hang. Such work runs as a *job*, in a child of its own.
+killed. It touches neither disks nor network, because either may hang.
 
 MACHINE-1  A peer starts only after a new scan of its directory, so never on the mount point of a disk that has vanished.
 MACHINE-2  At the start nothing is written until options, directories and ports have passed their checks.
@@ -117,8 +117,7 @@ class Launch(NamedTuple):
 class MachineSupervisor:
     """Holds the latest plan for the disks, and the children that carry it out.
 
-    A `Child` is one process. A `Task` is a duty, such as running one disk's peer, for which a child is started again and
-    again, with pauses after failures. Children report their status by the keys of systemd's notify protocol.
+    Children report their status by the keys of systemd's notify protocol.
     """
 
     _planner: Planner

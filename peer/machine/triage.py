@@ -1,15 +1,7 @@
 """Decides which data directories of a machine get a peer. Each of the others gets an `Exclusion`: a problem and a remedy.
 
 The checks protect data. They exclude a directory if a peer there might write to a bare mount point (one whose disk is not
-mounted), serve a stale copy, or put two copies on one disk. This module does no I/O. It has two inputs:
-
-- A *scan* of each directory. `scan.member` is the id of the cluster member that it holds, or "" if it is empty.
-  `scan.known` is the ring as that member last saw it. `scan.approved` means that the operator has created the file
-  DIR/use-this-disk, which waives several checks. `scan.rows` is where the peer's database is, if on another disk.
-- The comparison of these scans with the *roster*, the machine's stored list of its disks. `check.previous` is that roster,
-  `check.present` has the members that were found, and `check.running` the paths whose peer is running.
-
-A ring has a *generation*. It rises each time that an operator forces a new ring because a majority was lost.
+mounted), serve a stale copy, or put two copies on one disk. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -50,9 +42,7 @@ class Triage:
         self.shares: dict[Path, Path] = {}
         """For a member on the same disk as an earlier one, the path of that one. Both are served."""
         self.may_bootstrap = False
-        """Whether the machine may create a new cluster."""
         self.mount_warning = ""
-        """A message if the machine seems new, but its empty directories may be bare mount points."""
         self._refused: set[Path] = set()
         self._unconfirmed_replacements: list[Path] = []
         self._fatal: list[Path] = []

@@ -1,10 +1,7 @@
 """Chooses the zone of a machine. The ring stores the copies of an object in different zones.
 
-A machine runs one peer for each of its disks, and normally they all have the machine's name as their zone. Once chosen, the
-zone should stay, even if the host name or the disks change. A backup to a local folder refers to its machine by the zone,
-and would stop if that changed unasked.
-
-The *roster* is the machine's stored list of its disks, and also has its zone. A *member* is a disk that is in the cluster.
+Normally all its peers have the machine's name as their zone. Once chosen, the zone should stay, even if the host name or the
+disks change. A backup to a local folder refers to its machine by the zone, and would stop if that changed unasked.
 """
 
 from __future__ import annotations
@@ -24,7 +21,6 @@ def default_machine_name(machine: MachineConfig, identity: NetworkIdentity) -> s
 
 
 def choose_zone(machine: MachineConfig, identity: NetworkIdentity, check: RosterCheck) -> str:
-    """`check` compares the disks that are here now (`present`) with the stored roster (`previous`)."""
     default = default_machine_name(machine, identity)
     # `atoll setup` has chosen the zone, and has checked that no backup stops because of it.
     if machine.forces_zone:

@@ -1,7 +1,5 @@
 """The catalog is what a backup holds besides objects: accounts and bucket settings. `peer.backup.restore` restores it.
 
-The copier reads the catalog as two areas, which are sets of keys like a bucket.
-
 areas       combines both areas for one backup, and maps changed rows to their keys; start here
 accounts    the area `.accounts`: users, tenants, access keys, links and the like
 buckets     the area `.buckets`: each bucket's record, rights and settings

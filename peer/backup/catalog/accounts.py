@@ -5,8 +5,7 @@ is backed up without a change here. A restore goes through the phases in order, 
 cleanup would delete a row whose owner is missing.
 
 In this file, `key` is a key in the backup, and `column` is a row's key within its table. The columns of a user's rows begin
-with the user's id. A record's optional fields are in its dictionary `more`. A `Link` is a share link, or a share with named
-people.
+with the user's id. A `Link` is a share link, or a share with named people.
 
 Most keys hold one row. The exception is **given** access keys, whose ids a person has chosen. Each has two rows: its record
 in KEYS, and an entry in the index GIVEN_IDS. Such an id may be an e-mail address, and must not appear in a file name at the
@@ -176,7 +175,6 @@ class AccountsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        """Read a key. `noted` lists recent writes (row key -> ballot) whose consensus must be decided first."""
         reader = RowReader(self._replica)
         await reader.settle(noted)
         state = await self._read_state(key, reader)

@@ -1,9 +1,6 @@
-"""The catalog of one backup: the accounts and bucket settings that it holds besides objects.
+"""Combines the two areas of one backup's catalog.
 
-The copier reads them as two areas, `.accounts` and `.buckets`, which are sets of keys like a bucket. This module creates
-both, decides which buckets the backup covers, and maps a changed row of the cluster to the key that must be copied again.
-
-Those rows are in the table SYSTEM. A row's key names a **space**, one for each kind of record, followed by the record's key.
+It also decides which buckets the backup covers, and maps a changed row to the key that must be copied again.
 """
 
 from __future__ import annotations
@@ -59,7 +56,7 @@ def key_of_row(row: bytes) -> tuple[str, bytes] | None:
 
 
 class Catalog:
-    """`plain` says that the backup is not encrypted. `wanted` names its buckets, and is empty for all."""
+    """`wanted` names the backup's buckets, and is empty for all."""
 
     def __init__(
         self, replica: Replica, objects: Objects, sealer: Sealer, *, plain: bool, wanted: Collection[str] = ()

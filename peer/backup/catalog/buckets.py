@@ -1,4 +1,4 @@
-"""Presents the buckets' configuration to the backup as a pseudo-bucket (an area) named `.buckets`.
+"""Presents the buckets' configuration to the backup as the area `.buckets`.
 
 A key is a bucket's name. Its state is JSON with the bucket's record, its rights (policy, ACL and the like), and all other
 settings as they are stored. So a new setting is backed up without a change here.
@@ -73,10 +73,7 @@ class BucketSettingsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        """Return the bucket's state as one item, or nothing if the backup does not cover such a bucket.
-
-        `noted` lists recent writes (row key -> ballot) whose consensus may still be open. They are decided first, so that
-        none takes effect after this read."""
+        """Return the bucket's state as one item, or nothing if the backup does not cover such a bucket."""
         reader, name = RowReader(self._replica), key.decode(errors="replace")
         await reader.settle(noted)
         for _ in range(TRIES):

@@ -1,7 +1,7 @@
-"""Helpers for backing up and restoring the catalog, that is, accounts and bucket settings.
+"""Helpers for backing up and restoring the catalog.
 
-These are rows of the table SYSTEM, which has a numbered space for each kind of record. The cluster stores them as msgpack,
-and a backup stores them as JSON. This module reads the rows, converts between both forms, and lists what is not backed up.
+Its rows are in the table SYSTEM, which has a numbered space for each kind of record. The cluster stores them as msgpack, and
+a backup stores them as JSON. This module reads the rows, converts between both forms, and lists what is not backed up.
 
 The backup treats each entity, such as a user or a bucket with its settings, like an object. An entity may have several
 rows. Each row is a consensus register, whose ballot begins with the time of its last write.
@@ -130,9 +130,7 @@ class RowReader:
         return self._latest_us or self.replica.env.wall_us()
 
     async def settle(self, noted: Mapping[bytes, bytes]) -> None:
-        """Force a decision on recent writes, so that none takes effect after the caller has read the rows, and is missed.
-
-        `noted` maps row keys to the ballots of writes that some peer has accepted and reported to the backup."""
+        """Force a decision on the noted writes."""
         for row, ballot in noted.items():
             if (await self.row(row)).ballot < ballot:
                 await self.replica.registers.settle(row, gate=NO_GATE, above=ballot)

@@ -1,7 +1,17 @@
 """The leader of a backup: the one peer that has changed keys copied, and decides up to when the backup is complete.
 
-The statement "the backup is complete up to time T" is called a claim. The target is where the backup is stored. Every peer
-keeps a journal of the changes that it commits, and the leader reads all journals in rounds. Start at `claims`.
+Start at `claims`. The package uses these terms:
+
+- In each **round**, the leader notes the time, reads every peer's journal, and queues the changed keys in its **backlog**.
+  A round is **open** until its keys are copied, and **finished** once no round up to it is open.
+- A new claim is **written** to the target, for restores, and then **stored** in the cluster, for the next leader.
+  It is **withdrawn** if the target disappears or loses files.
+- A crash or an overflow **breaks** a journal. Changes that the journals have missed are a **gap**.
+- A **comparison** lists cluster and target, and has the differing keys copied. It runs to **fill** a gap, and routinely.
+  A **check** is a comparison that also reads files back.
+- **Witnesses** are recently written files, whose absence reveals that the target was rolled back.
+- Restores and pruning ignore deletions after the **covered** time, since each may be half of a rename (BACKUP-7).
+  That time is written with each claim, in its **cover**, and may lag behind the claim.
 
 These modules make the decisions:
 

@@ -1,12 +1,10 @@
 """The backup leader's queue of keys to copy, and their distribution to the workers on all peers (`peer.backup.worker`).
 
-An `Order` names a key, and a `Job` tracks that order until the key is copied. Each job belongs to a round, one pass of the
-leader over the peers' journals of changes. A round is open while it has unfinished jobs, and the backup cannot be declared
-complete up to an open round (BACKUP-1). Jobs are queued in lanes by size, so that large keys do not delay small ones.
+A `Job` tracks an order until its key is copied, and keeps its round open until then (BACKUP-1).
 
-A key has at most one job. If the key changes while its job is running, the job runs once more. A job is never dropped:
-after a failure it waits, and then moves to the next peer that can run it. Most jobs come from the journals. The others come
-from a comparison of all keys with the backup, which adds a `Watcher` to each job to learn its outcome.
+A key has at most one job. If the key changes while its job is running, the job runs once more. A job is never dropped: after
+a failure it waits, and then moves to the next peer that can run it. Most jobs come from the journals. The others come from a
+comparison, which adds a `Watcher` to each job to learn its outcome.
 
 Each copy adds files to the key's folder at the target. So a key that has many files there gets a cooldown after each copy,
 which limits the growth if it is overwritten constantly. A job that waits for a cooldown keeps its round open like any other.
@@ -67,7 +65,7 @@ class Job:
     round: int
     """The earliest round that waits for this job."""
     noted: dict[bytes, bytes] = field(default_factory=dict)
-    """For each changed row of the key, the highest ballot (consensus version) that a journal has reported."""
+    """For each changed row of the key, the highest ballot that a journal has reported."""
     is_urgent: bool = False
     is_running: bool = False
     rerun_round: int | None = None
@@ -134,11 +132,9 @@ class Backlog:
         """The callbacks are:
 
         - `peers_for(partition)` returns the peers that can copy keys of the partition, the best first. For None, any key.
-        - `limit_and_claim()` returns the bytes per second that one peer may copy, and the claim: the time up to which
-          the backup was last declared complete. Both are sent with every poll.
+        - `limit_and_claim()` returns the bytes per second that one peer may copy, and the claim. Each poll sends both.
         - `batch_size(lane)` returns how many extra jobs a peer gets in order to write them as a batch.
-        - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run. The
-          witness files were written recently. If they vanish, the leader knows that the target was rolled back.
+        - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run.
         - `prepare_target()` precedes each poll. Until it has succeeded once, jobs fail with its error.
         """
         self._replica = replica

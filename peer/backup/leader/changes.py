@@ -1,7 +1,6 @@
 """Turns journal entries, the rows that a peer has committed, into the keys that the backup must copy.
 
-A backup addresses a key by its area, which is a bucket's name, `.buckets` (bucket settings) or `.accounts`. An object's row
-has only the id of its bucket, so this module keeps a map from bucket ids to names.
+An object's row has only the id of its bucket, so this module keeps a map from bucket ids to names.
 """
 
 from __future__ import annotations
@@ -28,7 +27,6 @@ class KeyChange(NamedTuple):
     order: Order
     row: bytes
     ballot: bytes
-    """The consensus version of the row."""
 
 
 class _Entry(NamedTuple):

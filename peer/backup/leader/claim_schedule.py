@@ -1,15 +1,12 @@
-"""Decides how often a backup's leader saves its claim, the statement that the backup is complete up to a time.
+"""Decides how often the leader writes and stores its claim. Does no I/O.
 
-Every round of the leader, a pass over the peers' journals of changes, can yield a new claim. Saving each would be wasteful.
-A claim is **written** to the target (the backup's storage), where restores read it, and **stored** in the cluster, for the
-next leader. Skipping either is safe, because an older claim remains true. This module does no I/O.
+Every round can yield a claim, and saving each would be wasteful. Skipping either step is safe: an older claim remains true.
 
 A claim is normally written once a minute while files are copied, and sooner once the changes stop. It is written at once:
 
 - if a user is waiting for the backup.
-- after a change to the **catalog**, the accounts and bucket settings. A restore withholds permissions that are newer than
-  the claim. It also withholds those that are newer than the **covered** time, which is written with each claim and may lag
-  behind it. So there is one write when the claim has passed the change, and another when the covered time has.
+- after a change to the catalog. A restore withholds permissions that are newer than the claim or the covered time.
+  So there is one write when the claim has passed the change, and another when the covered time has.
 """
 
 from __future__ import annotations

@@ -1,17 +1,4 @@
-"""The task of a backup's leader that saves **claims**, the statements that the backup is complete up to a time.
-
-The leader works in rounds. Each queues the keys that have changed up to the round's time. A round is **finished** when its
-keys and those of all earlier rounds are copied to the **target**, where the backup is kept. Its time can then be claimed.
-
-`step` reports the finished rounds to the state machine `ClaimTracker`. Its decisions are carried out by three methods:
-
-write_claim       puts the claim into a file at the target, for restores
-store_claim       puts it into the cluster's `Progress` record, for the next leader
-store_withdrawal  erases it from that record, because the target has disappeared or lost files
-
-A claim's file also has a **cover**, whose main field is the covered time. Restores ignore deletions after that time, since
-each may be half of a rename whose new name is not copied yet. The covered time can be earlier than the claim.
-"""
+"""The leader's task that reports finished rounds to `ClaimTracker`, and writes, stores or withdraws claims as it decides."""
 
 from __future__ import annotations
 
@@ -48,16 +35,10 @@ class ClaimTask:
     """Passes an event to `claims`, and performs the resulting actions."""
     register: ProgressRegister
     backlog: Backlog
-    """The queue of keys to copy. Its `first_open_round()` is the first unfinished round, or None."""
     changes: ChangeResolver
-    """Its `left_out` describes what the backup does not copy. That is saved with each claim."""
     coverage: Coverage
-    """Computes the cover."""
     failures: FailureTracker
-    """Its `persistent` is a failure to write to the target, which stays until a write succeeds."""
     monitor: TargetMonitor
-    """Checks that the target is present, and still has the **witnesses**: a sample of recently written files. If one is
-    missing, the target was rolled back to an earlier state."""
 
     def __post_init__(self) -> None:
         self.wake = asyncio.Event()
@@ -68,7 +49,6 @@ class ClaimTask:
         self._claims_cleaned_s = -math.inf
 
     async def step(self) -> None:
-        """Update the failure state, check the target, and claim the finished rounds."""
         if self.host.is_paused():
             self._interruptions.was_interrupted = True
             return

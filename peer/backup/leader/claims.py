@@ -1,20 +1,17 @@
-"""Decides up to when a backup is complete. `ClaimTracker` is a state machine without I/O. The backup's leader, the peer
-that manages the copying, passes it events, and performs the actions that it returns.
+"""Decides up to when a backup is complete (BACKUP-1).
 
-A **claim** is the statement that the backup is complete up to time T. It means that the **target**, where the backup is
-kept, has every key as it was at T or later (BACKUP-1). The leader works in **rounds**. In each, it notes the time T, reads
-every peer's journal of changes, and has the changed keys copied. If the journals have missed changes, there is a **gap**.
-A comparison of cluster and target must then find those changes. T is claimed when three conditions hold:
+`ClaimTracker` is a state machine without I/O. The leader passes it events, and performs the actions that it returns. A
+round's time T is claimed when three conditions hold:
 
 CLAIM-1  Its round **counts**: the journals have missed no change before T, or a comparison has begun that will find what
     they missed. `GapTracker` decides this.
-CLAIM-2  Its round is **finished**: the keys of this round and of all earlier rounds are copied, including the keys of
+CLAIM-2  Its round is finished: the keys of this round and of all earlier rounds are copied, including the keys of
     that comparison. The leader reports this with KeysCopied.
 CLAIM-3  No file has been found missing at the target since the round was counted.
 
-If the target disappears or loses files, the claim is **withdrawn**, and there is none until a new round meets all three.
+After a withdrawal there is no claim until a new round meets all three.
 
-CLAIM-4  A new claim is first **written** to the target, for restores (LINEAGE-1). Then it is **stored** in the cluster, for
+CLAIM-4  A new claim is first written to the target, for restores (LINEAGE-1). Then it is stored in the cluster, for
     the next leader. Only then is it **announced**: it becomes the current claim, which the backup's status shows. To save
     requests, a claim that replaces a current one may skip the write, or both the write and the store.
 CLAIM-5  A user can wait until a written claim has passed the present time. After the clock has been set back, earlier
@@ -73,9 +70,7 @@ class ClaimTracker:
         self.round = 0
         self.gaps = GapTracker(options, stored)
         self.journals = self.gaps.journals
-        """Has the leader's position (cursor) in each peer's journal."""
         self.schedule = ClaimSchedule(options, stored)
-        """Decides which claims skip the write or the store."""
         self._counted: deque[Round] = deque()
         """The rounds that count and are not claimed yet."""
         self._last_round_us = 0

@@ -1,11 +1,6 @@
-"""Compares all keys of the cluster with the files at the backup's target (its storage), and has the differences copied.
+"""Compares all keys of the cluster with the files at the target, and has the differences copied.
 
-The backup's leader normally learns of changes from the peers' journals. It runs a comparison to fill a **gap**, where the
-journals have missed changes. It also runs routine ones, and one for each **check**, which also reads files back. If a
-key differs although it has not changed, the target has lost a file. The leader then withdraws its **claim** that the
-backup is complete.
-
-At the target, each key has a folder of files, inside an **area**: a bucket, `.buckets` or `.accounts`. The steps are:
+If a key differs although it has not changed, the target has lost a file, and the leader withdraws its claim. The steps are:
 
 1. List and record both sides of each area. Each version's digest is added to (cluster) or subtracted from (target) one of
    a fixed number of checksums, chosen by the key's folder. So the listings need no common order.
@@ -13,10 +8,9 @@ At the target, each key has a folder of files, inside an **area**: a bucket, `.b
 3. Replay the areas that differ. Where a shared checksum is not zero, sort and compare its keys. For each key
    that differs, put an `Order` to copy it into the leader's backlog, where it becomes a job.
 4. Make sure that the target lists the keys that were copied. Some S3 stores accept names that they then hide.
-5. Write a new inventory, the list of the files that the target should have, from the same recording.
+5. Write a new inventory from the same recording.
 
-After a forced recovery, the cluster may have lost objects. The backup is then `held` until an operator confirms (BACKUP-3):
-it records no deletion and prunes nothing, and differences are expected.
+While the backup is held (BACKUP-3), differences are expected.
 """
 
 from __future__ import annotations
@@ -110,7 +104,7 @@ def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) ->
 
 
 class LeaderView(PruningLeader, Protocol):
-    """What a comparison needs from the leader. A round is one pass of the leader over all journals."""
+    """What a comparison needs from the leader."""
 
     @property
     def round_number(self) -> int: ...

@@ -1,17 +1,13 @@
 """Runs the comparisons of a backup's leader, each in a task that retries until it succeeds.
 
-The leader normally learns of changed keys from the peers' journals, which it reads every few seconds, in numbered
-**rounds**. A `Comparison` instead lists both the cluster and the **target**, where the backup is kept, and has the differing
-keys copied. It lists EVERYTHING, or some **areas**: a bucket, the bucket settings, or the accounts. `plan.why` is one of:
+A comparison lists EVERYTHING, or some areas. `plan.why` is one of:
 
 "first"  the backup is new
-"gap"    the journals have missed changes. This comparison and the first one are said to **fill a gap**.
+"gap"    the journals have missed changes. This comparison and the first one fill a gap.
 "daily"  a routine comparison, which finds the files that the target has lost. A full target gets more, to prune it.
 "check"  the same, but it also reads files back
 
-A **claim** is the statement that the backup is complete up to the time of some round. A comparison that fills a gap, or has
-found a loss, blocks new claims until it is closed. If the target disappears, the claim is withdrawn, and its time is kept
-as `was_complete_us`. That field is 0 in normal operation.
+A comparison that fills a gap, or has found a loss, blocks new claims until it is closed.
 """
 
 from __future__ import annotations
@@ -58,18 +54,12 @@ class ComparisonTasks:
     host: LeaderHost
     target: BackupInstance
     claims: ClaimTracker
-    """The state machine that decides on claims. It also numbers the rounds, and knows the gaps."""
     dispatch: Callable[[events.Event], Awaitable[None]]
     """Passes an event to `claims`, and performs the resulting actions."""
     claim_task: ClaimTask
-    """Saves the claims. Its `monitor` keeps the **witnesses**: the names of some files that were recently written to the
-    target. If one is missing, the target has been rolled back to an earlier state."""
     register: ProgressRegister
-    """Holds the leader's `progress`, a record that is stored in the cluster."""
     backlog: Backlog
-    """The queue of keys to copy."""
     failures: FailureTracker
-    """Collects errors for the backup's status."""
     retries: Retries
     bandwidth_per_peer: Callable[[], int]
 
@@ -205,21 +195,15 @@ class ComparisonTasks:
 
     @property
     def is_repairing(self) -> bool:
-        """Whether the target has lost files since the last claim."""
         return self.claims.is_repairing
 
     async def cover(self) -> Cover:
-        """Return the time (`covered_us`) up to which the deletions in the backup are known to be real.
-
-        A later one may be half of a rename whose new name is not copied yet, so pruning must keep the deleted file."""
         return await self.claim_task.load_cover()
 
     def witnesses(self) -> list[str]:
-        """Return the witnesses, which pruning must keep."""
         return self.claim_task.witnesses()
 
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
-        """Withdraw the claim, because a file is lost. If the reason is damage, the arguments name the files."""
         await self.dispatch(events.FileLost(folder, damaged))
 
     async def remember(self, entries: Mapping[str, list[int]], **fields: Any) -> None:

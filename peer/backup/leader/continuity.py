@@ -1,7 +1,6 @@
 """Decides whether the journals that a backup's leader has read contain every acknowledged change.
 
-Each peer keeps a journal of the changes that it commits, in memory. A crash or an overflow breaks the journal. The leader
-reads all journals in rounds, and needs an expensive full comparison only if the intact ones may have missed a change.
+The leader needs an expensive comparison only if the unbroken journals may have missed a change.
 
 JOURNAL-1  An acknowledged change was committed by a majority of the owners of its row. So nothing is missed if the
     journals that were read without a break overlap every majority. That must hold for every partition, in every epoch

@@ -1,17 +1,13 @@
 """Decides which deletions in a backup are safe to act on, because they cannot be half of a rename (BACKUP-7). Does no I/O.
 
-The backup's leader works in **rounds**. In each, it notes the time, reads the peers' journals of changes, and queues the
-changed keys. Each key is then copied as it is at the moment of its copy. A round is **finished** when its keys and those
-of all earlier rounds are copied.
-
-A rename is a deletion plus an addition, so a finished round can lack a file:
+Each key is copied as it is at the moment of its copy. A rename is a deletion plus an addition, so a finished round can lack
+a file:
 
 1. The file `a` is renamed to `b`. A round queues both keys.
 2. Before they are copied, `b` is renamed to `c`. Only a later round will queue `c`.
 3. The copies find `a` and `b` deleted. The round is finished, and the backup has the file under none of its names.
 
-So restores and pruning ignore all deletions after the **covered** time, and in this example keep `a`. This module computes
-the covered time.
+So restores and pruning ignore all deletions after the covered time, and in this example keep `a`.
 
 COVER-1  A round is **exact** for a bucket if the backup got each key as it was at the round's time: a true snapshot. It is
     **inexact** if a queued key changed again between that time and its copy, as `b` did.
@@ -55,13 +51,8 @@ class _RoundState:
 class Coverage:
     def __init__(self, options: Options) -> None:
         self.cover = Cover()
-        """The result, which the leader writes to the backup. Users who need a snapshot restore to one of its exact times.
-
-        covered_us  the covered time. If it is later than `exact_us`, it rests on the bet, and a restore warns of that.
-        exact_us    the time of the last round that was exact for all buckets
-        busy        the buckets for which the latest round was inexact, each with the time of its own last exact round
-        others_us   the time of the last exact round for all other buckets
-        """
+        """The result. If `covered_us` is later than `exact_us`, it rests on the bet (COVER-3), and a restore warns of
+        that."""
         self._rounds: dict[int, _RoundState] = {}
         self._catch_ups_needed = options.cover_waits
         self._catch_up_interval_us = round(options.cover_wait_s * SECOND_US)

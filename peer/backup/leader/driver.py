@@ -1,16 +1,7 @@
-"""Runs the leader of one backup: the peer that organizes the copying of keys to the **target**, where the backup is kept.
+"""Runs the leader of one backup.
 
-The leader's goal is a **claim**, the statement that the backup is complete up to a time. The state machine `ClaimTracker`
-decides on claims. This module creates the leader's parts, and passes events and actions between them and the state machine.
-The leader has three kinds of tasks:
-
-- The round task, in this module, reads the peers' journals of changes every few seconds. Each such pass is a **round**. It
-  puts the changed keys into the **backlog**, a queue that hands them to all peers for copying.
-- `ClaimTask` claims a round's time once its keys are copied. It saves the claim at the target and in the cluster.
-- `ComparisonTasks` compare the cluster with the target in full: routinely, and to fill a **gap**, where the journals have
-  missed changes.
-
-An `Order` asks for the copy of a key. The key is in an **area**: a bucket, the bucket settings (BUCKETS), or the accounts.
+This module creates the leader's parts, passes events and actions between them and `ClaimTracker`, and runs a round every few
+seconds. The leader's other tasks are `ClaimTask` and `ComparisonTasks`.
 """
 
 from __future__ import annotations
@@ -70,9 +61,7 @@ class Leader:
         self.changes = changes
         self.claims = ClaimTracker(host.options, stored, reported_us)
         self._schedule = self.claims.schedule
-        """Decides which claims are written to the target: about one a minute while files are copied, and few otherwise."""
         self._monitor = TargetMonitor(host.replica, host.options, target, stored, self._dispatch)
-        """Detects a rollback of the target, by checking that it still has the **witnesses**: some recently written files."""
         self.backlog = Backlog(
             host.replica,
             host.options,
@@ -87,13 +76,9 @@ class Leader:
             prepare_target=self._monitor.require_serial,
         )
         self.failures = FailureTracker(self._env, self.backlog, stored.failing)
-        """Collects errors for the backup's status."""
         self._retries = Retries(self._env, host.options, target.backup.name, self.failures, self.backlog)
         self.register = ProgressRegister(host, stored, on_check_requested=self._retries.retry_now)
-        """Stores the progress in the cluster, for the next leader."""
         self._coverage = Coverage(host.options)
-        """Is given the time of each round, change and copy. From those it works out which deletions a restore must ignore,
-        because each may be half of a rename whose new name is not copied yet."""
         self._reader = JournalReader(
             host, target.scope, self.claims, changes, self._dispatch, self._enqueue_change
         )

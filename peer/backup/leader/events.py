@@ -1,11 +1,4 @@
-"""The events that a backup's leader sends to the `ClaimTracker` state machine, and the actions that it gets back.
-
-The state machine decides on claims, statements that the backup is complete up to a time. In each round, the leader reads
-every peer's journal of changes, and queues the changed keys for copying to the target, where the backup is stored. If the
-journals have missed changes, there is a gap, which a full comparison of cluster and target fills.
-
-A new claim is first **written** to the target, for restores, and then **stored** in the cluster, for the next leader.
-"""
+"""The events that a backup's leader sends to the `ClaimTracker` state machine, and the actions that it gets back."""
 
 from __future__ import annotations
 
@@ -18,7 +11,7 @@ from peer.backup.journal import Cursor
 from ring.epoch import Epoch
 
 Areas: TypeAlias = frozenset[str]
-"""Names of parts of a backup: buckets, `.buckets` for their settings, and `.accounts`. The empty set means all."""
+"""The empty set means all areas."""
 EVERYTHING: Final[Areas] = frozenset()
 
 

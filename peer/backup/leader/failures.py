@@ -1,8 +1,8 @@
 """Tracks why a backup is not advancing, so that `atoll backup status` can show it.
 
 Failures come from the leader's activities, such as reading the journals or comparing, and from the keys in its backlog. A
-failure of the target (the backup's storage) or of a key is **persistent**: it is shown until a write succeeds, even by the
-next leader. Nothing here decides whether the backup is complete.
+failure of the target or of a key is **persistent**: it is shown until a write succeeds, even by the next leader. Nothing
+here decides whether the backup is complete.
 """
 
 from __future__ import annotations

@@ -1,15 +1,10 @@
 """Decides, for a backup's leader, whether changes may have been missed, and when a comparison must find them. Does no I/O.
 
-Each peer keeps a journal of the changes that it commits. The leader reads all journals in **rounds**, and has the changed
-keys copied to the backup. A write is committed by a majority of the peers that own its key, so a few unread journals do no
-harm. But journals are kept in memory, and a crash or an overflow **breaks** them. After a power cut, for example, all
-are broken, and nobody knows which keys have changed.
-
-Such missed changes are a **gap**. It is **filled** by a comparison of the cluster with the backup, which finds the keys that
-differ. One gap is filled at a time. A gap can be limited to some **areas**: a bucket, the bucket settings, or the accounts.
+A write is committed by a majority of its key's owners, so a few unread journals do no harm. But a power cut, for example,
+breaks them all. One gap is filled at a time, and it can be limited to some areas.
 
 A round **counts** if every change before it has been read from a journal, or will be found by a comparison that has begun.
-Only the time of such a round can later be declared as the time up to which the backup is complete (CLAIM-1).
+Only the time of such a round can be claimed (CLAIM-1).
 """
 
 from __future__ import annotations
@@ -29,13 +24,6 @@ MAX_WAIT_S: Final = 300.0
 class RoundResult(NamedTuple):
     counts: bool
     actions: list[Action]
-    """What the leader must do now. Each action starts a comparison, or informs the running ones:
-
-    FillGap            start a comparison of the gap's areas
-    CompareIfDue       start a routine comparison, such as the daily one, if it is due
-    ExpectDifferences  these areas have a gap, so a difference there does not mean that the backup has lost a file
-    CaughtUp           the journals hold no unread change that could explain a difference, so stop waiting for them
-    """
 
 
 class GapTracker:
@@ -66,7 +54,6 @@ class GapTracker:
         self._is_filling = False
 
     def end_round(self, ended: RoundEnded) -> RoundResult:
-        """`ended.answered` has the peers whose journals were read, and `ended.epoch` says which peers own which keys."""
         if not _see_every_write(ended.answered, ended.epoch):
             return RoundResult(counts=False, actions=[])  # too few peers have answered; a later round decides
         trusted_and_read = ended.answered & self.journals.trusted()

@@ -1,10 +1,8 @@
 """Records in the backup the time spans during which it was interrupted or far behind.
 
-A claim, the statement that the backup is complete up to time T, promises each key as it was at T or later. If the backup
-was interrupted before T, it lacks the states that keys had only during that span. So before such a claim, the leader writes
-a marker file for the span. A restore to a time within it then warns that changes may be missing.
-
-The leader works in rounds. Each reads the latest changes and has them copied, and its time can then be claimed.
+A claim for time T promises each key as it was at T or later. If the backup was interrupted before T, it lacks the states
+that keys had only during that span. So before such a claim, the leader writes a marker file for the span. A restore to a
+time within it then warns that changes may be missing.
 """
 
 from __future__ import annotations

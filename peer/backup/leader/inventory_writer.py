@@ -1,9 +1,7 @@
-"""Writes a new inventory to a backup's target (its storage): the list of files by which a restore notices lost ones.
+"""Writes a new inventory to the target.
 
-A `Line` of an inventory stands for one file, which holds one state of an object version. The line's **span** is the time
-during which that state was the latest: from `time_us` to `until_us`. The span is **open**, with an `until_us` of 0, if it
-still is. The new inventory has a line for each file that the target lists now. It also carries over, marked as lost, the
-lines of the previous inventory whose files are missing.
+A line's span is **open** if its `until_us` is 0. The new inventory has a line for each file that the target lists now. It
+also carries over, marked as lost, the lines of the previous inventory whose files are missing.
 
 INVENTORY-3  A lost file stays in the inventories until its span is older than the retention period, or a new copy of the
     same state has replaced it. An open span of a lost file ends when the cluster is found not to have that version any more.

@@ -1,8 +1,8 @@
-"""Detects keys whose files the backup's target (its storage) accepts, but then omits from listings.
+"""Detects keys whose files the target accepts, but then omits from listings.
 
-Some S3 stores hide certain names. A restore finds files only by listing a whole area, such as a bucket, so it would miss
-those keys. This check is the last step when the leader compares the cluster with the target and copies the differing keys:
-it lists their areas again, and looks for each key's folder of files. A key is identified by the `Order` that copied it.
+Some S3 stores hide certain names. A restore finds files only by listing a whole area, so it would miss those keys. This
+check is the last step of a comparison: it lists the copied keys' areas again, and looks for each key's folder of files. A
+key is identified by the `Order` that copied it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Prunes a backup: deletes from the target (its storage) the files superseded longer ago than the retention period.
+"""Prunes a backup: deletes from the target the files superseded longer ago than the retention period.
 
-Pruning is part of a comparison, the leader's listing of cluster and target, so that the target is listed only once. The
-comparison calls `begin`, then `prune` for the folders (one for each key) that have old files, then `restore_reserve` and
-`finish`. The state of one such run is a `Pruning`. It deletes the files superseded before its `horizon`.
+Pruning is part of a comparison, so that the target is listed only once. The comparison calls `begin`, then `prune` for the
+folders that have old files, then `restore_reserve` and `finish`. The state of one such run is a `Pruning`.
 
 Before it deletes anything, a run writes a mark to the target, so that pruned files are not taken for lost. That must work
 at a full target too. So the target has a **reserve**, a filler file that can be deleted to make room for the mark.
@@ -37,7 +36,6 @@ class PruningLeader(Protocol):
     """What pruning needs from the backup's leader."""
 
     backlog: Backlog
-    """The queue of keys to copy."""
     blocking_cover_us: int | None
     """The covered time of the last run, if it alone kept files from being pruned."""
 

@@ -1,11 +1,9 @@
 """Stores a backup's `Progress` in a consensus register of the cluster, so that the next leader can continue from it.
 
 Each new leader writes a random term into the record. A store with another term has no effect, which fences off the previous
-leader. The record's main field is the claim, the time up to which the backup is complete (`complete_us`). With it
-go the positions in the peers' journals of changes (`cursors`). Without those, the next leader compares all keys.
+leader. Without the journal positions (`cursors`), the next leader compares all keys.
 
-Other peers change the record only to pass on a user's request for a check of the backup: `asked_us` is its time, and
-`asked_all` says whether all files are to be verified.
+Other peers change the record only to request a check.
 """
 
 from __future__ import annotations

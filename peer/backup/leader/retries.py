@@ -24,7 +24,6 @@ class Retries:
     def __init__(
         self, env: Env, options: Options, backup_name: str, failures: FailureTracker, backlog: Backlog
     ) -> None:
-        """`failures` collects errors for the backup's status. `backlog`, the queue of keys to copy, has its own backoffs."""
         self._env = env
         self._options = options
         self._backup_name = backup_name

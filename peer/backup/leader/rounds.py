@@ -1,7 +1,4 @@
-"""Performs a round for a backup's leader: reads every peer's journal of changes, and queues the changed keys for copying.
-
-What it has read is reported to `ClaimTracker`, which decides from that up to when the backup is complete.
-"""
+"""Performs a round: reads every peer's journal, queues the changed keys, and reports both to `ClaimTracker`."""
 
 from __future__ import annotations
 

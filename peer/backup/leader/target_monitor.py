@@ -1,10 +1,7 @@
-"""Detects that a backup's target (its storage) has disappeared or was rolled back, and writes claims only if it has not.
+"""Detects that a backup's target has disappeared or was rolled back, and writes claims only if it has not.
 
-A claim is the statement that the backup is complete up to a time. A rollback, such as a restored disk snapshot, would make
-it false. So the leader keeps a sample of recently written files, the witnesses, and checks that they exist (WITNESS-1).
-
-The reverse can happen too: the cluster is started from an old snapshot, and is older than its backup. To reveal that, the
-leader keeps writing numbered files to the target (`lineage.advance`). An older cluster does not know the latest (LINEAGE-1).
+A rollback would make a claim false, so the leader checks its witnesses (WITNESS-1). It also writes serials, which reveal the
+reverse: a cluster that is older than its backup (LINEAGE-1).
 """
 
 from __future__ import annotations

@@ -1,7 +1,12 @@
 """The cluster's side of a restore: applies the steps that `atoll backup restore` sends. Start at `steps`.
 
-The catalog is everything in a backup besides objects: accounts and bucket settings. Versions of objects are restored by
-`peer.objects.versions.from_backup` instead.
+This package restores the catalog; `peer.objects.versions.from_backup` restores objects. Terms and common parameters:
+
+- The **source** is a bucket, folder or key in the backup. The **destination** is where this cluster stores its objects.
+- `name` and `state` are a bucket's name and configuration in the backup; `desired` is that configuration, decoded.
+  Its `rights` are the texts of its policy, ACL and the like.
+- `into` and `tenant` are "" unless the user has chosen another bucket or tenant.
+- An outcome is "restored" (done now), "there" (not needed), "missing" (needed, but this is a dry run) or "left" (left out).
 
 steps           the requests and responses of the restore API
 catalog         runs the steps that do not concern objects

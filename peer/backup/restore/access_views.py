@@ -1,11 +1,6 @@
 """Collects what decides who can read the source of a restore, and who will be able to read its destination.
 
-The *source* is a bucket, folder or key in the backup. The *destination* is the place in this cluster where its objects will
-be stored. The caller compares the two, to warn the user before a restore exposes files to more people.
-
-An `AccessView` describes one such place. It has the `tenant` that owns the bucket, and the bucket's `rights`: the texts of
-its policy, ACL and the like. If the bucket exists in this cluster, the view also has its record (`bucket`), by which the
-caller finds the share links that lead into it.
+The caller compares the two, to warn the user before a restore exposes files to more people.
 """
 
 from __future__ import annotations
@@ -29,15 +24,13 @@ class AccessViews:
         self._objects = objects
         self._tenants = tenants
         self._principals = PrincipalTranslator(replica, tenants)
-        """Converts the user and tenant ids in a saved policy to those of this cluster."""
 
     async def collect(
         self, name: str, state: CatalogState, *, source_key: str, destination_key: str, into: str, tenant: str
     ) -> tuple[list[AccessView], AccessView]:
         """Return the views of the source and the view of the destination. Raise if the latter must not get the objects.
 
-        `name` and `state` are the bucket's name and configuration in the backup. The two keys are "" for a whole bucket,
-        and end in "/" for a folder. `into` and `tenant` are "" unless the user has chosen another bucket or tenant."""
+        The two keys are "" for a whole bucket, and end in "/" for a folder."""
         is_folder = not source_key or source_key.endswith("/")
         source = Place(bucket=name, name=source_key, is_folder=is_folder)
         destination = Place(bucket=into or name, name=destination_key, is_folder=is_folder)

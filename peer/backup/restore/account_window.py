@@ -1,19 +1,15 @@
 """Decides when a restore may write accounts: users, access keys, share links and the like.
 
-Only a *full restore*, of a whole backup, brings accounts. Its command sends `begin`, the tenants, all buckets (still
-closed, but links need them), the other accounts, and `accounts-done`. It then fills the buckets, and sends `end`. It may be
-run again later, when people already use the cluster and have revoked keys or deleted users. That run must not bring these
-back. So accounts are written only during a *window*:
+Only a full restore brings accounts. Its command sends `begin`, the tenants, all buckets (still closed, but links need them),
+the other accounts, and `accounts-done`. It then fills the buckets, and sends `end`. It may be run again later, when people
+already use the cluster and have revoked keys or deleted users. That run must not bring these back. So accounts are written
+only during a *window*:
 
 CATALOG-1  The window opens with `begin`, which requires an empty cluster. It closes with `accounts-done` or `end`.
     Later, only an account that was left out, and so has never existed here, may be restored.
 
 The window lasts until `end` in a cluster of an old storage format. There, a bucket is created only just before it is filled,
 and share links, which need their buckets, come last.
-
-`progress` is the database row in which the cluster remembers the full restore. Its `unrestored_accounts` lists the accounts
-that were left out. An account's outcome is "restored", "there" (it exists), "missing" (a dry run did not find it), or "left"
-(left out).
 """
 
 from __future__ import annotations
@@ -41,7 +37,7 @@ class AccountWindow:
         self._accounts = accounts
 
     async def restore(self, entries: Sequence[Entry], *, dry: bool) -> list[Outcome]:
-        """Run the step `account`. Each entry has an account's `key` in the backup, and its saved JSON (`state`)."""
+        """Run the step `account`."""
         if dry:
             return await for_each_entry(entries, self._look_up)
         progress = await self._full_restore.require_begun()

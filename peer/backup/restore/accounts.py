@@ -4,8 +4,6 @@ The backup stores each account under a name (`key`), as a JSON object (`state`) 
 describes that table. A row's id within its table is called its `column`. This module encrypts ("seals") the records'
 secrets for this cluster, writes the rows, and rebuilds the indexes of names and e-mail addresses.
 With few exceptions, a row that the cluster already has is kept. The caller decides when accounts may be written.
-
-Each result is an `Outcome`: "restored", "there" (it existed), "missing" (a dry run did not find it), or "left" (left out).
 """
 
 from __future__ import annotations

@@ -1,15 +1,14 @@
 """Creates a bucket for a restore, and gives it its saved settings once its objects are there.
 
-The restore command has the cluster run `prepare`, then sends the objects, and then has it run `finish`. Between the two,
-the bucket is *unfinished*, and has the key RESTORING in `Bucket.more`, a dictionary in its record. The command can also have
-it *closed* (CLOSED_FOR_RESTORE): it then answers 503, so that clients do not take missing files for deleted.
+The restore command has the cluster run `prepare`, then sends the objects, and then has it run `finish`. Between the two, the
+bucket is *unfinished*, and has the key RESTORING in `Bucket.more`. The command can also have it *closed*
+(CLOSED_FOR_RESTORE): it then answers 503, so that clients do not take missing files for deleted.
 
 CATALOG-2  An unfinished bucket has only its compression and the settings that protect objects from clients. It gets the
     other settings from `finish`, because they might grant access, delete or reject restored objects, or call a webhook.
     A bucket that was not created by a restore keeps its own settings.
 
-A *full restore* restores everything in the backup. If it is interrupted, it is run again. It tracks each bucket with one
-more key in `Bucket.more`, FULL_RESTORE_MARK, whose value is one of:
+A full restore tracks each bucket with FULL_RESTORE_MARK in `Bucket.more`, whose value is one of:
 
     0       The bucket is *reserved*: it waits for the full restore to send its objects. A restore from another backup or
             time must not finish it, because that would leave it with the wrong files or policy (BACKUP-7).
@@ -53,14 +52,7 @@ EXPIRY_WARNING: Final = (
 
 
 class BucketsRestore:
-    """Runs the cluster's side of restoring a bucket. Its methods share these parameters:
-
-    `name` and `state` are the bucket's name and configuration in the backup; `desired` is that configuration, decoded. Its
-    `rights` are the policy, ACL and the like. `into` and `tenant` are "" unless the user has chosen another name or tenant.
-    `prefix` is "" unless only one folder or key is restored. With `dry`, nothing is changed.
-
-    An `Outcome` says what became of a method's own work: "restored" (done now), "there" (not needed),
-    "missing" (needed, but this is a dry run) or "left" (refused)."""
+    """In all methods, `prefix` is "" unless only one folder or key is restored."""
 
     def __init__(
         self,

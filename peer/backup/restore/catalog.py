@@ -1,18 +1,9 @@
-"""Runs the steps of a restore that concern the catalog, that is, accounts and bucket settings rather than objects.
+"""Runs the steps of a restore that concern the catalog rather than objects.
 
-The restore command reads the backup, and sends the cluster one `Step` at a time. `step.step` is its kind, and `step.note`
-has its parameters. Each of `step.entries` is a bucket or account from the backup, with its name (`key`) and its saved JSON
-(`state`). A step may be repeated, and must run with system permissions. With `dry`, it changes nothing.
+A step may be repeated, and must run with system permissions. With `dry`, it changes nothing.
 
-To restore one bucket, the command sends:
-
-    readers      asks who could read the restored files
-    bucket       creates or checks the bucket, whose objects the command sends next
-    bucket-done  gives the bucket its saved settings
-    shares       asks which share links ended when the old bucket was deleted
-
-A *full restore* brings a whole backup into an empty cluster. The command sends `begin`, then restores the accounts and
-every bucket with `note.everything` set, and sends `end`. If it is interrupted, the operator runs it again.
+For one bucket, the command sends `readers`, `bucket`, the objects, `bucket-done` and `shares`. A full restore sends `begin`,
+then the accounts and every bucket with `note.everything` set, and then `end`.
 """
 
 from __future__ import annotations
@@ -55,7 +46,6 @@ class CatalogRestore:
         self._full_restore = FullRestore(replica, accounts, require_master_keys)
         accounts_restore = AccountsRestore(replica, objects, accounts, require_master_keys)
         self._account_window = AccountWindow(replica, self._full_restore, accounts_restore)
-        """Writes accounts only early in a full restore, so that a later run does not bring back a revoked key."""
         self._bucket_restore = BucketsRestore(replica, objects, accounts.tenants, require_master_keys)
         self._access_views = AccessViews(replica, objects, accounts.tenants)
 

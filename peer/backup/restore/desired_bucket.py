@@ -1,8 +1,7 @@
 """Decodes a bucket's saved state, the JSON that a backup has of its configuration, and adapts it to where it is restored.
 
-A bucket belongs to a tenant, a group of users. The operators' tenant (OPERATORS) always exists. If the restored bucket has
-another name or tenant than the saved one, it is a private copy: it does not get the policy, ACL, lifecycle rules and
-notifications, which were meant for the original.
+If the restored bucket has another name or tenant than the saved one, it is a private copy: it does not get the policy, ACL,
+lifecycle rules and notifications, which were meant for the original.
 """
 
 from __future__ import annotations
@@ -66,9 +65,7 @@ class DesiredBucket(NamedTuple):
 async def desired_bucket(
     replica: Replica, tenants: Tenants, name: str, state: CatalogState, *, into: str, tenant: str
 ) -> DesiredBucket:
-    """Return what should become of the backup's bucket `name`.
-
-    `into` and `tenant` are the name and the tenant that the user has chosen for it, or "" to keep the saved ones."""
+    """Return what should become of the backup's bucket `name`."""
     check_bucket_name(into or name)
     desired = decode_saved_bucket(name, state)
     record = desired.record

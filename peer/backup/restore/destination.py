@@ -1,8 +1,7 @@
 """Checks that a bucket may receive the objects of a restore.
 
-The *destination* is the bucket of this cluster that receives them. `desired` is the bucket that the restore would create if
-there were none. Two things must not happen. Objects must not reach the users of another tenant unasked (CATALOG-3), and
-encrypted objects must not be stored unencrypted.
+`desired` is the bucket that the restore would create if there were none. Two things must not happen. Objects must not reach
+the users of another tenant unasked (CATALOG-3), and encrypted objects must not be stored unencrypted.
 """
 
 from __future__ import annotations

@@ -1,17 +1,10 @@
 """Begins and ends a full restore, which brings a whole backup into an empty cluster.
 
-The operator may start the restore command several times, to resume it or to fetch newer files. Each start is a *run*.
-A run sends the step `begin` first, and `end` if it gets through. The cluster remembers the restore in a single database
-row, of the type `Restored`. `table.change_restored(change)` updates that row atomically: `change` gets the current row (None
-if there is none), and returns the new one, or an error that is then raised.
+A run sends the step `begin` first, and `end` if it gets through. The cluster remembers the restore in a single database row,
+of the type `Restored`.
 
-After `end`, the cluster may *take the backup over*, that is, continue it in place of the old cluster. That is safe only if
-the old cluster has not written to the backup since it was restored. So a run sends a *snapshot*, a fingerprint of the
-backup's files, and the row keeps it for comparison. The row is marked as *behind* while the backup has changes that no run
-has finished restoring.
-
-A step's `note` has its parameters: `backup` is the backup's id, and `at_us` the time to restore (0 for the newest state).
-A step answers "restored" if it did its work, "there" if that was done before, and "missing" if it is only a `dry` run.
+Each run sends a snapshot of the target, which the row keeps for the takeover (TAKEOVER-1). The row is marked as *behind*
+while the backup has changes that no run has finished restoring.
 """
 
 from __future__ import annotations
@@ -111,7 +104,7 @@ class FullRestore:
         return Outcome("restored")
 
     async def end(self, note: Note) -> Outcome:
-        """Record that the full restore is complete. No bucket may still be closed, that is, keep its clients out."""
+        """Record that the full restore is complete. No bucket may still be closed."""
         if closed := await closed_buckets(self._replica):
             raise Conflict(
                 f"bucket {closed[0]!r} is still closed; restore it by its name, or open it with"

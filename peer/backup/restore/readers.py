@@ -40,7 +40,6 @@ class AccessView(NamedTuple):
     tenant: bytes | None
     """None if it is unknown."""
     rights: Mapping[str, str]
-    """The texts of the bucket's policy, ACL and related settings."""
     bucket: Bucket | None = None
     """None if it does not exist."""
 

@@ -4,10 +4,6 @@ The command reads the backup itself, and sends it as a series of `Step` requests
 from the backup, and parameters (`Note`). The cluster answers with `Outcomes`. Only the cluster uses these
 types; the client builds the same JSON by itself.
 
-A *full restore* brings a whole backup into an empty cluster. If it is interrupted, the operator runs the command again.
-Other restores bring one bucket, folder or key. The *destination* is the place in the cluster that receives the objects. A
-*link* is a URL that shares files, and a *share* gives a named user or group access to them.
-
 The docstrings of the classes are published in the OpenAPI document.
 """
 

@@ -3,6 +3,18 @@
 This package knows nothing of the cluster, so a restore needs only the target. Start at `names`, then read `folders` and
 `store`. docs/internals/formats.md specifies every stored name and byte.
 
+Each key has one **folder**, with three kinds of files, which are never modified:
+
+- A **content** holds a version's bytes. Its name has a time at or after the version's modification, but no version id.
+- A **record** holds a version's metadata. It is written after the content, and names it. Its own name has a digest of
+  the metadata, so a listing shows what was copied. New tags or a new lock add a record.
+- A **removal** is an empty file, which says that a version was deleted.
+
+The name of a record or removal has a time and a **slot**: the version id, or NULL for all null versions, which replace one
+another. Each file is in force for a **span** of time, until the next file of its slot supersedes it. **Pruning** deletes the
+files that were superseded before the **horizon** (now minus the retention period), and old **orphans**: contents that no
+record names.
+
 names                the folder of each key, and the names of the files in it
 folders              derives from those names a key's versions at any time, and what may be pruned
 listings             the same in bounded memory, for a key with very many files

@@ -1,4 +1,4 @@
-"""Implements `Store`, the storage interface of a backup, on a local folder. Several processes may use the folder at once.
+"""Implements `Store` on a local folder. Several processes may use the folder at once.
 
 A file is written under a temporary name in `.atoll/.incoming`, synced, and renamed into place; then the folders above it
 are synced. These three steps **commit** it. The files of tasks that have a `BatchWriter` are committed in batches, so that
@@ -257,7 +257,6 @@ created again during the batch."""
 
 class FolderStore:
     def __init__(self, folder: str, spool: Path | None = None) -> None:
-        """`spool` is a directory in which long listings are sorted."""
         self._path = folder
         self._spool = spool
         self._root = _verbatim_path(folder).encode()

@@ -1,15 +1,5 @@
 """Works out from the file names in one key's backup folder which versions the key had when, and what may be pruned.
 
-Each key has its own folder at the target (where the backup is stored). Files there are added, never modified:
-
-content  the bytes of a version. Its name has a time at or after the version's modification, but no version id.
-record   the metadata of a version. It is written after the content, and names it. New tags or a new lock add a record.
-removal  an empty file, which says that a version was deleted.
-
-The name of a record or removal has a time and a **slot**. The slot is the version id, or NULL for all versions that were
-written without versioning, which replace one another. Each file of a slot supersedes the one before it. **Pruning**
-deletes the files that were superseded before the **horizon**, which is now minus the retention period.
-
 FOLDER-1  A key's state at time T is, for each slot, the last record or removal whose time is at most T.
 FOLDER-2  Pruning may be interrupted after any file. States at or after the horizon never change. An earlier state may
     lose a version, but never shows a wrong one, because the files of a slot are deleted oldest first.

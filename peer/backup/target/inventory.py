@@ -1,8 +1,7 @@
 """Writes and reads a backup's inventory: a stored list of its files, by which the loss of a file can be detected later.
 
-Each key has its own folder in the backup. The inventory has a line for each record (a file with a version's metadata) and
-each removal (a file that says a version was deleted) that one listing showed. Files that are known to be lost keep their
-lines. The files with the objects' bytes are left out, since their records name them.
+The inventory has a line for each record and removal that one listing showed. Files that are known to be lost keep their
+lines. Contents are left out, since their records name them.
 
 The inventory holds only parts of file names, so it is not encrypted, and the cluster can read it without the private key.
 It is gzipped text, and is always streamed.
@@ -37,9 +36,7 @@ class Line(NamedTuple):
     """One record or removal, and the time span for which a restore needs it."""
 
     folder: str
-    """The folder of the file's key."""
     slot: str
-    """The version id, or "null" for all versions written without versioning. Each file of a slot supersedes the last."""
     time_us: int
     state: str
     """The first digits of the hash of a record's metadata, or REMOVED for a removal."""

@@ -1,14 +1,11 @@
-"""Finds the files that a backup has lost, by comparing a fresh listing with its inventory, the stored list of its files.
+"""Finds the files that a backup has lost, by comparing a fresh listing with its inventory.
 
-Each key has a folder in the backup, and each version of the key has a **slot** in it: a series of files with times in
-their names. A **record** holds the version's metadata, and another is added whenever that changes. A **removal** says
-that the version was deleted. Each file gives the slot its **state** (a hash of the metadata, or REMOVED) for a **span**
-of time, until the next file. The inventory has one `Line` for each such file, with its state and span.
+During its span, a file gives its slot a **state**: a hash of the metadata, or REMOVED.
 
 The check only reads, and needs neither the cluster nor the private key. The lines are held in memory as hashes, and each
 listed file removes its hash, so inventory and listing need not be in the same order. The hashes that remain belong to
-missing files. Those were either lost, or pruned: deleted on purpose, because their spans ended long ago. Before pruning
-deletes anything, it stores the time up to which it will delete, the **pruned time**.
+missing files. Those were either lost or pruned. Before pruning deletes anything, it stores the time up to which it will
+delete, the **pruned time**.
 
 INVENTORY-1  A missing file is a **loss** for the span in which the remaining files give its slot a different state. A
     span that ends by the pruned time is not a loss.
@@ -118,7 +115,7 @@ class _ExpectedLines:
 
 
 class InventoryCheck:
-    """One check of a target, the place where a backup is stored. Call `open`, then iterate over `run`.
+    """One check of a target. Call `open`, then iterate over `run`.
 
     `prefixes` limits the check to some folders, none of which may contain another. `pause` is awaited between small
     steps. With a `lister` that can spill to disk, a folder with very many files is yielded in pieces.

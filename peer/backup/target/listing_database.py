@@ -1,13 +1,7 @@
 """Keeps the listing of one key's backup folder in a temporary SQLite database, because it is too long for memory.
 
-The folder has three kinds of files. A **content** holds a version's bytes. A **record** holds a version's metadata, is
-written after the content, and names it. A **removal** says that a version was deleted. Records and removals are called
-**changes** here. The name of a change has a time and a **slot**: the version id, or "null" for the versions that were
-written without versioning, each of which replaces the one before.
-
-A content's name has a time, too, but no version id. That time is at or after the version's modification, and normally
-equal to it. If no record names a content, because a copy was interrupted or the record was lost, only that time hints at
-its version. The times in names come from the clocks of the **cluster**, the object store that is being backed up.
+Records and removals are called **changes** here. If no record names a content, only the time in its name hints at its
+version: that time normally equals the version's modification.
 
 All answers must agree with those of the class `Listing`, which holds short listings in memory (WINDOW-1).
 """
@@ -117,7 +111,6 @@ class ListingDatabase:
         )
 
     async def newest(self) -> Entry:
-        """Return the file that was stored last. In a tie a content counts as older, as it precedes its record."""
         files = (
             "select name, size, stored_us, 0 as is_change from contents"
             " union all select name, size, stored_us, 1 from changes"
@@ -181,15 +174,10 @@ class ListingDatabase:
         return await self._query_contents(after, where, until_us=until_us)
 
     async def has_unused(self) -> bool:
-        """Whether there is any content that no record names."""
         return bool(await self._query_contents("", f"not exists ({_OWN_RECORDS})"))
 
     async def orphans(self, horizon: Horizon, after: str) -> list[Content]:
-        """Return the contents that no record names, and that may be deleted.
-
-        If the record was lost, a person can still recover the content by hand. So like any content, it is kept for the
-        retention period after its version was deleted or replaced. `horizon` is the start of that period: `named_us` by
-        the cluster's clocks, and `listed_us` by the storage's clock."""
+        """See `Listing.orphans`."""
         # Any removal may be that of the content's version. The backup deletes a removal once it is older than the horizon,
         # so wait until none is left. From then on, all changes are records.
         has_removal = f"exists (select 1 from changes where {_IS_REMOVAL})"
@@ -209,9 +197,7 @@ class ListingDatabase:
         )
 
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        """Return the highest `time_us` among the contents that do not belong to `version`, or -1 if there are none.
-
-        `version` is the key's newest, modified at `modified_us`. To sort last, its content needs a higher time."""
+        """See `Listing.last_content_us`."""
         has_record_of_version = f"exists ({_OWN_RECORDS} and changes.version = :version)"
         # Without a record, only its time shows that a content is from an interrupted copy of the given version.
         is_interrupted_copy = f"(contents.time_us = :modified_us and not exists ({_OWN_RECORDS}))"

@@ -1,13 +1,5 @@
 """Holds the listing of one key's backup folder in bounded memory, however many files the key has.
 
-The folder has three kinds of files. A **content** holds a version's bytes. A **record** holds a version's metadata, is
-written after the content, and names it. A **removal** says that a version was deleted.
-
-The name of a record or removal has a time and a **slot**. The slot is the version id, except that all versions written
-without versioning share the slot NULL, as they replace one another. The files of a slot form its history: each is in force
-until the next. A content's name has no version id, only a time (`Content.modified_us`), which is at or after the version's
-modification, and normally equal to it. The **cluster** is the object store that is being backed up.
-
 `Folder` holds such files in memory, and `Listing` wraps a `Folder`. A listing of over MAX_FILES files is **spilled** to a
 temporary database instead. Callers read either kind in **windows**: a window is a `Folder` with some of the slots, and the
 contents that their records name.
@@ -146,8 +138,8 @@ class Listing:
     async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
         """Return a sorted page of the names of the unreferenced contents that are old enough to be deleted.
 
-        `horizon` is now minus the retention period. A content stays if its version may have been deleted or overwritten
-        since then, because a person may want to recover it by hand."""
+        A content stays if its version may have been deleted or overwritten since the horizon, because a person may want to
+        recover it by hand."""
         return sorted(name for name in self._folder.orphans(horizon) if name > after)
 
     async def last_content_us(self, version: str, modified_us: int) -> int:

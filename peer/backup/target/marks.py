@@ -1,11 +1,10 @@
-"""Reads and writes a backup's control files, its **marks**. They are in `.atoll/` at the backup's storage, the target.
+"""Reads and writes a backup's control files, its **marks**. They are in `.atoll/` at the target.
 
 backup.json  the marker, which identifies the backup and its encryption key
 writers/     which cluster may write the backup
 salts/       the secret salt for the hashes of metadata that appear in file names
-keep/        the keep period: for how long replaced and deleted data is retained, before **pruning** deletes it
-complete/    **claims**. A claim states that the backup is complete up to a time T: it has each object as it was at T or
-             later. A restore can rely on that, although the backup is copied while the objects change.
+keep/        the keep period: for how long replaced and deleted data is retained, before pruning deletes it
+complete/    the claims (BACKUP-1)
 pruned/      the time before which pruning may have deleted old data
 
 Marks are stored at the target, and not in the cluster, so that an intruder in the cluster cannot reset them by removing
@@ -78,7 +77,6 @@ class WriterMark(NamedTuple):
     number: int
     cluster: str
     generation: int
-    """Raised when some peers restart the cluster without the others, with `atoll recover epoch`."""
 
 
 class KeepMark(NamedTuple):
@@ -268,7 +266,7 @@ class Marks(NamedTuple):
         shares_clock: bool = False,
         ran_us: Sequence[int] = (),
     ) -> Pruning:
-        """Start a pruning run, and work out its horizon: data that was replaced or deleted before then may be pruned.
+        """Start a pruning run, and work out its horizon.
 
         `wall_us` is this peer's clock. A clock that is ahead would prune too early, so it is checked against the
         target's. Set `shares_clock` if the two may be the same clock, as for a local folder. `ran_us` then has the times

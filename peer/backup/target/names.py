@@ -1,9 +1,6 @@
 """Builds and parses the names of the folders and files in a backup. docs/internals/formats.md specifies them exactly.
 
-Each key has its own folder, `AREA/ESCAPED-KEY@/`. The area is the key's bucket, or a pseudo-bucket for accounts or
-bucket settings. The folder holds three kinds of files: `Content`, `Record` and `Removal`. Their names carry enough to
-work out the key's history from a listing alone. That history is kept per slot: each version id is a slot, and all null
-versions (those written without versioning, which replace one another) share one.
+A key's folder is `AREA/ESCAPED-KEY@/`. The file names in it carry enough to work out the key's history from a listing.
 
 FILENAME-1  Different keys have different folders, even after Unicode normalisation, and no key's folder is inside
     another's.
@@ -29,7 +26,6 @@ TRIPWIRES: Final = f"{ACCOUNTS}/tripwire-"
 """Begins the folders of keys that never existed (LINEAGE-5)."""
 MAX_FOLDER_BYTES: Final = 180
 NULL: Final = "null"
-"""The slot that all null versions of a key share."""
 LAST_US: Final = LAST_SECOND * SECOND_US
 TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
 """Matches the output of `time_to_name`."""
@@ -62,8 +58,6 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 
 
 class Content(NamedTuple):
-    """The file that holds a version's bytes."""
-
     folder: str
     modified_us: int
     """A time at or after the version's modification. It is later if the name had to sort last in the folder (COPIER-6)."""
@@ -85,8 +79,6 @@ class SizeAndHash(NamedTuple):
 
 
 class Record(NamedTuple):
-    """The file that holds a version's metadata. It describes its slot from `time_us` on."""
-
     folder: str
     time_us: int
     version: str
@@ -123,8 +115,6 @@ class Record(NamedTuple):
 
 
 class Removal(NamedTuple):
-    """An empty file that marks its slot as having no version from `time_us` on."""
-
     folder: str
     time_us: int
     slot: str

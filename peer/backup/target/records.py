@@ -1,8 +1,7 @@
 """Encodes the records of a backup, and reads records and contents back with full verification (BACKUP-4).
 
-A record is a small JSON file with the metadata of one version of a key. The version's bytes are in a separate content
-file. The record's file name carries the size and hash of both files as they were sent, so the `fetch_` functions can
-verify them without the private key. The `read_` functions also decrypt, and verify the result.
+A record is a small JSON file. Its name carries the size and hash of record and content as they were sent, so the `fetch_`
+functions can verify them without the private key. The `read_` functions also decrypt, and verify the result.
 """
 
 from __future__ import annotations
@@ -28,11 +27,9 @@ FORMAT: Final = 1
 
 class VersionDescription(NamedTuple):
     area: str
-    """The bucket, or the pseudo-bucket for accounts or bucket settings."""
     key: bytes
     version: str
     null: bool
-    """Whether this is a null version, one that was written without versioning."""
     state: dict[str, Any]
     """All other metadata, such as ETag and tags."""
     hash: str | None = None

@@ -1,4 +1,4 @@
-"""Implements `Store`, the storage interface of a backup, on a bucket of any S3-compatible service.
+"""Implements `Store` on a bucket of any S3-compatible service.
 
 The service must support put, get, delete, ListObjectsV2 and multipart uploads. `s3_requests` signs and retries the
 requests. They fail with `Fault`, which each public method turns into a TargetError.

@@ -1,7 +1,7 @@
 """Names and lists serials: numbered empty files that show how far a cluster has written its backup.
 
-A cluster writes a serial before each claim, the statement that the backup is complete up to a time. A serial that the
-cluster does not remember reveals that the cluster was rolled back or cloned (`peer.backup.lineage`).
+A cluster writes a serial before each claim. A serial that the cluster does not remember reveals that the cluster was rolled
+back or cloned (`peer.backup.lineage`).
 
 Serials are spread over folders by number. Old ones are deleted, and a store with versioning keeps a delete marker for
 each, so listing a single folder would become slower and slower.

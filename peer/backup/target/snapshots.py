@@ -1,19 +1,16 @@
 """Summarises the file names in a backup as a few digests, so that a later summary shows what kind of change was made.
 
-A restore of a whole cluster takes such a snapshot of the target, the place where the backup is stored. The old cluster
-may still be running and writing there, so a second snapshot is compared with the first (`peer.backup.takeover`):
+A full restore takes such a snapshot of the target. The old cluster may still be running and writing there, so a second
+snapshot is compared with the first (`peer.backup.takeover`):
 
 - The restored cluster may continue the backup only if nothing has changed.
 - If objects were only added, running the restore again catches up. But a second run removes nothing and leaves accounts
   and bucket settings alone. So deletions have a digest of their own, and so do changes to accounts and settings.
 
-The digests cover **records**, the files that hold the metadata of one version of an object, an account or a bucket's
-settings. A record's name includes a hash of that metadata, so no file is read. A record is in force until a later record
-replaces it, or a **removal** file says that the version was deleted.
+The digests cover the names of records, which include a hash of the metadata, so no file is read.
 
-A **claim** is the writing cluster's statement that the backup is complete up to some time. With each claim, the cluster
-adds a numbered file, a **serial**. That is cheap to read, but cannot replace a snapshot: an idle cluster adds one daily,
-and a busy one copies files for up to a minute before it does.
+The last serial is cheap to read, but cannot replace a snapshot: an idle cluster adds one daily, and a busy one copies files
+for up to a minute before it does.
 """
 
 from __future__ import annotations
@@ -68,10 +65,7 @@ async def read_serial(store: Store) -> tuple[str, int]:
 
 
 async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | None = None) -> Snapshot:
-    """List the entire target. Pass `earlier` to get a result that can be compared with it.
-
-    `spool` is a directory for listings that are too long for memory.
-    """
+    """List the entire target. Pass `earlier` to get a result that can be compared with it."""
     serial, complete_us = await read_serial(store)
     since_us = earlier.since_us if earlier else complete_us
     # Each digest is the sum of the hashes of its records, so the order of the listing does not matter.

@@ -1,7 +1,4 @@
-"""The storage interface of a backup's target, the folder or S3 bucket in which the backup is stored.
-
-`Store` is the interface, `Address` says where a target is, and `TargetError` reports every failure.
-"""
+"""The storage interface of a target, its address, and its errors."""
 
 from __future__ import annotations
 

@@ -3,8 +3,17 @@
 Setup observes the machine, computes a plan in pure functions, checks it, and only then applies it. It can create a
 cluster, join one, start old disks on a reinstalled system, restore a backup, or update the machine.
 
-A *recovery kit* is a text file with a cluster's keys and the locations of its backups. An *invitation* has the same
-format, and lets a further machine join. A *drill* is a restored cluster that only reads the backup and sends no alerts.
+- A *kit* (--from) is a recovery kit or an invitation. A *recovery kit* is a text file with a cluster's keys, options and
+  backups. An *invitation* (--invite) has the same format, and lets a further machine join.
+- A backup's *place* is its folder or S3 URL.
+- A restored cluster starts as a *drill*: it only reads the backup and sends no alerts, because the old cluster may still
+  run. It gets a kit of its own. --no-drill, in the same run or a later one, ends the drill, and the cluster *takes over*
+  writing the backup.
+- `host` and `facts` are what was observed before the run. `state` is saved between runs, and its part `work` describes the
+  run in progress. `state.Task` lists what a run can do.
+- `plan.input_kit` is the kit that the run starts from: the one that an interrupted run wrote, or else that of --from.
+  `plan.kit` is the new recovery kit, whose `secrets` are all that the machine should have. `plan.options` are the
+  service's options after the run.
 
 command        the command and its flags; start reading here
 questions      asks for the answers that no flag gave

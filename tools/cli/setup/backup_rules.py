@@ -1,11 +1,6 @@
 """Decides what `atoll setup --backup PLACE` means. All functions are pure.
 
-A cluster can have several backups. Each has a name, an encryption key, and a *place*, which is a folder or an S3 URL. The
-*kit*, a text file for recovering the cluster, lists them as `KitTarget`s. The flag may name a backup that is known, say
-where a known backup has moved to, or ask for a new one. A `Refusal` names an error message.
-
-`state` is saved between runs of setup, and `state.work` describes the run in progress. A cluster that was restored from a
-backup starts as a *drill*, which only reads that backup. When the drill ends, the cluster *takes over* writing it.
+The flag may name a backup that is known, say where a known backup has moved to, or ask for a new one.
 """
 
 from __future__ import annotations

@@ -1,12 +1,7 @@
 """The preflight checks of `atoll setup`, which run before it changes anything (SETUP-1).
 
-They cover the machine, its disks and options, the backup's location, and the path of the recovery kit (the file with
-the cluster's keys). This module also predicts the resulting *ring*, the cluster's disks and the placement of data on
-them, so that setup can show capacity and fault tolerance in advance.
-
-`plan.input_kit` is the kit that the run started from, and `plan.kit` the new one. `plan.options` are the service's options
-after the run, and `host.configured` those in its files now. The service runs one process, a *peer*, for each disk. A *drill*
-is a cluster restored as a test, and sends no alerts. The option `trial` lets a test installation's directories share a disk.
+They cover the machine, its disks and options, the backup's location, and the path of the recovery kit. This module also
+predicts the resulting ring, so that setup can show capacity and fault tolerance in advance.
 """
 
 from __future__ import annotations

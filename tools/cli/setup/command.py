@@ -1,12 +1,4 @@
-"""The command `atoll setup`: its flags, and the sequence of plan, questions, confirmation and changes.
-
---from names a *kit*, a text file with a cluster's keys. That is either a recovery kit, to reinstall a machine or
-restore a backup, or an invitation, which --invite prints so that a further machine can join.
-
-A restored cluster starts as a *drill*: a test, during which the old cluster may keep running. A drill only reads the
-backup, sends no alerts, and gets a kit of its own. With --no-drill the new cluster replaces the old one, and begins
-to write the backup.
-"""
+"""The command `atoll setup`: its flags, and the sequence of plan, questions, confirmation and changes."""
 
 from __future__ import annotations
 

@@ -1,11 +1,6 @@
 """Decides when a drill ends, and what `atoll setup` must check before that. All functions are pure.
 
-A cluster that was restored from a backup starts as a *drill*. The old cluster may still be running, so a drill only reads
-the backup, and sends no alerts. --no-drill ends the drill, and the cluster then *takes over* the backup: it begins to
-write it. The drill's phase is RUNNING at first, ENDING during the run that ends it, and NONE afterwards.
-
-A *kit* is a text file with a cluster's keys and backups, which the user gives with --from. `state` is saved between runs
-of setup, and `state.work` describes the run in progress. A `Refusal` names an error message.
+The drill's phase is RUNNING at first, ENDING during the run that ends it, and NONE afterwards.
 """
 
 from __future__ import annotations

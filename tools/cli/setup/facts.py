@@ -1,8 +1,4 @@
-"""Collects the inputs of `atoll setup`'s plan as immutable values, so that the planning itself needs no I/O.
-
-A kit is a text file with a cluster's keys and the locations of its backups: either a recovery kit, or an invitation for
-a further machine. A backup's *place* is its folder or S3 URL.
-"""
+"""Collects the inputs of `atoll setup`'s plan as immutable values, so that the planning itself needs no I/O."""
 
 from __future__ import annotations
 
@@ -45,7 +41,6 @@ PROBE_TIMEOUT_S = 30.0
 @dataclass(frozen=True, slots=True)
 class Facts:
     host: Host
-    """This machine's disks, options and secrets."""
     given_kit: Kit | None
     """The kit that --from names."""
     unfinished_kit: Kit | None
@@ -77,7 +72,7 @@ class ClusterFacts:
     backups: Mapping[str, KitTarget]
     """The backups by name, without credentials."""
     machines: Mapping[str, str]
-    """One address for each zone. A zone is a group of disks that can fail together, normally one machine."""
+    """One address for each zone."""
     master: str | None
     """The fingerprint of the master key in use."""
     keep_s: Mapping[str, int]
@@ -174,7 +169,6 @@ def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPl
     address = Address.parse(target.place)
 
     async def read_marks() -> Marks | None:
-        """Read the control files that every backup has. None if there are none."""
         credentials = Credentials(**target.credentials) if target.credentials else None
         store = guarded_store(address, credentials, target.local)
         try:

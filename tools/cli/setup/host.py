@@ -1,8 +1,7 @@
 """Reads this machine's options, keys and disks for `atoll setup`, whether setup or a person configured them.
 
-Each data directory is on a disk of its own and is run by one peer. A directory is a *member* once it belongs to a
-cluster. A member stores the options that its peer last ran with, so they survive a reinstallation of the system.
-Nothing here changes the machine.
+A member's directory stores the options that its peer last ran with, so they survive a reinstallation of the system. Nothing
+here changes the machine.
 """
 
 from __future__ import annotations
@@ -42,9 +41,7 @@ PATIENCE_S = 60.0
 @dataclass(frozen=True)
 class Host:
     zone: str
-    """The group of disks that can fail together with this machine's. By default it is the host name."""
     disks: Mapping[Path, DiskScan]
-    """What was found in each data directory."""
     configured_dirs: Sequence[Path] = ()
     """The data directories that the service is configured with."""
     member_dir: Path | None = None

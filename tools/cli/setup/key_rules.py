@@ -4,12 +4,8 @@ A cluster has three keys. CLUSTER authenticates its machines to each other. MAST
 cluster does not encrypt. ROOT is the administrator's. The first two can be rotated, so each is a text with one version
 per line, the current version first.
 
-A key comes from the machine (`host.secrets`), from a *kit*, or is newly generated (`facts.fresh_keys`). A kit is a text
-file with a cluster's keys: a recovery kit, which may be old, or an invitation, which a running machine has just printed.
-`host.unreadable` names the keys that the machine should have, but whose file or command is gone or broken.
-
-The run's task is to CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system), RESTORE
-a backup into a new cluster, or UPDATE a machine that is in service. A `Refusal` names an error message.
+A key comes from the machine (`host.secrets`), from a kit, or is newly generated (`facts.fresh_keys`). A recovery kit may be
+old, but an invitation was just printed.
 """
 
 from __future__ import annotations

@@ -1,13 +1,7 @@
-"""Reads and writes recovery kits and invitations.
-
-A recovery kit is a TOML file with everything that is needed to get a cluster's data back: its keys, its options, and
-the locations and private keys of its backups. An invitation has the same format, and holds what a further machine needs
-to join. docs/internals/formats.md specifies both.
+"""Reads and writes recovery kits and invitations, which are TOML files (docs/internals/formats.md).
 
 Users keep kits in mails and notes, which wrap and quote lines, so parsing tries to undo that. Kits contain secrets, so
 no error message quotes from them.
-
-A *drill* is a cluster that was restored from a backup as a test. It has a kit of its own.
 """
 
 from __future__ import annotations

@@ -1,12 +1,7 @@
 """Decides whether and where `atoll setup` writes a recovery kit, and which old kits the user must keep. Does no I/O.
 
-A recovery kit is a text file with a cluster's keys (cluster, master and root key), and the locations and private keys of
-its backups. The cluster does not store those private keys, so a new kit can be complete only if setup is given the old
-one. An *invitation* has the same format, and lets a further machine join. A *drill* is a cluster that was restored from
-a backup as a test; it has a kit of its own.
-
-A kit's *edition* is a hash of its current keys and its backups' locations and public keys. `state`, which setup saves
-between runs, has the edition of the newest kit. So setup can tell whether that kit is outdated without reading it.
+The cluster does not store its backups' private keys, so a new kit can be complete only if setup is given the old one. With
+`state.edition`, setup can tell whether the newest kit is outdated without reading it.
 """
 
 from __future__ import annotations

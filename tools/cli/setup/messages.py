@@ -1,10 +1,4 @@
-"""The error messages, warnings and advice of `atoll setup`.
-
-`rules` and `kit_rules` return their decisions as enums, and this module turns them into text. In these texts, a kit is
-the recovery kit, the file with a cluster's keys. A drill is a restored cluster that only reads the backup; with
---no-drill it takes over writing it. An invitation is a kit with which a further machine joins. A zone is a group of
-machines that can fail together.
-"""
+"""Turns the decisions of `rules` and `kit_rules` into error messages, warnings and advice."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ PER_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
 PATH_OPTIONS = ("apply", "rows")
 """Options whose path must exist: a file of buckets and users to create, and a directory for metadata."""
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
-"""Options that send messages. A drill, which is a trial restore next to the real cluster, runs without them."""
+"""Options that send messages. A drill runs without them."""
 _NAME_BY_FIELD = {
     field: option.flag.partition("/")[0][2:]  # `--x` and `--x/--no-x` become `x`
     for field, option in OPTIONS.items()

@@ -1,15 +1,6 @@
 """The plan of an `atoll setup` run: the options, secret files and recovery kit that this machine should have.
 
-A run has one of five tasks: CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system),
-RESTORE a backup into a new cluster, or UPDATE a machine that already has the service.
-
-A *kit* is a text file with a cluster's keys, options and backups: a recovery kit, or an invitation for a further machine.
-A backup's *place* is its folder or S3 URL. A *zone* is a group of disks that can fail together, by default one machine.
-A restored cluster starts as a *drill*, which only reads the old cluster's backup. --no-drill, in the same run or a later
-one, ends the drill. The cluster then *takes over* writing that backup. Until then, `state.inherits` has the backup's name.
-
-The plan does no I/O. It reads `facts`, which were collected before the run, and updates `state`, which the caller saves
-between runs. `state.work` describes the run in progress, so that the next run can finish it after an interruption.
+The plan does no I/O. It reads `facts`, and updates `state`, which the caller saves.
 """
 
 from __future__ import annotations

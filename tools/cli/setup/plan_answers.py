@@ -1,19 +1,4 @@
-"""Derives a machine's options and secrets from the user's answers, and puts them in the plan of `atoll setup`. No I/O.
-
-A run's task is to CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system), RESTORE a
-backup into a new cluster, or UPDATE a machine that is in service. A restored cluster starts as a *drill*, which sends no
-alerts until the user ends it. A *kit* is a text file with a cluster's keys and options: a recovery kit, or an invitation.
-
-    plan.host              the machine's disks, options and secrets. `plan.facts` has all that was observed before the run
-    plan.input_kit         the kit that the run starts from, if any. `has_own_kit` is true if it is this cluster's
-    plan.kit               the new recovery kit. Its `secrets` collect all secrets that the machine should have
-    plan.options           the options that the service will run with. The option "host" is its listening address
-    plan.explicit_options  those from --zone and --advertise, which are always written to the configuration file
-    plan.state             saved between runs. Its part `plan.work` has what this run must do, and how far it has come
-
-`plan.raise_if_refused(x, subject)` returns `x`. If `x` is a `Refusal`, it raises an error that may name `subject`.
-`options.overlay(a, b)` is like `a | b`, but also drops the options of `a` that conflict with those of `b`.
-"""
+"""Derives a machine's options and secrets from the user's answers, and puts them in the plan of `atoll setup`. No I/O."""
 
 from __future__ import annotations
 
@@ -67,8 +52,7 @@ def apply_answers(plan: SetupPlan, answers: Answers) -> None:
 
 
 def _apply_restore_times(plan: SetupPlan) -> None:
-    """Record --at, the time whose data is restored, and --target-at, the time as of which the backup's own files are
-    read. Neither can be changed once the restored cluster exists."""
+    """Record --at and --target-at. Neither can be changed once the restored cluster exists."""
     state, answers = plan.state, plan.answers
     has_restore_flag = answers.at or answers.target_at or answers.drill is not None
     if has_restore_flag and not state.is_restored_cluster:
@@ -85,7 +69,6 @@ def _apply_restore_times(plan: SetupPlan) -> None:
 
 
 def _apply_zone(plan: SetupPlan) -> None:
-    """Apply --zone, which names the group of machines that can fail together with this one."""
     zone = plan.answers.zone
     plan.explicit_options = plan.raise_if_refused(rules.choose_zone(plan.facts, plan.task, zone))
     if zone:
@@ -94,7 +77,6 @@ def _apply_zone(plan: SetupPlan) -> None:
 
 
 def _apply_address(plan: SetupPlan) -> None:
-    """Apply --advertise, the IP address at which other machines reach this one."""
     requested = plan.answers.advertise
     if requested:
         _listen_on_all_addresses(plan)

@@ -1,13 +1,4 @@
-"""Applies --backup to the plan of `atoll setup`, and decides to which backup folders this machine writes. Does no I/O.
-
-A backup has a name, and a *place*, which is a folder or an S3 URL. A `KitTarget` holds its settings. Its field `to` is the
-URL, or ZONE:/FOLDER, where the zone names the machine that writes to the folder.
-
-`plan.kit` is the new *recovery kit*, a text file with the cluster's keys and backups. `plan.existing_backups` names those
-that the cluster already writes. `plan.state` is saved between runs, and its part `plan.work` describes the run in progress.
-`work.backup` names the backup that the run adds or restores. If the run removes that backup and adds it again,
-`work.emptied` holds its settings meanwhile, and `work.keep_s` its retention period.
-"""
+"""Applies --backup to the plan of `atoll setup`, and decides to which backup folders this machine writes. Does no I/O."""
 
 from __future__ import annotations
 
@@ -119,8 +110,7 @@ def assign_folders(plan: SetupPlan) -> list[Path]:
 def _backups_to_start_writing(plan: SetupPlan) -> set[str]:
     """Return the names of the backups that the cluster begins to write in this run. An empty name stands for none.
 
-    A restored cluster is a *drill* until a run with --no-drill clears `state.drill`. The old cluster may still be running
-    meanwhile, so a drill must not write the backup that it was restored from.
+    A drill must not write the backup that it was restored from, because the old cluster may still be running.
     """
     added_or_restored = plan.work.backup
     restored_by_earlier_run = plan.state.inherits  # empty once the cluster writes that backup

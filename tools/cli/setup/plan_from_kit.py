@@ -1,12 +1,6 @@
 """Copies options and secrets from a kit into the plan of `atoll setup`. Does no I/O.
 
-`plan.input_kit` is the *kit* that the run starts from: a text file with a cluster's secrets, options and machines. It is
-a recovery kit, or an invitation for a further machine, and is empty if the user gave none. The results go to
-`plan.options` and `plan.kit.secrets`. As a rule, the kit only supplies what the machine lacks.
-
-The run's task is to CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system), RESTORE
-a backup into a new cluster, or UPDATE a machine that is in service. A restored cluster starts as a *drill*, which runs
-without its alert settings until the user ends it.
+As a rule, the kit only supplies what the machine lacks.
 """
 
 from __future__ import annotations
@@ -105,7 +99,7 @@ def _bootstrap_options(plan: SetupPlan, kit_options: Options) -> Options:
 def join_option(plan: SetupPlan) -> Options:
     """Return the option `join`, which lists the addresses of the cluster's other machines.
 
-    The kit has one address for each *zone*. A zone is a single machine, unless --zone has put several into one.
+    The kit has only one address for each zone, even if --zone has put several machines into it.
     """
     others = []
     for zone, address in plan.input_kit.machines.items():

@@ -1,12 +1,4 @@
-"""Completes the recovery kit in the plan of `atoll setup`, and decides whether it is written. Does no I/O.
-
-A recovery kit is a text file with a cluster's keys and backups. `plan.kit` is the new one. `plan.input_kit` is the one
-that the run started from: the kit that an interrupted run wrote, or else `given_kit`, which --from names. An *invitation*
-is a kit with which a further machine joins. A *drill* is a cluster that was restored from a backup as a test.
-
-`plan.state` is saved between runs. `state.kits` has the paths of all kits that setup has read or written, and
-`state.work.kit` is the path to which this run writes.
-"""
+"""Completes the recovery kit in the plan of `atoll setup`, and decides whether it is written. Does no I/O."""
 
 from __future__ import annotations
 
@@ -22,7 +14,6 @@ from tools.cli.setup.state import Task
 
 
 def missing_secret(plan: SetupPlan) -> MissingSecret | None:
-    """Return a secret that the new kit lacks, but would need in order to give access to all data."""
     master_key_fingerprint = plan.cluster.master if plan.cluster else None
     return kit_rules.find_missing_secret(plan.kit, master_key_fingerprint)
 

@@ -1,24 +1,8 @@
 """The part of `atoll setup` that restores a backup into a new cluster, and checks that the cluster may continue it.
 
-The user gives the old cluster's *kit*, a text file with its keys and backups. Each backup has a name and a *place*, its
-folder or S3 URL. Setup restores one of them. It compares that one with the others, and warns of data that only they have.
-
-The new cluster starts as a *drill*, which only reads the backup. A drill gets a kit of its own, which names none of the
-old cluster's other backups. --no-drill, in the same run or a later one, ends the drill. The cluster then *takes over* the
-backup, and writes it from then on.
-
-`plan.kit` is the kit for the new cluster. `plan.input_kit` is the kit that this run started from. That is `given_kit`, from
---from, unless an interrupted run has already written a newer kit. `plan.state` is saved between runs:
-
-    work.backup    the name of the backup that this run restores, or else adds. `state.work` is also `plan.work`
-    drill          true until --no-drill is given. `is_drill_ending` is then true until a run completes
-    inherits       the name of the restored backup, from the end of the restore until the takeover
-    unread         the places of the old cluster's backups that were not restored, only compared
-    left_out       the warnings about data that only those backups have
-    is_incomplete  whether the restore or the takeover has partly failed
-    at             --at: the data is restored as it was at this time
-    target_at      --target-at: someone tampered with the backup, so its own files are read as they were at this time.
-                   Such a backup is never taken over.
+Setup restores one of the backups in the old cluster's kit. It compares that one with the others, and warns of data that only
+they have. A drill's own kit names none of those others. A backup that is read with --target-at was tampered with, and is
+never taken over.
 """
 
 from __future__ import annotations

@@ -1,16 +1,6 @@
 """Decides the task of an `atoll setup` run, and checks the flags --advertise and --zone.
 
 All functions are pure. Most return either a decision or a `Refusal`, which names an error message.
-
-A run has one of five tasks: CREATE a cluster, JOIN one, REINSTALL (start a cluster's disks on a newly installed system),
-RESTORE a backup into a new cluster, or UPDATE a machine that already has the service.
-
-A *kit* is a text file with a cluster's id and keys: a recovery kit, or an invitation for a further machine. The user
-gives one with --from. A *zone* is a group of disks that can fail together. By default it is one machine, and is named
-after its host name.
-
-`host` describes this machine. `host.member_dir` is set if one of its disks belongs to a cluster. `host.configured` has
-the options in the service's configuration files. `state` is what earlier runs of setup have saved.
 """
 
 from __future__ import annotations
@@ -122,10 +112,7 @@ def choose_task(host: Host, state: SetupState, given_kit: Kit | None) -> Task | 
 
 
 def choose_address(facts: Facts, task: Task, requested: str | None, listen_host: str) -> Options | Refusal:
-    """Return the options to set for --advertise, the IP address at which other machines reach this one.
-
-    `requested` is the flag's value. `listen_host` is the address on which the service listens.
-    """
+    """Return the options to set for --advertise, whose value is `requested`."""
     if requested is None:
         is_vpn_missing = task is Task.REINSTALL and _has_lost_vpn(facts)
         return Refusal.VPN_MISSING if is_vpn_missing else {}

@@ -1,15 +1,4 @@
-"""Runs `atoll setup` for one plan: checks it, describes it to the user, applies it, and verifies the result.
-
-The `plan` holds what the machine should become. `plan.kit` is the new *recovery kit*, a file with the cluster's keys and
-backups. `plan.input_kit` is the kit that the run started from, and is empty if there is none. A backup's *place* is its
-folder or S3 URL. A *zone* is a group of disks that can fail together, by default one machine.
-
-A restore builds a new cluster from a backup. That cluster starts as a *drill*, which only reads the backup and sends no
-messages. When the user ends the drill, the cluster *takes over* writing the backup.
-
-`plan.state` is saved between runs. Its part `plan.work` describes the run in progress, so that the next run can finish it
-after an interruption.
-"""
+"""Runs `atoll setup` for one plan: checks it, describes it to the user, applies it, and verifies the result."""
 
 from __future__ import annotations
 

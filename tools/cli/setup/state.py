@@ -3,8 +3,6 @@
 A run saves its intent here before it changes anything, so that the next run can finish after a crash (SETUP-3). The
 file also records whether this cluster was restored from a backup. It holds no secret. Field names are stored, so they
 cannot be renamed.
-
-A kit is the recovery kit, a text file with a cluster's keys and the locations of its backups.
 """
 
 from __future__ import annotations
@@ -38,8 +36,6 @@ class Task(Enum):
 
 
 class DrillPhase(Enum):
-    """A drill is a restored cluster that only reads the old cluster's backup, and sends no alerts."""
-
     NONE = auto()
     RUNNING = auto()
     ENDING = auto()

@@ -1,8 +1,6 @@
 """The steps with which `atoll setup` changes the machine and the cluster. `run` calls them in order.
 
-Each step can be repeated, so that the next run can finish an interrupted one (SETUP-3). The kit is the recovery kit,
-the file with the cluster's keys and the locations of its backups. `plan.state` is saved between runs. It includes
-`plan.work`, which notes what the current run has begun. The service runs one process, a *peer*, for each disk.
+Each step can be repeated, so that the next run can finish an interrupted one (SETUP-3).
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""The texts that `atoll setup` prints about its plan: a summary for the user to confirm, and hints at the end.
-
-`plan.kit` is the new *recovery kit*, a file with the cluster's keys and backups. `plan.work` describes the run in
-progress. A *ring* is a cluster's disks and the placement of data on them. A *drill* is a restored cluster that only reads
-the old cluster's backup; when it ends, the cluster *takes over* writing that backup.
-"""
+"""The texts that `atoll setup` prints about its plan: a summary for the user to confirm, and hints at the end."""
 
 from __future__ import annotations
 

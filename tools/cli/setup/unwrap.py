@@ -1,9 +1,8 @@
 """Repairs a recovery kit that was wrapped, joined into one line, quoted with `>`, or pasted along with other text.
 
-A kit is a TOML file with a cluster's keys, and users keep it in mails and notes apps, which reformat text. Outside of
-strings a kit needs no white space, so we drop all of it and put each assignment on a line again. Inside a string, a
-line break may have replaced a space or split a word. Keys and URLs have no spaces, but folders and passwords may, so a
-text can have several possible readings.
+Users keep kits in mails and notes apps, which reformat text. Outside of strings a kit needs no white space, so we drop all
+of it and put each assignment on a line again. Inside a string, a line break may have replaced a space or split a word. Keys
+and URLs have no spaces, but folders and passwords may, so a text can have several possible readings.
 
 The text is first joined into one line, with the control character \\0 or \\1 in place of each line break. In the patterns
 below, `[\\0\\1]` matches these two marks; it is not a backreference.

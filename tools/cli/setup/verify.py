@@ -1,7 +1,7 @@
 """The last stage of `atoll setup`: tests storage, backups and alerts, and reports health and fault tolerance.
 
-Backups are read using only the recovery kit, the file with the cluster's keys, which shows that the kit will work after
-a disaster. Functions that return an int return an exit code.
+Backups are read using only the recovery kit, which shows that the kit will work after a disaster. Functions that return an
+int return an exit code.
 """
 
 from __future__ import annotations
