@@ -2,6 +2,18 @@
 
 The types of these reports are in `peer.reports`. Start at `cluster`, then `members`.
 
+- A *member* is a peer with one disk, and its `zone` is the name of its machine. It is *served* if the supervisor,
+  `atoll serve`, runs it. Status is *by machine* if it lists machines with their disks, rather than single peers.
+- Gossip says which members are *living*: alive or suspect. When a member is *polled*, it sends a *report* about itself;
+  `infos` and `reports` hold these by member id. A living member that did not answer the last poll is *silent*.
+- The *verdict* is healthy, degraded or unavailable. A fault has a health `code`. It is a *reason* if it worsens the
+  verdict, because copies may be missing or requests fail, and otherwise a *warning*. Both have the type `Reason`.
+- A *remedy* is a fixed text, or *steps* that `advice` renders as sentences. A step's `purpose` is free text for its
+  sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative to the steps before it.
+- In the API, a `standing` is a state as text (`word`) with its severity (`look`).
+- After a ring change, a new owner first *merges* a partition's metadata, and then *fetches* its chunks, which can outlast
+  the change. *Recoding* converts stored data to the code and the seats that the ring prescribes.
+
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
 members          a snapshot of what is known about the cluster at one moment
 member_states    the base of a snapshot: which members are dead, behind, full and so on

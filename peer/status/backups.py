@@ -1,13 +1,7 @@
 """Derives the health of each backup from the peers' reports: its state, a summary, and warnings with their remedies.
 
-A backup copies the cluster to a *target*: an S3 store, or a folder on one machine. One peer, the *leader*, does the copying.
-Progress is measured by the *claim*, the time up to which the backup is complete (`complete_us`; 0 if there is none).
-
-A backup is *held* while it waits for an operator's confirmation, because it may have data that the cluster has lost. After
-a forced recovery (`atoll recover epoch`) it records no deletions. If it is newer than the cluster, it copies nothing at all.
-
-A remedy is a fixed sentence, or a list of *steps* that `advice` turns into sentences. A step's `purpose` is free text
-that is shown with its action. A step with `otherwise=CASE` reads "If CASE, ...": it is an alternative to the steps before.
+A backup that is held after `atoll recover epoch` records no deletions. One that is held for being newer than the cluster
+copies nothing at all. `peer.backup` defines the terms.
 
 Unprivileged users see summaries and warnings, so these name no bucket, key or store. Only `BackupHealth.problem`, which is
 for operators, may.

@@ -1,11 +1,6 @@
 """The cluster as one peer sees it. The API under /v1/cluster, the alerts and other background loops ask `ClusterView`.
 
-It has two sources. Gossip says which members are alive. And each member, when it is *polled*, sends a *report* about itself.
-`ClusterView` combines both into a `Snapshot`, and passes that to the modules that compute each answer.
-
-A *member* is a peer process with one disk, and its `zone` is the name of its machine. An *epoch* is one version of the ring.
-`epoch.members` are its members. `epoch.everybody` also has those that a change under way is removing. The *verdict* is the
-overall health: healthy, degraded or unavailable.
+It combines gossip and the members' reports into a `Snapshot`, and passes that to the modules that compute each answer.
 """
 
 from __future__ import annotations
@@ -46,11 +41,10 @@ PAUSE_FACTOR, MAX_PAUSE_S = 20, 30.0
 class ClusterView:
     """Answers questions about the cluster. Most methods raise Unavailable before this peer has joined a ring.
 
-    The async methods first poll the other peers, which takes a second or more if one is *silent*: alive in gossip, but
-    not answering. The other methods use what is known already.
+    The async methods first poll the other peers, which takes a second or more if one is silent. The other methods use what
+    is known already.
 
-    `replica` is this peer's part of the replicated store, and knows the ring. `members()` returns the gossip service (None
-    before it has started), which has an *entry* for each member that it knows. `info()` builds this peer's own report.
+    `members()` returns the gossip service, or None before it has started. `info()` builds this peer's own report.
     """
 
     def __init__(
@@ -136,10 +130,9 @@ class ClusterView:
         return Snapshot(epoch, me, entries, reports, polls.answered, polls.silent, polls.offsets)
 
     def _with_real_zones(self, epoch: Epoch, reports: dict[str, Report], hosts: dict[str, str]) -> Epoch:
-        """Return the epoch with the zones of *strays* corrected, and tell the replica about them.
+        """Return the epoch with the zones of strays (ZONE-1) corrected, and tell the replica about them.
 
-        A stray is a member that runs on another machine than the ring says, for example because its disk was moved. Status
-        must count real machines, and so must the replica when it spreads the copies of a write.
+        Status must count real machines, and so must the replica when it spreads the copies of a write.
         """
         strays = self._replica.strays = find_strays(epoch, reports, hosts)
         if not strays:

@@ -1,15 +1,11 @@
 """The state of the disks of machines that run `atoll serve`, and the steps that bring an unusable disk back.
 
-`atoll serve` is a machine's *supervisor*: it runs one peer for each disk, and also knows the disks on which no peer can
-run. Each of its peers passes that list on in its report, so any one living peer of the machine is enough to learn it. A
-member's `zone` is the name of its machine.
+A supervisor also knows the disks on which no peer can run. Each of its peers passes that list on in its report, so any one
+living peer of the machine is enough to learn it.
 
 In the list, a disk's `member` is the id of the ring member that belongs at its path, or "". Its `state` is "member" (in
 use), "new" (joining), "left" (removed), or one of the unusable states, the keys of DISK_CODES: "failed", "not_mounted",
 and "waiting" until the operator approves the use of what is at the path.
-
-`step(ACTION, ...)` makes one instruction, and `advice` renders steps as sentences. `purpose` is free text for the
-sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The network round-trip times between machines, for status. Pure.
 
-Each peer reports the times that it has measured (`to_report`), and status merges these reports (`between_machines`). A
-member's zone is the name of its machine.
+Each peer reports the times that it has measured (`to_report`), and status merges these reports (`between_machines`).
 """
 
 from __future__ import annotations

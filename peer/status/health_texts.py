@@ -6,10 +6,7 @@ and a `_code` with its message function here.
 
 The codes are declared with the most urgent first, and their remedies are shown in that order. The headline has its own
 ranking, `Headline`. A message begins with its subject, and whatever follows its first colon is an explanation. Clients
-import this module, too, to summarise the answers of older peers. `atoll serve` runs one *served* peer for each disk.
-
-`step(ACTION, ...)` makes one instruction, and `advice` renders steps as sentences. `purpose` is free text for the
-sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative.
+import this module, too, to summarise the answers of older peers.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""Sorts the members of the ring into sets by their condition: dead, behind, full and so on. Health checks use these sets.
-
-A *member* is a peer process with one disk. There are two sources about it. Gossip says whether it is alive, suspect or
-dead. And when it is polled, it sends a *report* about itself. It is *silent* if gossip believes it living, but it did not
-answer the last poll.
-
-An *epoch* is one version of the ring. `epoch.members` are its members. `epoch.everybody` also has those that a change
-under way is removing.
-"""
+"""Sorts the members of the ring into sets by their condition: dead, behind, full and so on. Health checks use these sets."""
 
 from __future__ import annotations
 
@@ -27,8 +19,7 @@ from ring.members import Member
 class MemberStates:
     """The members of `epoch` as the peer `me` sees them at one moment. Strings that stand for members are their ids.
 
-    `views` has what gossip knows of each member, and `infos` has each member's last report. `answered` and `silent` are the
-    members that did and did not answer the last poll.
+    `views` has what gossip knows of each member.
     """
 
     def __init__(
@@ -90,7 +81,6 @@ class MemberStates:
 
     @cached_property
     def disks(self) -> Disks:
-        """What the supervisors (`atoll serve`, one for each machine) report about the members' disks."""
         return Disks(self.epoch.members, self.infos, {member.id for member in self.answering})
 
     @cached_property
@@ -177,7 +167,7 @@ class MemberStates:
 
     @cached_property
     def with_missed_writes(self) -> frozenset[str]:
-        """Members for which a living member keeps hints. A hint is a note that another member has missed a write."""
+        """Members for which a living member keeps hints."""
         return frozenset(target for m in self.living for target in self.healing(m.id).get("hints", {}))
 
     @cached_property

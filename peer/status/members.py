@@ -1,11 +1,6 @@
 """A snapshot of what one peer knows about the cluster at one moment. Each status answer is computed from one snapshot.
 
-The base class, `MemberStates`, knows each member's state in gossip and its last report about itself (`info`). It sorts the
-members into sets such as `living`, `answering` (those whose reports are current) and `non_voting` (those that are dead or
-otherwise out of service). `Snapshot` adds addresses, machines, names for display, and facts about the whole cluster.
-
-A *member* is a peer process with one disk, and its `zone` is the name of its machine. An *epoch* is one version of the ring.
-`epoch.members` are its members. `epoch.everybody` also has those that a change under way is removing.
+`Snapshot` adds addresses, machines, names for display, and facts about the whole cluster to `MemberStates`.
 """
 
 from __future__ import annotations
@@ -38,8 +33,7 @@ ALERTING = "alerting"
 class Snapshot(MemberStates):
     """The cluster as the peer `me` sees it. The mappings are by member id.
 
-    `views` has what gossip knows, and `infos` the last reports. `answered` and `silent` are the members that did and did
-    not answer the last poll. `offsets` has the seconds by which each member's clock is ahead of this peer's.
+    `offsets` has the seconds by which each member's clock is ahead of this peer's.
     """
 
     def __init__(
@@ -121,7 +115,6 @@ class Snapshot(MemberStates):
 
     @cached_property
     def by_machine(self) -> bool:
-        """Whether status lists machines with their disks, rather than single peers."""
         # `atoll serve` runs one peer for each disk of a machine. Only peers that it runs report on their disks.
         uses_atoll_serve = bool(self.disks.of_member)
         # Peers that were started one by one are grouped only if that helps: not if all share a zone, or each has its own.

@@ -1,9 +1,4 @@
-"""Builds the list of nodes that the API and `atoll status` show: one entry for each member of the ring.
-
-An entry combines three sources: the ring (`snapshot.epoch`), what gossip knows of the member (its `view`), and the member's
-own report. Data is assigned to members in *partitions* and, with an erasure code, also in *seats*: a seat is the duty to
-hold one fragment of a partition's data.
-"""
+"""Builds the list of nodes that the API and `atoll status` show: one entry for each member of the ring."""
 
 from __future__ import annotations
 

@@ -1,11 +1,6 @@
 """Assembles the answer of /v1/cluster, which `atoll status` and the web UI show.
 
-The answer has *facts*, such as health, nodes and free space, and a *summary* of them in plain words. Other modules compute
-each part from a `Snapshot`, which has what this peer knows about all members. A member is a peer with one disk. The ring
-divides all keys into *partitions*, each stored on a few members.
-
-A cluster of machines with several disks each is shown *by machine*: the answer then also has a list of machines, and says
-"disk" instead of "peer". The snapshot decides that.
+The answer has *facts*, such as health, nodes and free space, and a *summary* of them in plain words.
 """
 
 from __future__ import annotations
@@ -90,8 +85,7 @@ class Overview:
     def _machine_facts(self, nodes: list[records.Node]) -> records.Machines:
         """The machines, and how many of them may fail before reads do ("tolerates"), and before writes do.
 
-        A *margin* says how many machines may fail while every partition keeps a majority of usable members. The number is
-        -1 if some partition has none even now. It allows for cut network links, which `snapshot.reach` knows.
+        A number is -1 if some partition has no majority even now. It allows for cut network links.
         """
         snapshot = self._snapshot
         placement = self._partitions.spread(snapshot.epoch)  # which machines store each partition

@@ -38,8 +38,6 @@ MAX_ROUND_TRIP_S = 1.0
 class ReportPoller:
     """Keeps the last report of each member.
 
-    `own_report()` builds this peer's report.
-    `is_living(member)` is true while gossip believes a member alive or only suspects it.
     `check_links()` checks this peer's links, and returns the "unreached" of its report.
     """
 

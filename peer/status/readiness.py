@@ -1,7 +1,4 @@
-"""Lists the reasons why this peer should not get requests from clients now. They answer the readiness probe.
-
-`replica` is this peer's part of the replicated store. An *epoch* is one version of the ring.
-"""
+"""Lists the reasons why this peer should not get requests from clients now. They answer the readiness probe."""
 
 from __future__ import annotations
 

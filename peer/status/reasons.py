@@ -1,7 +1,5 @@
 """The health rules that need only the peers' reports about themselves. `health_texts` has their wording.
 
-A **reason** makes the cluster degraded, because copies may be missing or requests fail: a damaged database, a full disk. A
-**warning** only needs attention: a slow disk, a bug, a certificate that is about to expire. Both have the type `Reason`.
 `verdict.rules` calls this module, and turns a warning into a reason if clients suffer, as when they refuse all certificates.
 """
 

@@ -1,8 +1,8 @@
 """Decides whether some members can be stopped now without harm, as for a restart or an upgrade.
 
-The ring divides all keys into *partitions*. Each needs a majority of the members that own it and, with an erasure code,
-enough fragments of its data. A broken network link can hide a member from only some peers, so this must hold from the
-viewpoint of every peer that remains (REACH-1). To be safe, a single failed probe or missed poll counts as a fault.
+Each partition needs a majority of its owners and, with an erasure code, enough fragments of its data. A broken network link
+can hide a member from only some peers, so this must hold from the viewpoint of every peer that remains (REACH-1). To be
+safe, a single failed probe or missed poll counts as a fault.
 """
 
 from __future__ import annotations

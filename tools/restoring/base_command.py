@@ -1,20 +1,6 @@
 """The base class of `atoll backup restore`, `ls` and `get`: opens a backup, describes it, and collects warnings.
 
-All three commands begin by printing where the backup is stored (its target) and how far it is complete. While they work,
-they collect **caveats** (reasons why the backup may lack something) and faults (files that it has lost or cannot read).
-Either makes the exit code 7 (partial success).
-
-A backup holds past states of its cluster, until it **prunes** (deletes) the old ones. `--at` (`at_us`) selects one,
-and None means the newest. How good a state is depends on what the cluster has written into the backup about it:
-
-- A **claim** says that the backup is complete up to a time T: it has each object as it was at T or later. The cluster writes
-  claims regularly. Objects change while they are copied, so the state at T may mix objects of different times.
-- The **exact time** is the last time whose state is a true snapshot, with every object as it was just then.
-- An **interruption** is a period in which the backup was not running, or had fallen behind. A state from that period may
-  lack changes, so it gets a caveat, unless it is the state of the exact time.
-
-`--target-at` (`target_at_us`) is a different thing. It reads the backup's own files as they were at some time, from an S3
-bucket with versioning, in case somebody has damaged them since.
+A state from an interruption of the backup may lack changes, so it gets a caveat, unless it is that of the exact time.
 """
 
 from __future__ import annotations
@@ -47,7 +33,6 @@ class BaseCommand:
         """Open the backup, and print its description. An unencrypted backup needs no `private_keys`."""
         self._source = source
         self._marks = source.open(private_keys)
-        """The backup's control data, with the fields `marker` (its identity) and `pruned_us` (older states may be gone)."""
         at_us = None if at is None else datetime_to_us(at)
         stored_claims = source.claims(at_us)
         created_us = datetime_to_us(datetime.fromisoformat(self._marks.marker.created))
@@ -58,8 +43,7 @@ class BaseCommand:
         """The highest date of any claim, even in the future. It is compared with file dates from the same clock."""
         last_reliable_claim, future_claim_us = source.latest_claim()  # the second is for a warning, or 0
         self._claims = _ending_with(last_reliable_claim, stored_claims, at_us)
-        """The claims that messages quote, up to the last reliable one; None if the backup was never complete. `first_us` and
-        `last_us` are the times of the first and the last, and `selected` is the last claim up to --at."""
+        """The claims that messages quote, up to the last reliable one; None if the backup was never complete."""
 
         print_notes(self._header_lines(future_claim_us))
         if at_us is not None and self._claims and at_us < self._claims.first_us:
@@ -211,8 +195,7 @@ class BaseCommand:
             yield f"deleted, and so not restored: {join_names(plan.deleted_buckets)}; name one to learn the --at that has it"
 
     def _deletion_lines(self, part: Part) -> Iterator[str]:
-        """Tell the user how to get the bucket's deleted files. `part.deleted_us` is when the last run of deletions (such as
-        one `rm -r`) began, or 0 if no --at reaches back to before it."""
+        """Tell the user how to get the bucket's deleted files."""
         if part.deleted_us and not part.amount.objects:
             yield (
                 "  its objects were deleted; name it with `atoll backup restore --undelete`, or for the state before"

@@ -1,10 +1,6 @@
-"""Caveats: the reasons why a backup may lack something that the user asked for. The functions here are pure.
+"""Finds the caveats of a backup. The functions here are pure.
 
-Every caveat is printed as a warning, with the text that `wording` has for its kind. It also makes the exit code 7 (partial
-success), unless it is among the `notes` of a `choosing.choice.Verdict`.
-
-Most checks rest on **claims**. A claim is a cluster's statement, stored in the backup, that the backup is complete up to a
-time. In a `ClaimHistory`, the `selected` claim is the last one up to the requested time.
+`wording` has the text for each kind. Those among the `notes` of a `choosing.choice.Verdict` do not change the exit code.
 """
 
 from __future__ import annotations

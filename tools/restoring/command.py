@@ -1,24 +1,7 @@
 """`atoll backup restore`: runs one restore from the first message to the exit code.
 
-The base class opens the backup (`_source`, at its **target**, a folder or S3 bucket). Its `prepare` fills `_plan` with a
-part for each bucket, and collects the first `_caveats`. Then `run`:
-
-1. prints the **caveats**, which are reasons why the backup may lack something, and make the exit code 7 (PARTLY);
-2. previews the restore against the cluster, and asks before it replaces, deletes or exposes anything;
-3. has `RestoreSender` send the data;
-4. reports what is left to do.
-
-A **full restore** brings all buckets and the accounts into an empty cluster. Any other restore is of one bucket, folder or
-key. After a full restore, the cluster may **take over** the backup, which means to continue writing it.
-
-A **claim** is a statement in the backup that it is complete up to a time. `_claims` is None if it was never complete.
-
-The options that select what is restored:
-
-    --at (`at_us`)                 the state of that time, instead of the newest
-    --undelete                     also the files of the latest **group** of deletions, such as one `rm -r`
-    --target-at (`target_at_us`)   reads the backup's own files as they were then, for example before an attack on them.
-                                   Everything later is invisible, including revocations, and a takeover is impossible.
+After the base class's `prepare` has filled the plan, `run` prints the caveats, and previews the restore against the cluster.
+It asks before it replaces, deletes or exposes anything. It then sends the data, and reports what is left to do.
 """
 
 from __future__ import annotations
@@ -86,9 +69,7 @@ class RestoreCommand(BaseCommand):
         suggests_backup: bool = True,
         undelete: bool = False,
     ) -> None:
-        """Open the backup, which the private keys in `identities` decrypt.
-
-        Some messages suggest further commands. Those get `from_options` to open this backup, or `to_options` to write it.
+        """Some messages suggest further commands. Those get `from_options` to open this backup, or `to_options` to write it.
         With `suggests_backup`, a full restore ends by saying how to resume backups."""
         self._suggests_backup = suggests_backup
         self.is_finished = False
@@ -240,10 +221,7 @@ class RestoreCommand(BaseCommand):
             self._caveats.append(Caveat(CaveatKind.SUPERSEDED, names=newer))
 
     def _check_lagging_backup(self) -> None:
-        """Deal with a backup that had not caught up with its cluster's last changes.
-
-        It may have only the deleting half of a rename. So a full restore of the newest state **recovers** the files that
-        were deleted last, and this lists them. Any other restore only gets a note."""
+        """List the files that a full restore of the newest state recovers. Any other restore only gets a note."""
         if self._plan.is_full_restore and self._plan.at_us is None:
             self._lagging = LaggingBackup(
                 self._plan, self._earliest_us, time.time_ns() // 1000, self._from_options

@@ -3,10 +3,7 @@
 It deletes an object only if the backup holds that very version. So nothing is lost, and anything that was stored but never
 backed up stays.
 
-It also deletes the extra objects that an earlier **full restore**, of the entire backup, has **recovered**. A rename is a
-deletion plus a write, and a backup that lags may have only the deletion. `plan.covered_us` is the time up to which that is
-ruled out. So a full restore brings back whatever was deleted or replaced after that time: under its own key if that is free,
-and otherwise as `NAME (recovered TIME)`.
+It also deletes the extra objects that an earlier full restore has recovered, under their own keys or new ones.
 """
 
 from __future__ import annotations

@@ -1,19 +1,8 @@
 """Warns and asks the user when a restore reads a backup that was still catching up with its cluster (BACKUP-7).
 
-Such a backup has some of the last changes and lacks others. Two times describe it, which it records as its `cover`:
-
-- At the **exact time**, it has every key just as it was. Later states may mix files of different times. `cover.exact_us`
-  is that time for the entire backup, and `cover.exact_for(bucket)` for one bucket.
-- Up to the **covered time**, it has both halves of every rename: the deletion and the new name. This time equals the exact
-  time, or is later. A time of 0 is unknown; `plan.covered_us` then has the backup's creation time instead.
-
-A full restore distrusts what happened after the covered time, in two ways:
-
-- It brings back, or **recovers**, the files that were deleted or replaced since, because they may only have been renamed.
-- It withholds the access that was granted since (links, shares, policies and ACLs), since somebody may have deleted a secret
-  and then shared its folder. Changes that may also revoke access, such as changes of users, are restored.
-
-The plan has a `Part` for each bucket, whose `scope` says which keys are restored, and where to.
+Such a backup has some of the last changes and lacks others. After its exact time, a state may mix files of different times.
+Its covered time equals the exact time, or is later. A full restore distrusts what happened after the covered time: it
+recovers files (`reading.recovering`), and withholds new access (`access.grants`).
 """
 
 from __future__ import annotations
@@ -40,7 +29,7 @@ class LaggingBackup:
     had caught up, its methods yield nothing."""
 
     def __init__(self, plan: RestorePlan, earliest_us: int, now_us: int, from_options: Sequence[str]) -> None:
-        """`earliest_us` is the earliest possible --at. `from_options` are the command line options that open the backup."""
+        """`earliest_us` is the earliest possible --at."""
         self._plan, self._earliest_us = plan, earliest_us
         self._is_dated_in_future = plan.last_claim_us > now_us + MINUTE_US
         self._from_options, self._cluster_options = from_options, cluster_options()

@@ -1,8 +1,4 @@
-"""The parts of a restore's plan. A `Part` says which keys of one bucket are restored, where to, and how much data that is.
-
-The backup keeps each version's metadata, and each bucket's settings, in a small file. A `Record` names such a file. Reading
-it gives a `VersionDescription`, whose `state` is a dictionary of the stored fields.
-"""
+"""The parts of a restore's plan. A `Part` says which keys of one bucket are restored, where to, and how much data that is."""
 
 from __future__ import annotations
 
@@ -102,8 +98,7 @@ class Part:
     changed_us: int = 0
     """The last change of any key."""
     recovered_count: int = 0
-    """The number of keys whose object was deleted or replaced so recently that this may be half of a rename. A full
-    restore recovers those objects. A restore of one bucket, folder or key only warns of them."""
+    """The number of keys of which a full restore would recover an object."""
     recovered_names: list[str] = field(default_factory=list)
     """The first few of those keys."""
 

@@ -1,22 +1,7 @@
 """Plans a restore: which buckets and keys it includes, and how much data that is.
 
-A plan has a `Part` for each bucket. The part's `scope` is the entire bucket, a folder (a prefix of keys), or one key. Its
-`amount` counts all `versions` to restore, and the `objects`, which are the keys that get a visible version.
-
-The backup has a directory for each key, and a `History` is the listing of that directory. The plan does not keep the keys.
-It lists them once to count them, and the restore lists them again, through `histories` and `versions`, to send them.
-
-Four times matter:
-
-- `at_us` is the **restored time**, from --at. None means the newest state.
-- The times of the first and the last **claim**. A claim is the cluster's statement that the backup has each key as it was at
-  that time or later. No --at can be before the first claim.
-- The **covered time**. Keys are copied one by one while they change, so even a claim allows a half-copied rename: the backup
-  shows the old name as deleted or overwritten, and lacks the new name. Changes up to the covered time are free of this risk.
-
-A **full restore** brings the entire backup into an empty cluster. If it restores the newest state, it also **recovers** what
-was deleted or overwritten after the covered time, even buckets, as the data may only have been moved (BACKUP-7). A restore
-of one bucket, folder or key only warns of such files.
+The plan does not keep the keys. It lists them once to count them, and the restore lists them again, through `histories` and
+`versions`, to send them.
 """
 
 from __future__ import annotations
@@ -155,8 +140,8 @@ class RestorePlan:
     def _require_files(self, part: Part, label: str) -> None:
         """Raise NotFound, with advice, if the part's folder or key has nothing to restore.
 
-        A `Gap` says when the files were deleted, and when the next one is stored (0: never). The error suggests an --at just
-        before `emptied_us`, unless that is 0. `part.deleted_us` is 0 if no file was deleted after the first claim."""
+        The error suggests an --at just before `emptied_us`, unless that is 0. `part.deleted_us` is 0 if no file was deleted
+        after the first claim."""
         if part.amount.objects:
             return
         if part.deleted_us:  # the files were deleted after the first claim, so an earlier --at has them
@@ -237,10 +222,7 @@ class RestorePlan:
             part.amount.add(self.versions(history, part))
 
     def count(self, part: Part, on_progress: Callable[[], None]) -> None:
-        """List the part's keys, and fill in its amounts and times.
-
-        `deleted_count` is the number of keys that stay deleted. Their deletions form groups, such as one for each `rm -r`,
-        and `deleted_us` is when the latest group began."""
+        """List the part's keys, and fill in its amounts and times."""
         part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
         deletions = self._count_keys(part, on_progress)
         groups = group_deletions(

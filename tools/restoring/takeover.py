@@ -1,12 +1,4 @@
-"""Checks whether a cluster can safely **take over** a backup, which means to continue one that another cluster wrote.
-
-After a takeover, the backup records every file that the new cluster lacks as deleted. So a full restore stores a
-**snapshot** in the cluster, which is a digest of the file names at the backup's target, and a takeover is refused if the
-backup has changed since. This module gathers those facts for the CLI and formats the warnings. `peer.backup.takeover`
-decides.
-
-The backup has a folder for each key, whose name gives the key. For a very long key, it gives only the beginning.
-"""
+"""Gathers the facts for the checks before a takeover, and formats the warnings. `peer.backup.takeover` decides."""
 
 from __future__ import annotations
 
@@ -94,9 +86,8 @@ def takeover_warnings(
 ) -> Iterator[str]:
     """Warn of the data that `atoll backup add --confirm` would record as deleted. Nothing is refused here.
 
-    Some of the yielded texts may be empty.
-    That command takes over the backup at `new_address`, or resumes an `existing` one that is held (paused until an
-    operator confirms). `has_keys` says whether the user gave credentials for an S3 target."""
+    Some of the yielded texts may be empty. That command takes over the backup at `new_address`, or resumes an `existing` one
+    that is held. `has_keys` says whether the user gave credentials for an S3 target."""
 
     cannot_tell = (
         "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"

@@ -1,13 +1,7 @@
 """The texts that a restore prints for its caveats, its questions and its preview.
 
-A **caveat** is a reason why the backup may lack something. Each is printed as a warning, for a user who knows these terms:
-
-    target      the folder or S3 bucket where a backup is stored
-    kit         a file with the addresses and private keys of a cluster's backups
-    setup       `atoll setup`, the command that creates a cluster, also from a backup; a **drill** is a rehearsal of that
-    --at        the option that restores the state of an earlier time; the texts call its value "that time"
-
-A `Caveat` has a kind, which selects its template, and times, names and a number of files, which fill the placeholders:
+In the texts, "that time" is the value of --at. A `Caveat` has a kind, which selects its template, and times, names and a
+number of files, which fill the placeholders:
 
     {when[i]}, {at[i]}   one of its times, as a date or as the option `--at TIME`
     {files}              its number of files, such as "3 files"

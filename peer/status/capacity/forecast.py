@@ -1,12 +1,9 @@
 """Estimates the effects of a ring change: what members must write, how full they get, and what may then fail.
 
-A ring (an `Epoch`) assigns the partitions of the data to members. A member is one disk, and its zone is its machine.
-Without an erasure code, a partition's chunks are stored as copies on its *owners*, of which it has `table.width`.
-With a code k+m, small chunks remain copies. A large chunk becomes k + m (`code.width`) fragments of 1/k of its size,
-and a member stores one of them for each *seat* that it has in the partition. `seats` is None without a code.
+Under a code k+m, small chunks remain copies. Of a large chunk, a member stores 1/k for each seat that it has.
 
-All estimates start from the data in an average partition (`Stored`). Throughout, `base` is the ring before a change,
-`wanted` is the ring after it, and `reports` has what the members report about themselves, by id.
+All estimates start from the data in an average partition (`Stored`). Throughout, `base` is the ring before a change, and
+`wanted` is the ring after it.
 """
 
 from __future__ import annotations
@@ -64,7 +61,6 @@ class Writes(NamedTuple):
 
 
 def total_rooms(reports: Mapping[str, Report]) -> dict[str, int]:
-    """Each member's *room*, by id: the bytes that it stores now, plus those that still fit on its disk."""
     return {
         member: rounded_coarsely(reports[member].get("used_bytes", 0) + spare)
         for member, spare in spare_bytes(reports).items()

@@ -1,12 +1,7 @@
 """Computes how much more data fits on each member and in the whole cluster.
 
-A member is one disk, its `zone` is its machine, and its `weight` is its nominal capacity in bytes. An `Epoch` is one
-version of the ring, which gives each partition of the data `table.width` members that keep copies. With an erasure
-code, `epoch.seats` also lists the members that hold each partition's fragments; without a code it is None.
-
-The figures come from the free space that the file systems report, not from their sizes, because other programs may
-use the same disks. Throughout, `reports` has what the members report about themselves, and `free` is the result of
-`free_bytes`; both are keyed by member id.
+The figures come from the free space that the file systems report, not from their sizes, because other programs may use the
+same disks. Throughout, `free` is the result of `free_bytes`.
 """
 
 from __future__ import annotations

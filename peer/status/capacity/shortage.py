@@ -1,12 +1,10 @@
 """Advises the operator on disks that are full or filling up: free some space, wait, add disks, or delete data.
 
 The ring spreads data over all disks, so there is one piece of advice for the whole cluster. Start at `steps_for_room`.
-Advice is a list of steps: each names an action, and its `purpose` is a remark that is shown with it. It is given
-only for machines that run the supervisor `atoll serve`, because only they report their disks.
+Advice is given only for machines that run the supervisor `atoll serve`, because only they report their disks.
 
-A member is one disk, its `zone` is its machine, and its `weight` is its nominal capacity in bytes. Its *room* is how
-many bytes it can hold in all, including what it holds now. The goal is that no member uses more than TARGET_FILL of
-its room. A member is *shedding* while it holds data that it is going to delete or hand over.
+The goal is that no member uses more than TARGET_FILL of its room. A member is *shedding* while it holds data that it is
+going to delete or hand over.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Breaks the size of the cluster's disks, as `df` shows it, down into rows such as files, redundancy and free space.
 
-It adds up the figures that the members (one for each disk) report. Files are cut into chunks, which are stored as
-copies or as erasure-coded fragments; tiny files are *inline*, in the metadata databases. *Garbage* is chunks that no
-file needs any more, but that have not been deleted yet.
+Tiny files are inline, in the metadata databases. *Garbage* is chunks that no file needs any more, but that have not been
+deleted yet.
 
 SPACE-1  The rows add up to the size of the file systems, each of which is counted once.
 SPACE-2  Redundancy is measured, as what the disks hold beyond one plain copy of each chunk. So it is right for any
@@ -164,9 +163,7 @@ def _data_in_fragments(
 ) -> float:
     """The size of the erasure-coded chunks, without parity and garbage.
 
-    A code cuts a chunk into k fragments and adds parity fragments. The ring assigns each fragment to a member,
-    which is said to have its *seat*. A fragment is *seated* if it is on that member, and *misplaced* if it is elsewhere
-    or has a former code. That code is unknown, so members report how many misplaced bytes are not parity.
+    The code of a misplaced fragment is unknown, so members report how many misplaced bytes are not parity.
     """
     seated_bytes = misplaced_without_parity = 0
     for member, space in spaces.items():

@@ -103,7 +103,6 @@ class Running:
     """Whether this peer will exit by itself. None while its disk works."""
 
     service: Service = field(default_factory=Service)
-    """Detects that client requests keep failing."""
     started_s: float = field(default_factory=time.monotonic)
     upload_turns: Turns | None = None
     """Limits the number of concurrent uploads."""
@@ -111,8 +110,6 @@ class Running:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sources:
-    """The parts of one peer, for reading only."""
-
     name: str
     """The peer's name as given in its options; "" if it is not given. `zone` likewise."""
     zone: str
@@ -122,24 +119,19 @@ class Sources:
     rows: SqliteRows
     """The metadata database."""
     files: ChunkFiles
-    """The files that hold the chunks (the pieces of objects) on this peer's disk."""
     pools: tuple[BufferPool, ...]
     vitals: Vitals
-    """Detects that the disk is slow, full or read-only, or that the event loop is blocked."""
     replica: Replica
     """This peer's part in the replication of metadata. It also has the current ring."""
     chunks: Chunks
-    """Reads and writes chunks across the cluster."""
     healing: Healing
-    """The background workers that repair and move data."""
     address_of: Callable[[str], tuple[str, int] | None]
     """Where a member's peer port is; None if that is not known."""
     journal: Journal
-    """This peer's recent log of events for the operator."""
     requests: ClientCounts
     running: Running
     board: Board | None = None
-    """Memory shared with this machine's supervisor and other peers; None unless this peer runs under `atoll serve`."""
+    """None unless this peer runs under `atoll serve`."""
     memory_bytes: int = field(default_factory=memory.memory_bytes)
     rows_on_ssd: bool = False
     shared_pool: Callable[[Path], str] = lambda path: ""

@@ -1,12 +1,7 @@
 """Finds out where an object is stored: which members should have its metadata and chunks, and which really do.
 
-An object has a *head*, which is its metadata record, and chunks. Each belongs to a partition of the ring, and so to
-a few members, its *owners*. With an erasure code, a large chunk is stored as fragments instead, of which any k are
-enough to read it. Each fragment is assigned to a *seat* on one member, and is *misplaced* anywhere else.
-
-In the result, `holds` shows whether a member has a head, copy or fragment. It is None if the member is dead, does
-not reply, or runs a version that does not know the question. A chunk's `standing` has a short text ("word") and a
-severity ("look").
+In the result, `holds` shows whether a member has a head, copy or fragment. It is None if the member is dead, does not reply,
+or runs a version that does not know the question.
 """
 
 from __future__ import annotations

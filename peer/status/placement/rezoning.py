@@ -1,11 +1,8 @@
 """Corrects the ring's zones after a disk has moved to another machine, so that copies are on separate machines.
 
-Each member is one disk with its own peer process, and its zone in the ring should be the name of its machine. A member
-for which that is not so is a *stray* (ZONE-1). A stray under `atoll serve` proposes the ring change itself. Where it
-cannot, status shows the operator what to do.
+A stray (ZONE-1) under `atoll serve` proposes the ring change itself. Where it cannot, status shows the operator what to do.
 
-If there are strays, a snapshot's `epoch` (its version of the ring) is a `RealZonesEpoch`. Its `members` have their
-real machines as zones, `ring` is the ring as it is stored, and `rezoned` is the proposal that would correct the ring.
+If there are strays, a snapshot's `epoch` is a `RealZonesEpoch`.
 
 ZONE-3  Zones are corrected only while every member accepts writes, and only if the data fits. A member's zone
     changes at most once for each start of its peer. So if the operator sets a zone by hand or aborts the correction,
@@ -89,10 +86,7 @@ def _zone_at_start(snapshot: Snapshot, member: Member) -> str:
 
 
 def steps_to_correct_zones(snapshot: Snapshot) -> list[Step]:
-    """What the operator must do, or wait for, until the zones are the real machines; empty if they are.
-
-    A step "wait" is shown as "wait until" and its `purpose`.
-    """
+    """What the operator must do, or wait for, until the zones are the real machines; empty if they are."""
     epoch = snapshot.epoch
     previous_zones = {member.id: member.zone for member in epoch.previous_members}
     is_rezoning = any(previous_zones.get(member.id, member.zone) != member.zone for member in epoch.members)

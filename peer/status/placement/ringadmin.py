@@ -1,11 +1,8 @@
 """Plans and makes the ring changes that operators ask for, such as to drain a peer or to set the replicas.
 
-Every command builds a function from the present epoch (version of the ring), `base`, to the `wanted` one, and passes
-it to `_run`. That computes the plan: how many partitions and bytes would move, and an outlook with warnings. Unless
-only the plan was asked for, it then proposes the change.
-
-An epoch is *joint* while a change is under way, and then has both the old and the new owners. A member's zone is its
-machine. A *suspect* is a member that has stopped answering, but that gossip has not declared dead yet.
+Every command builds a function from the present epoch, `base`, to the `wanted` one, and passes it to `_run`. That computes
+the plan: how many partitions and bytes would move, and an outlook with warnings. Unless only the plan was asked for, it then
+proposes the change.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""Builds the answer of /v1/cluster/ring: the owners of each partition, and where data has yet to move.
-
-An *epoch* is one version of the ring. It is *joint* while owners are changing, and then has both the old and the new
-table of owners. Otherwise it is *final*. A new owner first *merges* the metadata of a partition, and then fetches
-its chunks, which can outlast the joint epoch. With an erasure code, `epoch.seats` lists the holders of the fragments.
-"""
+"""Builds the answer of /v1/cluster/ring: the owners of each partition, and where data has yet to move."""
 
 from __future__ import annotations
 

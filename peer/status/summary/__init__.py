@@ -2,6 +2,8 @@
 
 All of it is computed from the answer to `GET /v1/cluster`, without I/O, so clients can do it for older peers.
 
+`hangs` are the warnings about disks that do not answer at all. `refused` says which writes fail (`facts.Refused`).
+
 facts      reads facts from that answer
 title      the title, and the sentences below it
 causes     names the faults for the title, the worst first

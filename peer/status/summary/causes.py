@@ -1,8 +1,4 @@
-"""Names the cluster's faults in a few words each, for the title of `atoll status`: "/mnt/disk2 on nas-1 is full".
-
-A fault has a health `code` and a `message`, and usually names its peer (`node`). The `Headline` of a code is a template for
-the phrase, with a rank. A peer's `zone` is its machine, and its `disk` is known if it runs under `atoll serve`.
-"""
+"""Names the cluster's faults in a few words each, for the title of `atoll status`: "/mnt/disk2 on nas-1 is full"."""
 
 from __future__ import annotations
 
@@ -28,8 +24,8 @@ class Cause(NamedTuple):
 
 
 def causes(cluster: ClusterFacts, faults: Sequence[Reason], hangs: Sequence[Reason] = ()) -> list[Cause]:
-    """One cause for each health code, the worst first. `hangs` are the warnings about disks that do not answer at all;
-    they form a cause of their own, apart from disks that are only slow."""
+    """One cause for each health code, the worst first. The `hangs` form a cause of their own, apart from disks that are only
+    slow."""
     groups: dict[tuple[str, Headline], list[Reason]] = {}
     for fault in faults:
         headline = DISK_HANGING if fault in hangs else _headline(fault)

@@ -1,8 +1,4 @@
-"""Queries on the cluster's status document (`GET /v1/cluster`) that several parts of its summary need.
-
-The document lists the peers (`nodes`) and the faults, each with a health `code`. A fault is a *reason* if it makes the
-cluster degraded, and otherwise a *warning*. A peer's `zone` is its machine.
-"""
+"""Queries on the cluster's status document (`GET /v1/cluster`) that several parts of its summary need."""
 
 from __future__ import annotations
 
@@ -31,7 +27,6 @@ Refused = Literal["none", "chunks", "partitions", "all"]
 
 
 def is_by_machine(cluster: ClusterFacts) -> bool:
-    """Whether status speaks of machines and their disks, rather than of single peers."""
     return "machines" in cluster
 
 

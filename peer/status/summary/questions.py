@@ -1,10 +1,8 @@
 """Answers the four questions of `atoll status`: whether people can work, whether anything is lost, whether something
 else may fail, and when repair is done.
 
-Each function tests its cases from the worst to the best, and the first that applies is the answer. The input is the
-cluster's status document, whose faults are `reasons` if they make the cluster degraded, and otherwise `warnings`. A peer is
-`whole` if it is known to have all its copies, and its `zone` is its machine. The cluster's `redundancy` is `whole` if
-every object has all its copies.
+Each function tests its cases from the worst to the best, and the first that applies is the answer. A peer is `whole` if it
+is known to have all its copies. The cluster's `redundancy` is `whole` if every object has all its copies.
 """
 
 from __future__ import annotations
@@ -30,8 +28,6 @@ NEED_NO_REPAIR: Final = frozenset({"requests_failing", "encryption_key", "tls_ce
 
 
 def answer_all(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused) -> list[Answer]:
-    """`hangs` are the warnings about disks that do not answer at all. `refused` says which writes fail on full or
-    read-only disks: "none", "all", those of some "partitions", or those of large files ("chunks")."""
     may_fail = "May a machine fail?" if facts.is_by_machine(cluster) else "May another peer fail?"
     replies = {
         "Can people work?": _can_work(cluster, refused, hangs),

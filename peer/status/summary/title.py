@@ -1,9 +1,4 @@
-"""Chooses the title of `atoll status`, such as "Working, but nas-2 is down", and writes the sentences below it.
-
-The input is the cluster's status document. Its faults are in two lists: `reasons` make the cluster degraded, and
-`warnings` do not. A `Cause` sums up the faults of one health code in a phrase, and is either serious or minor.
-`facts.is_by_machine` says whether status speaks of machines and their disks, rather than of single peers.
-"""
+"""Chooses the title of `atoll status`, such as "Working, but nas-2 is down", and writes the sentences below it."""
 
 from __future__ import annotations
 
@@ -50,8 +45,7 @@ def _working_but(problem: str, cause: Cause | None = None) -> Title:
 
 
 def title_of(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused, *, is_outage: bool) -> Title:
-    """Describe the worst thing that is going on. `hangs` are the warnings about disks that do not answer at all.
-    `refused` says which writes fail because of full or read-only disks."""
+    """Describe the worst thing that is going on."""
     if is_outage:
         return Title(_outage_text(cluster, refused), URGENT)
     return (

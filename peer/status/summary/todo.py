@@ -1,9 +1,8 @@
 """Turns the cluster's faults into the list of what an operator should do, the most urgent first.
 
-A fault is a *reason* if it makes the cluster degraded, and otherwise a *warning*. Its health `code` has a usual remedy in
-REMEDIES, which is ordered by urgency; codes that heal by themselves are not in it. A fault may bring its own `remedy` text.
-Some remedies also come as `steps`, a list of actions. Those were worked out for the cluster's present state. So a fault
-with steps may hide the remedies of the faults that it causes.
+A health `code` has a usual remedy in REMEDIES, which is ordered by urgency; codes that heal by themselves are not in it. A
+fault may bring its own `remedy` text. Some remedies also come as `steps`. Those were worked out for the cluster's present
+state. So a fault with steps may hide the remedies of the faults that it causes.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ def advice_lines(
 ) -> list[str]:
     """The remedies as lines to show. If the cluster is degraded but needs no help, the first line says to wait.
 
-    `paused` says that an operator has paused repair. `hangs` are the warnings about disks that do not answer at all.
+    `paused` says that an operator has paused repair.
     """
     lines = list(dict.fromkeys(entry["remedy"] for entry in todo))
     if "room" in cluster and (for_space := cluster["room"].get("remedy")) and for_space not in lines:

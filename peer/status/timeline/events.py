@@ -211,7 +211,6 @@ class Events:
         self._send_happening("membership", event)
 
     def epoch(self, epoch: Epoch) -> None:
-        """Announce that this peer has a new epoch, that is, a new version of the ring."""
         event: records.EpochEvent = {**epoch_of(epoch), "members": [member.name for member in epoch.members]}
         self._send_happening("epoch", event)
 

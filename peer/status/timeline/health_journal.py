@@ -1,7 +1,6 @@
-"""Writes changes of the cluster's health into the journal, the list of recent events that operators see.
+"""Writes changes of the cluster's health into the journal.
 
-It covers the verdict (healthy, degraded or unavailable), faulty disks, wrong clocks, backups with warnings, and the
-beginning and end of *recoding*: converting stored data to a new erasure code, or back to copies.
+It covers the verdict, faulty disks, wrong clocks, backups with warnings, and the beginning and end of recoding.
 
 Only the living member with the lowest id does this, because each check polls all peers, and all members would write
 the same entries. If the network is partitioned, each side has one such member.
@@ -84,7 +83,7 @@ class HealthJournal:
         self._journal.note(LEVELS[verdict], RING, f"verdict_{verdict}", message)
 
     def _note_recoding(self, coding: Coding | None, epoch: tuple[int, int]) -> None:
-        """Write one entry when recoding begins, and one when it ends. `epoch` is the version of the ring.
+        """Write one entry when recoding begins, and one when it ends.
 
         A put stores copies if too few members accept fragments, and these copies are recoded later. That is routine,
         so no entry is written once recoding has been complete in this version of the ring.

@@ -1,4 +1,4 @@
-"""Writes what one peer observes into its journal, the list of recent events that operators see.
+"""Writes what one peer observes into its journal.
 
 Other parts of the peer call in with news about members, the ring and the disk. Other faults are detected by
 comparing the peer's status report with the previous one, once a second while the peer is busy. A fault and its end

@@ -1,17 +1,7 @@
-"""Computes how many more members or machines may fail in a cluster that uses erasure coding. A member is one disk.
+"""Computes how many more members or machines may fail in a cluster that uses erasure coding.
 
-A code k+m cuts each large chunk into k + m fragments, of which any k are enough to read it. The ring divides the data
-into partitions, and names the members that store the fragments of each partition: its *holders*. Metadata and small
-chunks are not coded, but stored as copies.
-
-Suppose that the operator changes the code, or adds a disk. The stored fragments are then *misplaced* until they have
-been converted or moved. Meanwhile the ring does not show where the data really is, so no tolerance is promised.
-
-The counting is done by `Spread` objects. Each knows which members store one kind of data, and how many of them each
-partition needs. It is given the members that count as failed already, and answers two questions:
-
-    spare(failed)    how many more members may fail; negative if too few are left already
-    margin(failed)   a `Margin`: how many `machines` may fail, and which machines are `needed` and must not fail
+Metadata and small chunks are not coded, but stored as copies. While fragments are misplaced, the ring does not show where
+the data really is, so no tolerance is promised.
 """
 
 from __future__ import annotations
@@ -24,10 +14,7 @@ from peer.status.tolerance.spread import Margin
 
 
 class CodedTolerance:
-    """The failures that a cluster survives if it has a code, or still has fragments of a former code.
-
-    `snapshot` is the state of all members at one moment. `seatmap` says where the ring places each kind of data.
-    """
+    """The failures that a cluster survives if it has a code, or still has fragments of a former code."""
 
     def __init__(self, snapshot: Snapshot, seatmap: SeatMap) -> None:
         self._snapshot = snapshot

@@ -1,13 +1,4 @@
-"""Finds the faults of a cluster that uses erasure coding, for `atoll status`.
-
-A code k+m cuts each large chunk into k + m fragments (the code's `width`), of which any k are enough to read it. Each
-fragment belongs on a different member, its *holder*. A member is one disk, and its `zone` is its machine.
-
-Suppose that the operator changes the code, or adds a disk. The stored fragments are then *misplaced*. Each member scans
-its disk for such fragments, and converts or moves them in the background, which is called *recoding*.
-
-A fault is either a *reason*, which makes the cluster degraded, or a *warning*, which does not. Both have the type `Reason`.
-"""
+"""Finds the faults of a cluster that uses erasure coding, for `atoll status`."""
 
 from __future__ import annotations
 
@@ -28,16 +19,7 @@ MIN_REPLICAS_FOR_CODE = 3
 
 
 class Coded(CodedTolerance):
-    """The status of erasure coding, from one snapshot of the members.
-
-    The base class computes what may fail. It also provides these attributes:
-
-        _code                the code; None if it was turned off, and its fragments are still being turned into copies
-        seatmap              where the ring places the fragments, with the `k` and `width` of the code
-        _fragment_spread     how the fragments are distributed over the machines
-        _holders, _down      the ids of all holders, and of the members that are down
-        fragments_in_place   False while fragments may be misplaced, or missing on unknown members
-    """
+    """The status of erasure coding, from one snapshot of the members."""
 
     @cached_property
     def _progress(self) -> recoding.Recoding:

@@ -1,9 +1,4 @@
-"""Builds the part `coding` of the API's cluster status: the space, the safety and the progress of erasure coding.
-
-A code stores each large chunk as fragments on several members (disks). The data is divided into partitions, each of
-which has its own members. *Recoding* is the background work after the code or the members have changed: it turns copies
-into fragments, and converts or moves old fragments. Until those are in place, it is not known what may fail.
-"""
+"""Builds the part `coding` of the API's cluster status: the space, the safety and the progress of erasure coding."""
 
 from __future__ import annotations
 

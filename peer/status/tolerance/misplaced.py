@@ -1,14 +1,10 @@
 """Decides whether status can trust the ring about where the fragments of erasure-coded chunks are.
 
-With an erasure code, a chunk is stored as fragments on several members. The ring assigns *seats*: a seat is a member's duty
-to hold one particular fragment of each chunk in a partition. Status computes from the seats how many members may fail. It
-may do so only if the fragments really are in their seats. There are two reasons to doubt that:
+Status computes from the seats how many members may fail. It may do so only if the fragments really are in their seats. There
+are two reasons to doubt that:
 
-- The seats or the code have changed, and some fragments are still *misplaced*: they are on their former member, or have
-  the former code.
+- The seats or the code have changed, and some fragments are still misplaced.
 - A member has missed a write, and the record of that is lost.
-
-`cluster.epoch` is the present version of the ring. Its `seats` are None if it has no erasure code.
 """
 
 from __future__ import annotations
@@ -57,9 +53,9 @@ def members_with_misplaced(cluster: MemberStates) -> frozenset[str]:
 def may_have_unrecorded_misses(cluster: MemberStates) -> bool:
     """Whether a member may have missed a write of which no record is left.
 
-    If B misses a write, the member A that coordinated it keeps a *hint*, a note that B lacks it. A drops hints if it has too
-    many, or if its disk is full. B then finds the gap only when it next compares its data with that of the others. So the
-    doubt lasts until every living member has made such a comparison since the last loss of hints.
+    If B misses a write, the member A that coordinated it keeps a hint. A drops hints if it has too many, or if its disk is
+    full. B then finds the gap only when it next compares its data with that of the others. So the doubt lasts until every
+    living member has made such a comparison since the last loss of hints.
     """
     reports = [cluster.healing(member.id) for member in cluster.living]
     lost_ago_s = [ago_s for report in reports if (ago_s := report.get("dropped_s")) is not None]

@@ -1,15 +1,6 @@
 """Words the sentences in the plan of a ring change that say where the data will be, and what may then fail.
 
-`wanted` is the ring after the change. A member is one disk, and its `zone` is its machine. The members in `dead` are
-down now, and are assumed to stay down.
-
-The counting is done by `Spread` objects. Each knows which members store one kind of data, and how many of them each
-partition of the data needs: a majority of its copies, or k of its fragments under an erasure code k+m. It offers:
-
-    owners, machines        the members and the machines that store any of that data
-    max_copies              for each machine, the most copies or fragments that it has of any one chunk
-    spare(dead)             how many more members may fail; negative if too few are left already
-    margin(dead).machines   the same for machines
+`wanted` is the ring after the change. The members in `dead` are down now, and are assumed to stay down.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Works out which peers cannot reach each other, and how that lowers the number of machines that may fail.
 
-Each member (one peer for each disk) probes its network links to the others, and reports those that fail. A member's
-zone is its machine.
+Each member probes its network links to the others, and reports those that fail.
 
 REACH-1  A peer contacts the members that store the data directly; no request is forwarded. So members may stop only
     if every remaining peer still reaches a quorum for every partition: a majority of its copies and, with an

@@ -1,10 +1,8 @@
 """Measures how far the cluster has got in *recoding*: converting its data to the form that the ring prescribes.
 
-With an erasure code k+m, each large chunk is to be stored as k + m (`code.width`) fragments, each on the member that
-has the *seat* for it. Small chunks, and all chunks if there is no code, are to be stored as copies on the owners of
-their partition. Two kinds of data wait for recoding: *uncoded* copies of large chunks, and *misplaced* fragments,
-which have a former code or seat. Each member scans its disk for both, and reports the totals. The ring is `unsettled`
-until all members have confirmed that no misplaced fragment is left.
+Two kinds of data wait for recoding: *uncoded* copies of large chunks, and misplaced fragments. Each member scans its disk
+for both, and reports the totals. The ring is `unsettled` until all members have confirmed that no misplaced fragment is
+left.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Works out which writes fail because disks are full, read-only or hanging.
 
-The ring divides all keys into *partitions*, and each partition has a few members as its *owners*. Every write stores
-metadata, which needs a majority of the owners. A large object also stores *chunks*. A chunk needs as many copies, but other
-members, the partition's *fallbacks*, may store them in place of owners.
+Every write stores metadata, which needs a majority of the owners. A large object's chunks need as many copies, but fallbacks
+may store them in place of owners.
 """
 
 from __future__ import annotations

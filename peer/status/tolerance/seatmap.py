@@ -1,8 +1,4 @@
-"""Summarizes where one epoch (a version of the ring) places copies and erasure-coded fragments.
-
-Each partition has *owners*, which keep its metadata and small chunks as copies. With an erasure code it also has
-`width` *seats*, one for each fragment of its large chunks; the member in a seat is its *holder*. Any `k` fragments
-are enough to read a chunk.
+"""Summarizes where one epoch places copies and erasure-coded fragments.
 
 Status asks about failures far more often than the ring changes. So partitions with the same members are grouped once
 for each epoch, and each question checks the groups instead of thousands of partitions.
@@ -26,9 +22,6 @@ OwnerSets = tuple[tuple[str, ...], ...]
 class SeatMap:
     """The placement of one epoch, with a `Spread` for each kind of data.
 
-    A `Spread` has sets of members, each of which needs a quorum: `least` of its members, or by default a majority.
-    It computes how many more members or machines may fail.
-
     Without a code, `k` and `width` are 0, and no partition lacks a holder.
     """
 
@@ -44,7 +37,6 @@ class SeatMap:
             counts[frozenset(filter(None, row))] += 1  # a vacant seat is None
         holder_sets = (holders for counts in self._holders_by_owners.values() for holders in counts)
         self.spread = Spread(holder_sets, self._zones, least=self.k)
-        """The spread of the fragments."""
         self.as_copies = lru_cache(maxsize=2)(partial(_count_stored_as_copies, epoch))
         """A cached `_count_stored_as_copies`. It is no method, because caching one would form a reference cycle."""
 

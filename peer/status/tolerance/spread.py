@@ -1,9 +1,8 @@
 """Computes how many members or machines may fail before some partition has too few copies.
 
-Each partition of the data is stored on a few members, its *owners*, and needs a majority of them. Counting the
-living peers is not enough: two of three copies may be on one machine, and a dead disk affects only its own
-partitions. So this module checks every distinct set of owners. A member is one disk, and its zone in the ring
-is its machine. Two functions at the end word a caveat about permanent losses.
+Counting the living peers is not enough: two of three copies may be on one machine, and a dead disk affects only its own
+partitions. So this module checks every distinct set of owners. Two functions at the end word a caveat about permanent
+losses.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
 """Finds the *strays*: disks that run on another machine than the ring says.
 
-Each disk is a member of the ring, and the ring records its machine as its `zone`. That record is wrong if the disk was
-moved to another machine. It also misleads if two machines have the same host name, because they then look like one.
-Status must count real machines, or it would promise that a machine may fail although that would stop the cluster.
+A member's zone is wrong if the disk was moved to another machine. It also misleads if two machines have the same host name,
+because they then look like one. Status must count real machines, or it would promise that a machine may fail although that
+would stop the cluster.
 
-Each machine runs one *supervisor* process, `atoll serve`. Every member passes on what its supervisor says about the
-machine (a `MachineReport`).
+Every member passes on what its supervisor says about the machine (a `MachineReport`).
 
 ZONE-1  All disks of one supervisor are on one machine. A member whose zone is not the name of that machine is a stray.
 ZONE-2  Two supervisors that report the same name are two machines, unless they share a network address, or the
@@ -26,7 +25,7 @@ from ring.members import Member
 
 @dataclass(frozen=True, kw_only=True)
 class RealZonesEpoch(Epoch):
-    """A corrected copy of an epoch (a version of the ring): each stray has its real machine as its zone."""
+    """A corrected copy of an epoch: each stray has its real machine as its zone."""
 
     ring: Epoch
     """The uncorrected epoch."""

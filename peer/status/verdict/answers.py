@@ -72,7 +72,6 @@ def with_summary(
 
 
 def summarize(cluster: ClusterFacts, hangs: Sequence[Reason] = (), refused: Refused | None = None) -> Summary:
-    """`hangs` are the warnings about disks that do not answer at all."""
     severity: Severity
     try:
         refused = _refused_writes(cluster, hangs, refused)

@@ -1,10 +1,7 @@
 """Computes the figures that several health rules need: which partitions are available, and how many peers may fail.
 
-A partition is a share of the hash space. Its *owners* are the members that keep copies of it. With an erasure code, its
-large chunks are stored as fragments instead, on members called *holders*. A partition is **full** if all its owners and
-holders are known to have their data, **unavailable** without a majority of its owners or without enough fragments, and
-**degraded** otherwise. An *epoch* is one version of the ring, which assigns the partitions to members. While the ring
-changes, a partition may have two `sets` of owners, the old and the new; its `Owners` are then called `joint`.
+A partition is **full** if all its owners and holders are known to have their data, **unavailable** without a majority of its
+owners or without enough fragments, and **degraded** otherwise.
 """
 
 from __future__ import annotations
@@ -37,7 +34,6 @@ class Partitions:
         self._groups: list[tuple[Owners, int]] = []
         self._spread: Spread | None = None
         self._seatmap: SeatMap | None = None
-        """Which members hold the fragments of each partition."""
 
     def grouped(self, epoch: Epoch) -> list[tuple[Owners, int]]:
         """Each set of owners, with the number of its partitions."""
@@ -50,7 +46,6 @@ class Partitions:
         return self._groups
 
     def spread(self, epoch: Epoch) -> Spread:
-        """How the copies are spread over machines, which the ring calls zones."""
         groups = self.grouped(epoch)
         if self._spread is None:
             zones = {member.id: member.zone for member in epoch.everybody}  # former members too
@@ -112,7 +107,6 @@ class Assessment:
         """Why this peer does not take part in the ring; empty if it does."""
         self.coded = coded = partitions.coded(snapshot)
         self.keyless = Keyless(snapshot)
-        """The peers that lack the master key of the encrypted buckets."""
         self.peer_warnings = _peer_warnings(snapshot)
         self.spread = partitions.spread(snapshot.epoch) if snapshot.by_machine else None
 

@@ -1,8 +1,7 @@
 """Decides whether the cluster is healthy, degraded or unavailable, and lists its faults with advice.
 
-A fault is either a **reason**, which makes the cluster degraded, or a **warning**, which does not. The `rules` find each
-fault by itself. This module runs them, and then adds the advice that depends on several faults at once. The verdict never
-claims more health than is known: a member that might lack copies counts as lacking them.
+The `rules` find each fault by itself. This module runs them, and then adds the advice that depends on several faults at
+once. The verdict never claims more health than is known: a member that might lack copies counts as lacking them.
 """
 
 from __future__ import annotations
@@ -92,8 +91,7 @@ def _erasure_coding_report(cluster: Assessment, coded: Coded, peers_may_fail: in
 def _advise_rezoning(cluster: Assessment, warnings: list[Reason]) -> None:
     """If no machine may fail although there are three or more, advise correcting the zones of moved disks, if any.
 
-    The ring spreads copies over zones, normally one for each machine. A disk that is moved to another machine keeps its
-    zone, so two copies can end up on one machine.
+    A disk that is moved to another machine keeps its zone, so two copies can end up on one machine.
     """
     machines_with_copies = cluster.spread.machines if cluster.spread is not None else ()
     if len(machines_with_copies) < 3:

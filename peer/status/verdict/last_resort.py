@@ -1,12 +1,6 @@
 """Chooses what an operator should do if data is unreachable, and the missing members do not come back. No I/O.
 
-A member is one disk, and its `zone` is its machine. An `Outage` is a missing machine, or a single missing member. The
-ring (`epoch`) assigns each partition of the data to a few members, its *owners*, and a majority of them must answer.
-Under an erasure code, large files also need enough of their fragments. While the ring is being changed, a partition has
-both old and new owners, and only the old ones are sure to have its data.
-
-`step(ACTION, ...)` makes one instruction, which the operator sees as a sentence. `purpose` is free text for that
-sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative to the steps before it.
+During a ring change, only a partition's old owners are sure to have its data.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Presents the cluster's status by machine: each machine's state, the faults that its peers share, and who joins or leaves.
-
-A machine is a zone of the ring, and usually runs one peer for each disk. In the API's records, `word` is a state as
-text, `look` is its severity, and a node's `standing` holds both.
-"""
+"""Presents the cluster's status by machine: each machine's state, the faults that its peers share, and who joins or leaves."""
 
 from __future__ import annotations
 
@@ -28,10 +24,7 @@ MERGEABLE_CODES: Final = frozenset(name for name, code in texts.CODES.items() if
 def machine_states(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
-    """The state of each machine, and whether the cluster would survive its failure (`may_fail`).
-
-    `spread` says which machines have the copies of each partition. `coded` knows the same of erasure-coded fragments.
-    """
+    """The state of each machine, and whether the cluster would survive its failure (`may_fail`)."""
     # Members that are down, behind or still fetching chunks count as failed already, and so do cut links. Full members
     # count too, because writes could not go on with them.
     unreliable_members = snapshot.lacking_or_spreading | snapshot.full

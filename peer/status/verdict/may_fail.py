@@ -1,14 +1,10 @@
 """Warns if the cluster would not survive the failure of one disk or of one machine, and says what to do about it.
 
-A member is one disk, and its `zone` is its machine. Each partition of the data has copies on several members, and a
-majority of them must answer. So it takes three copies to survive a failure.
+A majority of a partition's copies must answer, so it takes three copies to survive a failure.
 
 The only exception is a *mirror*: a cluster of two disks that one `atoll serve` process supervises. The supervisor knows
 for certain when one disk has stopped, so the other may go on alone. After each start, the two disks must first compare
 their data, so that neither goes on with stale data.
-
-A warning is a dict (`Reason`). Its "code" says what kind of warning it is, its "message" describes the problem, and its
-"remedy" says what to do. `advice(step)` returns the fields for a new remedy.
 """
 
 from __future__ import annotations
@@ -25,11 +21,7 @@ from ring.members import ACTIVE, DRAINING
 
 
 def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
-    """Return at most one warning. `tolerates` is the number of single disks that may fail now.
-
-    `spread` knows which disks (`owners`) and `machines` have copies. Its `margin` tells how many `machines` may fail,
-    and which ones are `needed` because some partition would lose its majority without them.
-    """
+    """Return at most one warning. `tolerates` is the number of single disks that may fail now."""
     copies = snapshot.epoch.table.width
     # While the ring changes, `copies` describes only the new layout. The checks on `spread` cover the old one, too.
     is_ring_changing = snapshot.epoch.kind != "final"

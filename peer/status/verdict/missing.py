@@ -1,14 +1,8 @@
 """Adds instructions for the operator to the health reasons about missing machines and disks. No I/O.
 
-A *reason* is a fault that makes the cluster degraded. A member is one disk, and its `zone` is its machine. An `Outage` is
-a missing machine with all its members, or else a single missing member.
-
 As long as all data can be reached, each outage gets its own advice: bring it back, or else replace or remove it. Once
 data is unreachable, replacing is no option, because a missing disk may have the last copy, and an empty disk cannot join
 without a majority. Then there is one plan for all outages, in which the steps that lose data come last (ADVICE-2).
-
-A `Step` is one instruction, which the operator sees as a sentence. `advice(*steps)` returns the fields of a reason that
-hold them. `with_alternative(a, CASE, b)` reads "Do a. If CASE, do b."; if either list is empty, it returns the other.
 """
 
 from __future__ import annotations

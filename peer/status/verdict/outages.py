@@ -1,11 +1,4 @@
-"""Chooses the steps that bring back, replace or remove one missing machine or disk. No I/O.
-
-A member is one disk, and its `zone` is its machine. Each machine runs `atoll serve`, a *supervisor* that starts one peer
-for each disk. It reports the state of all its disks, also of those on which no peer can run (`snapshot.disks`).
-
-`step(ACTION, ...)` makes one instruction, which the operator sees as a sentence. `purpose` is free text for that
-sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative to the steps before it.
-"""
+"""Chooses the steps that bring back, replace or remove one missing machine or disk. No I/O."""
 
 from __future__ import annotations
 

@@ -1,11 +1,4 @@
-"""Words the remedies that tell an operator how to bring back, remove or add peers.
-
-A peer is started either by itself (`atoll peer`), or by `atoll serve`, which supervises one peer for each disk of a
-machine. A machine is a zone of the ring. The `epoch` is the current version of the ring; its kind is "joint" while members
-are being added or removed, and "final" otherwise. A remedy is a text. Some are rendered by `advice` from `step`s, single
-instructions, in which `otherwise=CASE` reads "If CASE, ...". `snapshot.by_machine` says whether status speaks of
-machines and their disks, rather than of single peers.
-"""
+"""Words the remedies that tell an operator how to bring back, remove or add peers."""
 
 from __future__ import annotations
 

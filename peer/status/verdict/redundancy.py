@@ -5,10 +5,7 @@ behind, no data is moving, and no repair is due. Numbers of objects are estimate
 objects it holds in how many partitions, and objects are spread evenly over partitions. Under an erasure code no number
 is given, because each chunk of an object is on other peers.
 
-After a change of the ring, a new owner first *merges* a partition's metadata, and then *fetches* its chunks; a peer that
-does either is a *mover*. A *hint* is a note, kept by another peer, of a write that an owner has missed. Under an erasure
-code, a *seat* is a member's duty to hold one fragment of each chunk of a partition. A fragment is *misplaced* while it is
-on another member, or still has a former code.
+A *mover* is a peer that merges or fetches partitions.
 """
 
 from __future__ import annotations

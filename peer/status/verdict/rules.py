@@ -1,10 +1,7 @@
 """The health rules. Each takes an `Assessment` of the cluster, and returns a record for each fault that it finds.
 
-A fault is either a **reason**, which makes the cluster degraded because copies may be missing or requests fail, or a
-**warning**, which does not. Both have the type `Reason`; the table in which a rule stands decides which they are. The
-tables at the end also fix the order in which status shows the faults. The wording is in `health_texts`.
-
-A member's `zone` is its machine. `atoll serve` runs one peer for each disk of a machine; such members are *served*.
+The table in which a rule stands decides whether its faults are reasons or warnings. The tables at the end also fix the order
+in which status shows the faults. The wording is in `health_texts`.
 """
 
 from __future__ import annotations
@@ -160,8 +157,7 @@ def _leaving(cluster: Assessment) -> Iterator[Reason]:
 
 
 def moves(snapshot: Snapshot) -> list[Reason]:
-    """The faults that new owners have data to copy. Each reports in how many partitions it is still `merging` the
-    metadata, which ends with the change of the ring, and still `fetching` the chunks, which may take longer."""
+    """The faults that new owners still have partitions to merge or fetch."""
     healing = [snapshot.healing(member.id) for member in snapshot.living]
     reasons = []
     is_ring_changing = snapshot.epoch.kind == "joint"

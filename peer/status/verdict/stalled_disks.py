@@ -1,12 +1,11 @@
 """Adds advice to the faults of disks that are still in use, but read-only or hanging, and names the disks that block a
 change of the ring.
 
-Steps are given only for *served* members, whose disks `atoll serve` supervises. A member may keep its database on a
-separate disk (`--rows`). The steps concern the member's main disk, so they are left out if that other disk is at fault.
+Steps are given only for served members. A member may keep its database on a separate disk (`--rows`). The steps concern the
+member's main disk, so they are left out if that other disk is at fault.
 
-`step(ACTION, ...)` makes one instruction, and `advice` renders steps as sentences. `purpose` is free text for the
-sentence, usually a remark in parentheses. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative.
-"revive" stops Atoll, checks the disk and mounts it again. "clone" copies it to a new disk. "start_empty" gives it up.
+The step "revive" stops Atoll, checks the disk and mounts it again. "clone" copies it to a new disk. "start_empty" gives it
+up.
 """
 
 from __future__ import annotations

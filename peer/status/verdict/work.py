@@ -1,7 +1,6 @@
 """Sums up the background workers: the state of each, and of each kind of worker over all peers. No I/O.
 
 In the API's records, `worker` is the name of the kind, and `part` the fraction of its current pass that a worker has done.
-A `standing` is a state (`word`) with its severity (`look`).
 """
 
 from __future__ import annotations

@@ -2,15 +2,12 @@
 
 `LateGrants` handles this case: somebody deletes a secret, and then shares its folder. The backup copies both changes in
 parallel, so if the cluster is lost just then, it may have only the share. A full restore therefore applies all revocations,
-but restores no share, link, bucket policy or ACL from after the **covered time**, up to which the backup has all deletions.
+but restores no share, link, bucket policy or ACL from after the covered time.
 
 `revived_access` handles the opposite case: a restore to an earlier time brings back access that was revoked since.
 
-The backup stores each user, access key, group, policy, provider, link and share as a key under ACCOUNTS, and each bucket's
-settings as a key under BUCKETS. A `History` gives the **state** of such a key at any time, as a dict. An account's state
-holds its rows from the cluster's database, by id, under "rows". A bucket's state holds its "tenant" and its "rights":
-policy, ACL, public access block and ownership. The plan has a `Part` for each bucket, with the `settings` to restore, or
-the error from reading them.
+An account's state holds its rows from the cluster's database, by id, under "rows". A bucket's state holds its "tenant" and
+its "rights": policy, ACL, public access block and ownership.
 """
 
 from __future__ import annotations

@@ -2,9 +2,6 @@
 
 A file was public on Monday. On Tuesday, its owner made it private, or replaced it with a private file. A restore of Monday's
 state brings the public ACL back, so the user must be warned first.
-
-The backup has a **record**, a file of metadata, for each version of an object, and adds another when the ACL changes. A
-`History` lists the records of one key. The plan has a `Part` for each bucket, whose `scope` says where its files go.
 """
 
 from __future__ import annotations

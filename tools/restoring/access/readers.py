@@ -4,17 +4,7 @@ A reader is **new** if the restore would show them files that they could not rea
 A restore must ask before it gives anybody such access (CATALOG-3). Access comes from a bucket's **settings**, which include
 its tenant (owner), policy and ACL, and from **links**: public links and shares of a file or folder.
 
-The cluster works out the readers. It gets the bucket's settings and links from the backup in a **step**, a request to its
-restore API. A step's parameters are called its `note`, and a `dry` step changes nothing.
-
-The plan has a `Part` for each bucket. Its `settings` are the ones to restore: a `VersionDescription` with their fields in
-the dict `state`, or the error from reading them. Its `scope` says where the files come from, and where they go:
-
-    bucket, name                    the bucket in the backup, and the key or folder in it
-    destination, destination_name   the same in the cluster
-    into                            the destination bucket if the user chose another one with --into, otherwise ""
-
-A **full restore** brings all buckets and accounts into an empty cluster.
+The cluster works out the readers, from the backup's settings and links.
 """
 
 from __future__ import annotations

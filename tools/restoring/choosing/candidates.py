@@ -1,10 +1,6 @@
 """Finds where one backup of a cluster is ahead of another, from a summary of each. The functions are pure.
 
-Backups are compared **subject** by subject: the accounts, each bucket's settings, and each bucket's files. A backup
-is **ahead** of another in a subject if it may have a change that the other lacks. Two backups can each be ahead in some way.
-
-Besides the summaries, each backup has a **claim**: its cluster's statement that it is complete up to a time. A later claim
-alone does not put a backup ahead, since the cluster may have been idle. The contents must differ, too.
+A later claim alone does not put a backup ahead, since the cluster may have been idle. The contents must differ, too.
 """
 
 from __future__ import annotations
@@ -53,11 +49,9 @@ class Candidate(NamedTuple):
     """One backup, summarized for the comparison."""
 
     place: str
-    """Its address."""
     claim: BackupClaim | None
     """The claim that applies at the requested time, or None if the backup was not complete then. Claims that are dated in
-    the future are passed over. A claim also lists the `buckets` that the backup was set to copy (none listed: all), and
-    what it `left_out`. For example, an unencrypted backup leaves out secrets and encrypted buckets."""
+    the future are passed over."""
     future_us: int = 0
     """If the claim that was written last is dated in the future, this is its date. Otherwise it is 0."""
     writer: str = ""

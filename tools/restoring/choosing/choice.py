@@ -1,13 +1,6 @@
 """Chooses which of a cluster's backups to read, and warns of what the others have beyond it. The functions are pure.
 
-A command reads only one backup, the **source**. The user asks it either for one `bucket`, or, if `bucket` is None, for a
-**full restore** of all buckets and the accounts.
-
-A `Candidate` summarizes one backup. Its `place` is its address. Its `claim` is the statement that it is complete up
-to a time, or None if there is none. A **gap** is a subject in which another backup may have a change that the source lacks.
-The subjects are the accounts, the settings of each bucket, and the files of each bucket.
-
-The findings are `Caveat`s. Each has a kind, and the times and names for the text of its warning.
+A `bucket` of None stands for a full restore.
 
 CHOICE-1  The requested files, their bucket's settings and the accounts come from the backup that has their newest state
     at the restored time. Where another backup is ahead of the source, a caveat names it. An unreadable backup makes the exit

@@ -1,12 +1,4 @@
-"""Compares the backup that a command reads (the source) with the others in its recovery kit, the file that lists them.
-
-This module opens and scans the backups, which gives a `Candidate` (a summary) for each. The module `choice` compares those.
-The result is a `Verdict` with two lists of warnings that the source may lack something: its `caveats` make the exit code 7,
-and its `notes` do not. A backup stores each change of an object, account or bucket in a file whose name says what changed
-and when. Only these names are compared, so no private key is needed. A backup's `place` is its address.
-
-`--at` selects the state of the cluster to read. `--target-at` reads the backup's own files as they were at some time.
-"""
+"""Scans the backups of a recovery kit, and has `choice` compare the source with the others."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
 """Summarizes one backup, so that it can be compared with the cluster's other backups.
 
-The result has a checksum and a time of last change for the accounts, and for each bucket's settings and files. It also has
-the backup's **claim**, its cluster's statement that the backup is complete up to a time. The scan reads only file names, so
-it needs no private key, and it keeps little in memory for each bucket.
+The scan reads only file names, so it needs no private key, and it keeps little in memory for each bucket.
 """
 
 from __future__ import annotations
@@ -35,7 +33,6 @@ class Selection(NamedTuple):
     name: str = ""
     """A folder or key in the bucket."""
     at_us: int | None = None
-    """None selects the newest state."""
     files: bool = True
     """False compares only settings and accounts, for a command that is much faster than a scan of the files."""
     undeletes: bool = False

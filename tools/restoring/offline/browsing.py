@@ -1,11 +1,6 @@
 """`atoll backup ls`: lists the buckets of a backup, one folder, or the versions of one object. It needs no cluster.
 
-A listing is for one time, `_plan.at_us`, or for the newest state if that is None. It includes what was deleted before then.
-A `Row` is one line of it. A **folder** is a prefix of keys, and a `Scope` is the folder or single key that the user named.
-
-The base class opens the backup as `_source`, which returns a `History` (a list of versions) for each key. It also collects
-two kinds of warnings, which `_finish` prints: `_faults` name files that the backup has lost, and `_caveats` are other
-reasons why it may lack something. Messages call the place where the backup is stored its "target".
+A listing includes what was deleted before its time.
 """
 
 from __future__ import annotations

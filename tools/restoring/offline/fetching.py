@@ -1,8 +1,6 @@
 """`atoll backup get`: writes objects from a backup to a local disk or a stream. It needs no cluster.
 
-A `Record` names the backup's metadata file for one version, and reading that file gives a `VersionDescription`. The objects
-of a folder are fetched in parallel, and each is verified before it replaces a local file. Messages call the place where the
-backup is stored its "target".
+The objects of a folder are fetched in parallel, and each is verified before it replaces a local file.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""Makes the rows of `atoll backup ls` for one key: either one row for its object, or a row for each version.
-
-The backup has a directory for each key, which a `History` lists. It holds a `Record` for each version (an object or a delete
-marker), and a further record whenever the version changes. Reading a record gives a `VersionDescription`, the metadata. A
-`Removal` says that a version was permanently removed.
-
-A `Span` is such a `file` with the period in which it applied. The `following` file ends that period, at `until_us`. That is
-a later record of the same version, its removal, or, without versioning, the record of the object that overwrote it.
-"""
+"""Makes the rows of `atoll backup ls` for one key: either one row for its object, or a row for each version."""
 
 from __future__ import annotations
 
@@ -35,9 +27,7 @@ class KeyRows:
         check_key: Callable[[History], None],
         on_fault: Callable[[str, object], None],
     ) -> None:
-        """`scope` is what is listed: the key or prefix `name` in `bucket`. `at_us` is the time, or None for the newest.
-
-        `check_key` is called for each key. `on_fault` gets the directory of a key that has a problem, and the reason."""
+        """`check_key` is called for each key. `on_fault` gets the directory of a key that has a problem, and the reason."""
         self._source, self._scope, self._at_us = source, scope, at_us
         self._check_key, self._on_fault = check_key, on_fault
         self._settings: VersionDescription | AtollError = Damaged("it has no record")

@@ -1,7 +1,6 @@
 """The base class of `atoll backup ls` and `get`, which read a backup without a cluster.
 
-These commands go on when a file of the backup is lost or unreadable. They note each such **fault** in `_faults`, which
-`BaseCommand._warnings` turns into warnings at the end. The backup has a directory for each key, which a `History` lists.
+These commands continue after a fault, and warn of it at the end.
 """
 
 from __future__ import annotations

@@ -1,12 +1,8 @@
 """`atoll backup check --from`: verifies that a backup can be restored. It needs no cluster, and changes nothing.
 
-The backup has a directory for each key, which a `History` lists. For each state of a version, it holds a **record** (the
-metadata) that refers to a **content** file (the bytes). A `Span` is a record or a removal mark, plus the `following` file of
-the same version, which supersedes it at `until_us` (0: never). **Pruning** deletes the files that were superseded long ago.
-
 The check has two passes:
 
-1. It compares the names and sizes of all files with the backup's **inventory**, the list of files that it should have.
+1. It compares the names and sizes of all files with the backup's inventory.
 2. It lists every key again, to see that each record has its content. It reads a random sample of the keys just as a restore
    would, with all their earlier states, and so decrypts and verifies their records and contents.
 
@@ -46,11 +42,9 @@ SAMPLE_KEYS, SAMPLE_BYTES = 200, 1 << 30
 
 class CheckCommand:
     def __init__(self, source: Source, identities: Cipher | None) -> None:
-        """Open the backup with the private keys in `identities`."""
         self._source = source
         self._pruned_us = source.open(identities).pruned_us
         self._claims = source.claims(at_us=None)
-        """A claim is the cluster's statement that the backup is complete up to a time."""
         self._last_claim_us = self._claims.last_us if self._claims else 0
         """The highest date of any claim, which a wrong clock may have put in the future."""
         trusted_claim, _ = source.latest_claim()

@@ -1,9 +1,6 @@
 """Reads all the settings that a bucket has had according to a backup, and picks those that matter to `--undelete`.
 
-A bucket can be removed and its name used again. So the settings under one name may belong to several buckets, which a
-`bucket_id` (the creation time) tells apart. All lists of states here are for one name, oldest first.
-
-A `DeletionGroup` is a burst of deletions in one bucket, from `first_us` to `last_us`. `--undelete` undoes one such group.
+All lists of states here are for one name, oldest first. They may belong to several buckets.
 """
 
 from __future__ import annotations
@@ -22,7 +19,6 @@ class BucketState(NamedTuple):
     """A bucket's settings during a period. `until_us` is 0 if they still apply."""
 
     description: VersionDescription
-    """Its `state` is the settings, as a dictionary."""
     from_us: int
     until_us: int
 

@@ -1,17 +1,10 @@
 """Works out from a key's history in a backup when the key was last deleted, and which object it had before.
 
-A version is either an **object**, which has `content`, or a delete marker. Version ids sort by age. A key can lose its
-object in two ways: a newer marker **hides** it, or it is permanently **removed**, as always happens without versioning.
+A key can lose its object in two ways: a newer marker **hides** it, or it is permanently **removed**, as always happens
+without versioning.
 
-The backup stores a `Record` for each version, and a `Removal` for each removed one. Their `time_us` is when the change
-happened in the cluster, or later if the backup noticed it late. So an older version can have a later time.
-
-Each version has a `slot` of its own, except that the objects written without versioning share one. A record applies until
-the next entry of its slot: a removal, new metadata, or in the shared slot an overwrite. A `History` lists the entries:
-
-    history.current(time)      the key's visible object at that time, or None; a time of None means the newest state
-    history.records_at(time)   all versions that existed then, oldest first
-    history.spans()            each entry as `span.file`, by slot and then by time; it applied up to `span.until_us`
+The `time_us` of a record or removal is when the change happened in the cluster, or later if the backup noticed it late. So
+an older version can have a later time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Finds the period in which a key or bucket did not exist, and tells a user who asked for it how to get it.
-
-The backup stores a `Record` for each version of a key (an object or a delete marker), and a removal for each version that
-was permanently removed. It stores a bucket's settings in the same way. A `Span` has one such entry as its `file`.
-"""
+"""Finds the period in which a key or bucket did not exist, and tells a user who asked for it how to get it."""
 
 from __future__ import annotations
 

@@ -1,9 +1,6 @@
 """Gives blocking code the history of one key in a backup, in memory that does not grow with the number of versions.
 
-The backup has a folder for each key. In it, a `Record` file describes a version from some time on, a content file holds the
-version's bytes, and another kind of file marks its removal. A `Span` is a record or a removal together with the period in
-which it applied; its `folder` can check that the record's files are intact. Everything here is derived from the names and
-sizes of these files; none is opened.
+Everything here is derived from the names and sizes of the key's files; none is opened.
 """
 
 from __future__ import annotations
@@ -39,8 +36,8 @@ class History:
         self._listing, self._to_blocking = listing, to_blocking
 
     def spans(self) -> Iterator[Span]:
-        """Yield all records and removals, grouped by version and then ordered by time. The null version (S3's version
-        of a bucket without versioning) comes first, then the others from the oldest on."""
+        """Yield all records and removals, grouped by version and then ordered by time. The null version comes first, then
+        the others from the oldest on."""
         if (folder := self._listing.in_memory) is not None:  # saves two thread switches for each key
             return spans_of(folder)
         return (span for page in self._to_blocking(self._listing.spans()) for span in page)
@@ -103,7 +100,6 @@ class History:
 def unrecorded_contents(listing: Folder | History, at_us: int | None, last_claim_us: int) -> list[str]:
     """Name the key's content files that have no record, and that a restore to `at_us` may therefore miss.
 
-    `last_claim_us` is the highest time up to which the backup has claimed to be complete. Later contents do not count,
-    as they may still be being copied."""
+    Contents from after `last_claim_us` do not count, as they may still be being copied."""
     until_us = min(last_claim_us, at_us or last_claim_us)
     return [content.name for content in listing.unrecorded(at_us) if content.modified_us <= until_us]

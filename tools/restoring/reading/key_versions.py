@@ -1,13 +1,4 @@
-"""Lists the versions that one key had at a time, and how they changed later, from the key's history in a backup.
-
-A version is either an **object**, which has content, or a delete marker. Version ids sort by age. The backup stores:
-
-- a `Record` for each version, and a further record whenever the version changes, for example its ACL;
-- a removal for each version that was permanently removed.
-
-`history.spans()` yields a `Span` for each of them. Its `file` is the record or removal. That applies until the `following`
-one supersedes it, at `until_us`. If nothing has superseded it, `until_us` is 0.
-"""
+"""Lists the versions that one key had at a time, and how they changed later, from the key's history in a backup."""
 
 from __future__ import annotations
 

@@ -1,13 +1,6 @@
 """Finds the files that a backup has lost, and formats the findings for the user.
 
-The cluster regularly writes an **inventory** into the backup: a list of all files at its target (the disk or S3 bucket
-where it is stored). A file that is in the inventory but no longer at the target is a `Loss`. The inventory cannot reveal
-every loss, for example of a file that was copied after it; `limit_notes` says which.
-
-The backup has a directory for each key. Each change of a version adds a file there, with the time in its name. From that
-time until the next file, it gives the version's **state**: its metadata, or that it is deleted. `line.folder` is the path
-of such a directory, and a `Folder` is its listing. An **area** is a top-level directory: a bucket, the accounts, or the
-settings of all buckets.
+The inventory cannot reveal every loss, for example of a file that was copied after it; `limit_notes` says which.
 
 As it lists the keys anyway, the check also notices changes that a wrong clock has dated too late for --at to find them.
 """
@@ -104,9 +97,8 @@ class LostFiles:
     ) -> None:
         """Check the keys in `scopes` and the settings of their buckets, or everything if there are no scopes.
 
-        `at_us` is the restored time, or None for the newest state. The cluster may still be copying what is newer than
-        `last_claim_us`, so missing metadata is normal there. With `needs_earlier_states` (for --undelete), the loss of any
-        state up to the restored time counts."""
+        The cluster may still be copying what is newer than `last_claim_us`, so missing metadata is normal there. With
+        `needs_earlier_states` (for --undelete), the loss of any state up to the restored time counts."""
         self._needs_earlier_states, self._now_us = needs_earlier_states, time.time_ns() // 1000
         self._at_us, self._last_claim_us, self._on_progress = at_us, last_claim_us, on_progress
         # With --target-at, a versioned S3 bucket (the "store") is read as it was at an earlier time.

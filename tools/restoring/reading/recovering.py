@@ -1,15 +1,14 @@
 """Selects the versions of a key that a full restore sends if the key's latest deletions cannot be trusted (BACKUP-7).
 
 A user renames `a` to `b`. The backup copies the deletion of `a`, and the cluster is lost before `b` is copied. The newest
-state of the backup now has the data under neither name. So each backup states a **covered time**: up to then, no rename is
-half copied. A full restore **recovers** whatever a key has lost after that time:
+state of the backup now has the data under neither name. So a full restore recovers whatever a key has lost after the covered
+time:
 
     a deleted object         comes back under its own key
     an overwritten object    comes back under a new key, `NAME (recovered TIME)`
     a removed old version    comes back as an old version
 
-A version is either an **object**, which has content, or a delete marker. A `Record` stands for one version, and its
-`version` id sorts by age. The **top** version of a key is its newest. The key is deleted if that is a marker or missing.
+The **top** version of a key is its newest. The key is deleted if that is a marker or missing.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Tells from a backup when the buckets of one name existed, and reads their settings.
 
-The backup stores the settings under the bucket's name. It adds a `Record` (a small file) whenever they change, and notes
-when the bucket is removed. A later bucket of the same name continues that history. An `at_us` of None means
-the newest state.
+The backup stores the settings under the bucket's name, so a later bucket of that name continues the same history.
 """
 
 from __future__ import annotations
@@ -22,8 +20,6 @@ from tools.restoring.reading.source import Damaged, Source
 
 class SettingsHistory:
     def __init__(self, source: Source, listing: Folder | None = None) -> None:
-        """`listing` has the files that the backup stores under the name. `listing.at(time)` returns a list of the one
-        record that applied then, or an empty list."""
         self._source = source
         self._listing = listing or Folder("")
 

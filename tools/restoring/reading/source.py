@@ -1,11 +1,7 @@
-"""Gives blocking code read-only access to a backup at its target, the folder or S3 bucket where it is stored.
+"""Gives blocking code read-only access to a backup at its target.
 
 The code that reads targets is asynchronous. `Source` runs it on an event loop in a background thread, and turns its errors
 into those that determine the CLI's exit codes.
-
-A target has an **area** (a top-level directory) for each bucket, one for the accounts, and one for the buckets' settings.
-Each key has a folder there, with a **record** (the metadata) and a content file for each version. The target also holds
-**marks**, small files about the backup itself. Among them are the **claims** that it is complete up to a time.
 """
 
 from __future__ import annotations
@@ -78,7 +74,6 @@ class Source:
     def __init__(
         self, address: Address, credentials: Credentials | None, target_at_us: int | None = None
     ) -> None:
-        """With `target_at_us` (--target-at), a versioned S3 bucket is read as it was at that time."""
         self.address, self.target_at_us = address, target_at_us
         self._credentials = credentials
         spool = spool_folder()
@@ -137,9 +132,7 @@ class Source:
         return self._wait(reader(self._store))
 
     def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
-        """Return the times of the first and the last claim, or None if the backup was never complete.
-
-        The result's `selected` is the last claim up to `at_us` (None: of all). If all are later, it is the first."""
+        """Return None if the backup was never complete."""
         with self._advising_on_damage():
             return self._wait(marks.read_claims(self._store, at_us))
 
@@ -162,17 +155,14 @@ class Source:
     def _date_of_claim_written_last(self, highest_date_us: int, future_begins_us: int) -> int:
         """Usually the claim with the highest date was written last, but a clock that was ahead may have dated it.
 
-        For each claim, the cluster also writes a **serial**: a mark with a rising number and the claim's date. The date in
-        the last serial is used instead if the highest date is implausible: in the future, or over a day later."""
+        The date in the last serial is used instead if the highest date is implausible: in the future, or over a day
+        later."""
         _name, serial_us = self.read(read_serial)  # the last serial
         if serial_us and highest_date_us > min(future_begins_us, serial_us + DAY_US):
             return serial_us
         return highest_date_us
 
     def cover(self) -> marks.Cover:
-        """Return the last time of which the backup is a consistent snapshot, and up to when its deletions can be trusted.
-
-        A later deletion may be half of a rename whose new name is not copied yet."""
         return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
 
     def interruption_at(self, at_us: int) -> Interruption | None:
@@ -280,7 +270,7 @@ class Source:
     def check_inventory(
         self, prefixes: Sequence[str]
     ) -> tuple[InventoryCheck, Iterator[ListedFolder | Loss]]:
-        """Start comparing the target with its inventory, the list of files that it should have. Iterating runs the check."""
+        """Start comparing the target with its inventory. Iterating runs the check."""
         self._clear_listings()  # one that is older than the inventory would show new files as lost
         self._wait((check := InventoryCheck(self._listing_store, prefixes, lister=self._lister)).open())
         pages = _pages(

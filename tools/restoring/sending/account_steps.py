@@ -7,9 +7,6 @@
     PERMISSIONS   access keys, groups, policies and sign-in providers
     LINKS         public links to files and folders, and shares of them; a link needs its bucket to exist
 
-Each request to the cluster is a **step**. The step "account" has an entry for each account, and the cluster's `outcome` for
-it is "restored" if it was written, or "left" if it is rejected. A `dry` step changes nothing.
-
 Usually all buckets are created early, closed to clients, so that all accounts can precede the objects. A cluster with an old
 storage format cannot close buckets. It gets each bucket only together with its objects, and so gets the links last.
 """

@@ -1,17 +1,11 @@
 """Prepares the destination bucket before a restore sends its objects, and finishes it afterwards.
 
-Each is one **step**, a request to the cluster's restore API. Its parameters are called its `note`, and a `dry` step changes
-nothing. Both steps carry the bucket's settings from the backup:
+Both steps carry the bucket's settings from the backup:
 
     "bucket"        creates the bucket, or checks that the existing one is suitable
     "bucket-done"   applies the last settings, such as the policy, and opens the bucket
 
-In between, a new bucket is **closed**: clients get 503, and so do not mistake missing files for deleted ones. The `outcome`
-of a step is "restored" (done now), "there" (done before), "missing" (still to do) or "left" (rejected, see `why`).
-
-The plan has a `Part` for each bucket. Its `settings` are those from the backup, or the error from reading them. Its `scope`
-names the `bucket` in the backup and the `destination`, which is another bucket if the user gave `--into`. A **full restore**
-brings all buckets into an empty cluster.
+In between, a new bucket is **closed**: clients get 503, and so do not mistake missing files for deleted ones.
 """
 
 from __future__ import annotations

@@ -1,14 +1,10 @@
 """Reads the versions that a restore sends from the backup, and turns them into entries of requests to the cluster.
 
-For each version of an object, the backup has a **record** file with its metadata and, unless it is a delete marker, a
-**content** file with its bytes. An account, such as a user or an access key, is stored as a record, too. A version passes
-through three forms:
+A version passes through three forms:
 
     ListedVersion        what the names of its files say; the plan selects these from the key's `History` (its file names)
     VersionDescription   what its record says
     entry                the dict that stands for it in a request; "area" is its bucket, or ACCOUNTS for an account
-
-The plan has a `Part` for each bucket. Its `scope` says which keys are restored, and under which bucket and names.
 """
 
 from __future__ import annotations

@@ -1,12 +1,4 @@
-"""Begins and ends a **full restore**, which brings an entire backup into an empty cluster.
-
-The user may start the command several times, to resume the restore or to fetch newer files. Each start is a **run**. A run
-sends the **steps** "begin" and "end" to the cluster. Their parameters are called a `note`, and a `dry` step changes nothing.
-
-Afterwards, the new cluster may **take over** the backup, which means to continue writing it. Whatever the cluster lacks
-would then count as deleted. So a takeover is safe only if the backup has not changed since the restore began, as it does if
-the old cluster is still alive. To detect that, the cluster stores a **snapshot**, a digest of the backup's file names.
-"""
+"""Sends the steps "begin" and "end" of a full restore, with the snapshot that a takeover needs (TAKEOVER-1)."""
 
 from __future__ import annotations
 

@@ -1,15 +1,11 @@
 """Sends a planned restore to a cluster, or previews it by asking what the cluster would do.
 
-The plan has a `Part` for each bucket. Its `scope` says which keys are restored, and into which bucket (`destination`). Its
-`settings` are the bucket's settings from the backup (a `VersionDescription`), or the error from reading them.
+This module puts the steps in order. The lines with a star are only for a full restore:
 
-A restore is a sequence of **steps**, requests to the cluster that are safe to repeat. A `dry` step changes nothing. This
-module puts them in order. The lines with a star are only for a **full restore**, of the entire backup into an empty cluster:
-
-    FullRestore *    checks that the cluster is empty, or that this repeats an earlier run
+FullRestore *    checks that the cluster is empty, or that this repeats an earlier run
     AccountSteps *   restores tenants, users, access keys, policies and shares
     then for each bucket:
-      BucketSteps    creates it **closed**: clients get 503, and so do not mistake missing files for deleted ones
+      BucketSteps    creates it closed
       Uploader       restores the versions of its objects
       BucketSteps    applies its last settings, and opens it
     FullRestore *    records that the restore has ended
@@ -69,8 +65,7 @@ class RestoreSender:
         self._reader = VersionReader(plan, report)
 
     def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
-        """Start or resume a full restore, or raise if this cluster cannot accept one. `salt` is that of the backup's
-        checksums, and the cluster stores it."""
+        """Start or resume a full restore, or raise if this cluster cannot accept one."""
         self.full_restore.begin(backup_id, salt, dry=dry)
         # Shares are the newest kind of account. A cluster whose storage format predates them may be unable to store some of
         # the backup's accounts, and must say so before anything is written.

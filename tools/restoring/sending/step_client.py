@@ -1,9 +1,5 @@
 """Sends the requests of a restore to the cluster, retries them, and keeps files from reaching the wrong bucket.
 
-Each request to POST /v1/restore is a **step**, and is safe to repeat. A step has a name, a list of **entries** (one for each
-version of an object, account or bucket), and parameters, which the API calls its `note`. A `dry` step changes nothing. The
-cluster answers each entry with an `EntryResult`.
-
 A restore first checks the destination bucket, and the user agrees to who can read it. Suppose that somebody then recreates
 that bucket, or gives it to another tenant (owner). The files would reach other people, so the restore must stop (CATALOG-3).
 """

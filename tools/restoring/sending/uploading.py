@@ -1,13 +1,8 @@
 """Restores the objects of a bucket: finds out which versions the cluster lacks, uploads those, and counts the results.
 
 Versions are first sent in batches, with only their metadata (their `entry`). That is enough for a delete marker, an empty
-object, or a version whose bytes the cluster has. A `dry` request changes nothing. The cluster answers each entry with an
-`EntryResult`, whose `outcome` is one of:
-
-    "restored"   it has just been written
-    "there"      the cluster had it already
-    "missing"    it has yet to be written; if the request was not dry, it must be uploaded with its content
-    "left"       it is rejected, and `why` gives the reason
+object, or a version whose bytes the cluster has. A version that is still "missing" after that must be uploaded with its
+content.
 
 A "missing" answer also says what writing the version would do. With `replaces`, it would overwrite or hide the key's present
 object, or that object's tags or ACL. With `is_older` as well, the backup's version is older than that object.

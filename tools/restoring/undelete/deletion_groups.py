@@ -1,8 +1,7 @@
 """Puts the deletions in a backup into groups, and chooses the group that `restore --undelete` undoes. Pure functions.
 
-One accident, such as `rm -r`, deletes many keys in a short time. So a **group** is the deletions of adjacent minutes in one
-bucket. It includes the keys that were restored since, so that a repeated command picks the same group. A rename looks like
-a deletion.
+A group includes the keys that were restored since, so that a repeated command picks the same group. A rename looks like a
+deletion.
 
 UNDELETE-1  Each key of the latest group gets back the content that it had last, however long ago that was stored.
 UNDELETE-2  The user is told how many other keys stay deleted. The exit code is 7 (partial success) if the user may have
@@ -22,7 +21,6 @@ from tools.restoring.reading.deletions import Deletion
 
 MINUTE_US = 60_000_000
 BucketId = int
-"""A bucket's creation time. A bucket can be removed and its name used again, and this tells such buckets apart."""
 NO_BUCKET: BucketId = 0
 
 

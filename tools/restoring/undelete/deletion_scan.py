@@ -1,10 +1,4 @@
-"""Lists the last deletion of each key in a bucket or folder of a backup, and groups them by time for `--undelete`.
-
-A `Deletion` has the `record` of the deleted object and, if the key has an object again, the record of that `successor`. A
-record names the backup's file with an object's metadata. Its name gives the `version` id; the rest has to be read.
-
-The backup may also hold earlier buckets of the same name. A `bucket_id`, which is a creation time, tells them apart.
-"""
+"""Lists the last deletion of each key in a bucket or folder of a backup, and groups them by time for `--undelete`."""
 
 from __future__ import annotations
 

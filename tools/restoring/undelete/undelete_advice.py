@@ -1,9 +1,7 @@
 """Lists the deleted files that `restore --undelete` leaves out, with commands that would restore them (UNDELETE-2).
 
-A **group** is a burst of deletions, such as one `rm -r`. `--undelete` undoes only the latest group up to its --at. So two
-kinds of files are left out: those of other groups, and those whose key has another content by now.
-
-The backup may also hold earlier buckets of the same name. A `bucket_id` tells them apart.
+`--undelete` undoes only the latest group up to its --at. So two kinds of files are left out: those of other groups, and
+those whose key has another content by now.
 """
 
 from __future__ import annotations
@@ -30,12 +28,10 @@ MAX_COMMANDS = 5
 class UndeleteAdvice:
     plan: RestorePlan
     scope: Scope
-    """What the user asked for: the key or folder `name` in `bucket`, and where it is restored to."""
     bucket_states: Sequence[BucketState]
     """The settings of all buckets of that name, oldest first, each with its period."""
     restored_bucket_id: BucketId
     from_options: Sequence[str]
-    """The command line options that open this backup."""
 
     def group_lines(self, groups: Sequence[DeletionGroup]) -> Iterator[str]:
         """Yield a command for each of the first groups, and one that lists the files of the rest."""

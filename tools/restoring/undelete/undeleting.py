@@ -1,11 +1,6 @@
 """`atoll backup restore --undelete`: brings back the files that were deleted last.
 
-Deletions in adjacent minutes form a **group**, which usually is one accident. This module picks one group in the requested
-bucket or folder, and adds its files to the restore's plan. It also notes which deleted files that leaves out. A group lasts
-from `first_us` to `last_us`. `deleted_count` of its files are still deleted, and `restored_count` are back already.
-
-Everything here comes from the backup, not from the live cluster. "Now" means the restored time: `plan.at_us`, or the newest
-state if that is None. A bucket may have been removed and its name used again. A `bucket_id` tells such buckets apart.
+Everything here comes from the backup, not from the live cluster. "Now" means the restored time.
 """
 
 from __future__ import annotations
@@ -36,8 +31,7 @@ class Undeletion:
     def __init__(self, plan: RestorePlan, now_us: int, on_progress: Callable[[], None]) -> None:
         """Choose a group, and add it to the plan. `now_us` is the real time, to notice dates in the future.
 
-        A plan has a `Part` for each bucket, and this plan has exactly one. Its `scope` is the bucket, folder or key that
-        the user named. Its `amount` has counted what a restore without --undelete would send."""
+        The plan has exactly one part, whose `amount` has counted what a restore without --undelete would send."""
         self._plan, self._part = plan, plan.parts[0]
         self._scope = self._part.scope
         self._bucket_states = [
@@ -134,9 +128,7 @@ class Undeletion:
             yield f"  with {count_text(group.deleted_count, 'file')} deleted on {human_time(group.last_us)}{already_back}"
 
     def left_out_lines(self, from_options: Sequence[str]) -> Iterator[str]:
-        """List the deleted files that are not restored, with the commands to get them (UNDELETE-2).
-
-        `from_options` are the command line options that open this backup."""
+        """List the deleted files that are not restored, with the commands to get them (UNDELETE-2)."""
         advice = UndeleteAdvice(
             self._plan, self._scope, self._bucket_states, self._restored_bucket_id, from_options
         )
