@@ -42,7 +42,6 @@ class AlertTimes(NamedTuple):
     max_pollers: int = 6
     """Only this many peers poll at `poll_interval_s`."""
     spare_poll_interval_s: float = 300.0
-    """How often the remaining peers poll."""
     remind_after_s: float = 7 * 86_400.0
 
 

@@ -63,7 +63,6 @@ NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 MAX_BACKUPS: Final = 8
 MAX_BUCKETS: Final = 1000
 MAX_REMOVED_ROWS: Final = 200
-"""How many rows of removed backups and of salts are kept."""
 DEFAULT_KEEP_S: Final = 30 * 86_400
 KEEP_FROM: Final = "keep_from_us"
 """Key in `Backup.more`: when `keep_s` begins to apply. A shortened retention applies only after the old one has passed."""
@@ -478,7 +477,6 @@ class BackupConfigurator:
         )
 
     async def _commit(self, expected: Backup | None, new: Backup) -> None:
-        """Compare and swap the backup's row."""
         conflict = _conflict(
             f"the backup {new.name} was changed meanwhile; look at it, and try again", "ChangedMeanwhile"
         )

@@ -99,11 +99,13 @@ class Copier:
         spool: Path | None = None,
         is_damaged: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
-        """salt              32 bytes; the secret key of the metadata digests in the names of records
+        """
+        salt              32 bytes; the secret key of the metadata digests in the names of records
         pace              waits until the rate limit allows a number of bytes
         since_us          when this peer learned of the backup, usually when it started
         max_clock_lag_us  returns how far this peer's clock may be behind
-        is_damaged        whether the target is known to be damaged; existing contents are then verified before reuse"""
+        is_damaged        whether the target is known to be damaged; existing contents are then verified before reuse
+        """
         self.lister = Lister(store, spool)
         self._env = env
         self._store = store

@@ -266,7 +266,6 @@ class BackupInstance:
         return round((setbacks.STEP_S + (setback.by_s if setback else 0)) * SECOND_US)
 
     def is_limited(self) -> bool:
-        """Whether a transfer is waiting for the rate limit."""
         return self._pace_lock.locked() and not self._is_paused()
 
     async def _pace(self, size: int) -> None:

@@ -1,6 +1,6 @@
 """The interface through which a backup reads the cluster.
 
-An **item** is one version of a key. The copier knows only these types, so it treats objects and accounts alike.
+The copier knows only areas and their **items**, the versions of a key, so it treats objects and accounts alike.
 """
 
 from __future__ import annotations

@@ -19,7 +19,6 @@ from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.env import Env
 
 PAGE: Final = 500
-"""The most entries that one pull returns."""
 ENTRY_BYTES: Final = 48
 """The memory overhead of an entry."""
 MAX_EARLIER_RUNS: Final = 100

@@ -4,9 +4,9 @@ That happens if the cluster was started from a disk snapshot, or if a clone of i
 copies share the cluster's id, so they are told apart by **serials**: numbered, empty files at the target. The cluster
 records its own serials in a row, the ledger. After writing a serial, it deletes the older ones from the target.
 
-LINEAGE-1  Each claim gets a serial: the next number, with a
-    nonce. The serial is recorded in the ledger, then written to the target, and only then is the claim written. So neither
-    a crash nor a lost reply leaves a serial at the target that the cluster does not know.
+LINEAGE-1  Each claim gets a serial: the next number, with a nonce. The serial is recorded in the ledger, then written to the
+    target, and only then is the claim written. So neither a crash nor a lost reply leaves a serial at the target that the
+    cluster does not know.
 LINEAGE-2  If the target's highest serial is not recorded, another copy of the cluster wrote it. No clock is involved. The
     exception is a serial below all recorded ones: then the target is merely behind, and may be written.
 LINEAGE-3  An operator's confirmation writes a still higher serial, which stops all other copies from writing. That serial
@@ -28,7 +28,6 @@ from peer.errors import Conflict
 from peer.replication.replica import Replica
 
 MAX_RECORDED: Final = 16
-"""How many serials the ledger keeps."""
 CONFIRMED: Final = "confirmed"
 """Key in `Backup.more`: the serial of the last confirmation."""
 

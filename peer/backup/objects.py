@@ -30,7 +30,6 @@ from peer.replication.keys import HISTORY, OBJECT, escaped, key_in, prefix_end
 from peer.replication.replica import Replica
 
 PAGE: Final = 1000
-"""The rows that one scan request returns."""
 MAX_VERSIONS: Final = 5000
 """A `Page` has about this many versions at most. A full page must put its key into the last lane, so this number times the
 worker's `VERSION_BYTES` must exceed the second lane's size in `Options.lanes`."""

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 @dataclass(frozen=True, slots=True)
 class Options:
     round_s: float = 2.0
-    """How often the leader polls the journals."""
     refresh_s: float = 15.0
     """How often a peer rereads the backups' settings, in case it has missed a notification."""
     absent_s: float = 15.0

@@ -99,7 +99,6 @@ def sealed_about(backup_id: str) -> bytes:
 
 
 def seal(sealer: Sealer, backup_id: str, secrets: Secrets) -> bytes:
-    """Encrypt secrets with the cluster's key, for the field `sealed`."""
     keys = secrets.credentials
     fields = None if keys is None else (keys.access_key, keys.secret_key, keys.region, keys.ca)
     return sealer.seal(msgpack.packb((fields, secrets.salt)), sealed_about(backup_id))

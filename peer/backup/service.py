@@ -349,7 +349,6 @@ class Backups:
         return reply(ACK)
 
     def _track_old_member(self, member: str, reply: Answer[Record]) -> None:
-        """Learn from a member's reply whether its version of Atoll has backups."""
         if not isinstance(reply, Failed | AtollError):
             self._old_members.discard(member)
         elif reply.code == "NotImplemented":

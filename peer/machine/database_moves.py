@@ -35,7 +35,6 @@ class Move(NamedTuple):
 
 class MovePlan(NamedTuple):
     home: Path
-    """The directory of `--rows`."""
     moves: list[Move]
     warnings: list[str]
     """One for each database that cannot move."""

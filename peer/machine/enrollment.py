@@ -270,7 +270,6 @@ async def _join_or_bootstrap(
 
 
 def _non_member_hello(cluster_id: str) -> Hello:
-    """Return the greeting with which a process that is not a member yet opens a connection."""
     return Hello(cluster_id, member_id="", boot=0, wire_level=WIRE_LEVEL, partition_power=0)
 
 

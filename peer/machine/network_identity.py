@@ -61,7 +61,6 @@ class NetworkIdentity(NamedTuple):
 
 
 def first_port(machine: MachineConfig) -> int:
-    """Return the peer port at which other machines call this one."""
     return int(machine.given.get("peer_port", FIRST_PEER_PORT))
 
 

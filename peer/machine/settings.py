@@ -12,7 +12,6 @@ from ring.wishes import parse_code_choice
 
 
 def parse_code(text: str | None) -> str:
-    """Validate the value of `--code`, and return it as `MachineConfig.code`."""
     try:
         return "" if text is None else parse_code_choice(text)
     except ValueError as error:

@@ -107,8 +107,6 @@ def serve(
 
 
 class Launch(NamedTuple):
-    """What a peer was started with."""
-
     options: PeerConfig
     scan: DiskScan | None
     slot: int

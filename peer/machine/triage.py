@@ -38,7 +38,6 @@ class Triage:
         self.served = dict(check.scans)
         self.excluded: dict[Path, Exclusion] = {}
         self.replaces: dict[Path, RosterEntry] = {}
-        """For a new disk, the dead one that it replaces."""
         self.shares: dict[Path, Path] = {}
         """For a member on the same disk as an earlier one, the path of that one. Both are served."""
         self.may_bootstrap = False

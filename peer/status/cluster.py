@@ -1,6 +1,7 @@
 """The cluster as one peer sees it. The API under /v1/cluster, the alerts and other background loops ask `ClusterView`.
 
-It combines gossip and the members' reports into a `Snapshot`, and passes that to the modules that compute each answer.
+`ClusterView` combines gossip and the members' reports into a `Snapshot`, and passes that to the modules that compute each
+answer.
 """
 
 from __future__ import annotations
@@ -71,7 +72,6 @@ class ClusterView:
     # --- members
 
     def state(self, member: str) -> records.State:
-        """The state in gossip: "unknown" if gossip has not seen the member since this peer started, or has forgotten it."""
         if member == self._replica.me:
             return "alive"
         gossip = self._gossip()

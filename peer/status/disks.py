@@ -42,7 +42,6 @@ class Disks:
         self._reports, self._answering = reports, answering
         self._declared_lost = {member for report in reports.values() for member in report.get("given_up", ())}
         self.of_member: dict[str, Disk] = {}
-        """Each member's disk, by member id."""
         self.served: set[str] = set()
         """The members whose disk a living supervisor lists."""
         self.missing_rows: set[str] = set()
@@ -134,7 +133,6 @@ class Disks:
         return disk is not None and disk["state"] == "member" and not disk["problem"]
 
     def member_faults(self) -> list[Reason]:
-        """One health reason for each member whose disk is unusable."""
         members = (member for member in self._members.values() if self.is_unusable(member.id))
         return [_reason(member.zone, self.of_member[member.id]) | {"node": member.name} for member in members]
 
@@ -236,7 +234,6 @@ def _replace_step(machine: str, path: str, size: int, hardware: str) -> Step:
 
 
 def _record(disk: DiskReport) -> Disk:
-    """The disk as the API shows it."""
     state = disk["state"]
     record: Disk = {
         "path": disk["path"],

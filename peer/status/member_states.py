@@ -48,7 +48,6 @@ class MemberStates:
         return cast(State, view.state) if view is not None else "unknown"
 
     def is_living(self, member: str) -> bool:
-        """A suspect still counts as living."""
         return self.state(member) in LIVING
 
     def info(self, member: str) -> Report:

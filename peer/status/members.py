@@ -77,7 +77,6 @@ class Snapshot(MemberStates):
 
     @cached_property
     def reach(self) -> Reach:
-        """Which members reach each other over the network."""
         return self.reach_after(CUT_S)
 
     @cached_property
@@ -139,7 +138,6 @@ class Snapshot(MemberStates):
         return labels + [member.name for member in former]
 
     def describe(self, ids: Collection[str]) -> str:
-        """The `display_names`, joined into one phrase."""
         return names(self.display_names(ids))
 
     def display_name(self, name: str) -> str:
@@ -181,7 +179,6 @@ class Snapshot(MemberStates):
         return self.epoch.has_fragments or bool(self.with_misplaced)
 
     def has_counted_misplaced(self, member: str) -> bool:
-        """Whether the member has finished scanning for misplaced data under this epoch."""
         return misplaced.has_finished_scan(self, member)
 
     def may_have_misplaced(self, member: str) -> bool:
@@ -189,7 +186,6 @@ class Snapshot(MemberStates):
 
     @cached_property
     def with_misplaced(self) -> frozenset[str]:
-        """Members that may hold misplaced fragments."""
         return misplaced.members_with_misplaced(self)
 
     # --- the whole cluster

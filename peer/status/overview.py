@@ -36,7 +36,6 @@ class Overview:
         self._fragments = partitions.coded(snapshot)
         """Knows which failures the fragments of erasure-coded data survive. None if all data is stored as copies."""
         self._down = snapshot.non_voting
-        """The members that are dead, or otherwise out of service."""
 
     def build(
         self, health: records.Health, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool

@@ -24,7 +24,6 @@ from peer.status import deltas
 from peer.status.tolerance.reach import cut_from
 
 REUSE_S = 0.25
-"""The result of a poll is reused for this long."""
 DEADLINE_S = 1.0
 """How long a poll waits for an answer. A distant member gets more time (`_send_patiently`)."""
 CHECK_S, FAR_CHECK_S = 2 * OVERDUE_S, 3 * OVERDUE_S

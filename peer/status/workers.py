@@ -48,7 +48,6 @@ class WorkersView:
         return self.list_from_reports(await self._cluster.poll_reports())
 
     def list_from_reports(self, infos: Mapping[str, Report]) -> records.Workers:
-        """`infos` has the reports of the members that answered, by id."""
         workers: list[records.Worker] = []
         for member in self._members():
             if member.id in infos:

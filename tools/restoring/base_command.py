@@ -195,7 +195,6 @@ class BaseCommand:
             yield f"deleted, and so not restored: {join_names(plan.deleted_buckets)}; name one to learn the --at that has it"
 
     def _deletion_lines(self, part: Part) -> Iterator[str]:
-        """Tell the user how to get the bucket's deleted files."""
         if part.deleted_us and not part.amount.objects:
             yield (
                 "  its objects were deleted; name it with `atoll backup restore --undelete`, or for the state before"

@@ -110,7 +110,6 @@ class Result(NamedTuple):
     rejected: int
     """How many of the failures are versions that the cluster does not accept in its present state."""
     caveats: int
-    """Warnings that something may be missing."""
     is_refused: bool = False
     """Whether the run restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
 

@@ -1,4 +1,4 @@
-"""The parts of a restore's plan. A `Part` says which keys of one bucket are restored, where to, and how much data that is."""
+"""A restore's plan has a `Part` for each bucket: which keys are restored, where to, and how much data that is."""
 
 from __future__ import annotations
 

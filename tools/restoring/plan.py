@@ -222,7 +222,6 @@ class RestorePlan:
             part.amount.add(self.versions(history, part))
 
     def count(self, part: Part, on_progress: Callable[[], None]) -> None:
-        """List the part's keys, and fill in its amounts and times."""
         part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
         deletions = self._count_keys(part, on_progress)
         groups = group_deletions(

@@ -125,7 +125,6 @@ def _repair_version(
 
 
 def _find_in_backup(source: Source, version: DamagedVersion) -> tuple[Record, VersionDescription]:
-    """Return the version's metadata file in the backup, and what that file says."""
     record = source.history(folder_of(version["bucket"], version["key"].encode())).copy_of(version["place"])
     if record is None:
         raise NotFound("the backup does not have this version")

@@ -241,7 +241,6 @@ class Backlog:
                 urgent.append(job)
 
     def _add_round(self, job: Job, round: int) -> None:
-        """Make another round wait for an existing job."""
         if round < job.round:
             self.hold(round)
             self.release(job.round)

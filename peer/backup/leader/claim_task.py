@@ -32,7 +32,6 @@ class ClaimTask:
     target: BackupInstance
     claims: ClaimTracker
     dispatch: Callable[[events.Event], Awaitable[None]]
-    """Passes an event to `claims`, and performs the resulting actions."""
     register: ProgressRegister
     backlog: Backlog
     changes: ChangeResolver

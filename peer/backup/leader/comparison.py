@@ -104,8 +104,6 @@ def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) ->
 
 
 class LeaderView(PruningLeader, Protocol):
-    """What a comparison needs from the leader."""
-
     @property
     def round_number(self) -> int: ...
 

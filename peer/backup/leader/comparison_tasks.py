@@ -55,7 +55,6 @@ class ComparisonTasks:
     target: BackupInstance
     claims: ClaimTracker
     dispatch: Callable[[events.Event], Awaitable[None]]
-    """Passes an event to `claims`, and performs the resulting actions."""
     claim_task: ClaimTask
     register: ProgressRegister
     backlog: Backlog

@@ -147,7 +147,6 @@ class Leader:
         self._retries.retry_now()
 
     async def _dispatch(self, event: events.Event) -> None:
-        """Pass an event to the state machine, and perform the actions that it returns."""
         for action in self.claims.on(event):
             match action:
                 case events.FillGap(areas):
@@ -256,7 +255,6 @@ class Leader:
 
 
 def _bucket_of(order: Order) -> str:
-    """Return the bucket whose object or settings the order copies."""
     if order.area != BUCKETS:
         return order.area
     _, bucket_name, _ = key_of(order.folders()[0])  # in this area, the key is a bucket's name

@@ -158,7 +158,6 @@ class InventoryWriter:
         return line._replace(until_us=until_us, lost=True)
 
     async def _is_in_cluster(self, line: Line) -> bool:
-        """Whether the cluster still has the version that this line describes."""
         area_name, key, is_full_key = key_of(line.folder)
         area = self._target.area(area_name)
         if not is_full_key:  # the folder's name has only a prefix of a long key

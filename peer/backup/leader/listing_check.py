@@ -38,7 +38,6 @@ class ListingCheck:
         self._orders_by_folder: dict[str, Order] = {}
 
     def add(self, order: Order) -> None:
-        """Track a key that has been copied."""
         if len(self._orders_by_folder) < MAX_TRACKED_KEYS:
             self._orders_by_folder[order.folders()[0]] = order
 

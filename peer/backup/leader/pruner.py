@@ -33,8 +33,6 @@ FOLDER_DELETIONS: Final = 200
 
 
 class PruningLeader(Protocol):
-    """What pruning needs from the backup's leader."""
-
     backlog: Backlog
     blocking_cover_us: int | None
     """The covered time of the last run, if it alone kept files from being pruned."""
@@ -175,7 +173,6 @@ def explain_uncovered(backup_name: str, waiting_key: str, *, is_full: bool) -> s
 
 
 def target_full_failure(backlog: Backlog) -> Failure | None:
-    """Return the oldest failure to copy a key, if its cause is that the target is full."""
     if not (failing := backlog.oldest_failure()):
         return None
     _, failure = failing

@@ -1,9 +1,9 @@
 """Chooses the files whose absence reveals that a backup's storage was rolled back, as by a snapshot or a cloned disk.
 
 WITNESS-1  Storage that was rolled back lacks everything that was written during some span of time. So the leader remembers
-    **witnesses**: its last claim, and files spread over the time
-    since. They are stored for the next leader, and checked before and after each claim is written. A witness that was seen
-    in the storage together with a later one can be forgotten: a rollback that loses it would lose the later one too.
+    witnesses: its last claim, and files spread over the time since. They are stored for the next leader, and checked
+    before and after each claim is written. A witness that was seen in the storage together with a later one can be
+    forgotten: a rollback that loses it would lose the later one too.
 
 Until they are checked, witnesses accumulate. Beyond MAX_WITNESSES they are thinned out evenly, so that they still span the
 whole time.

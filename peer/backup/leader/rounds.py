@@ -1,4 +1,4 @@
-"""Performs a round: reads every peer's journal, queues the changed keys, and reports both to `ClaimTracker`."""
+"""Performs a round: reads every peer's journal, queues the changed keys, and tells `ClaimTracker` how far it has read."""
 
 from __future__ import annotations
 

@@ -73,7 +73,6 @@ class TargetMonitor:
                 self._has_written_serial, self.is_serial_due = True, False
 
     def add_witnesses(self, names: Sequence[str]) -> None:
-        """Add files that have just been copied."""
         for name in names:
             self.witnesses.add(name, self._env.now())
             self._first_unchecked_s = min(self._first_unchecked_s, self._env.now())

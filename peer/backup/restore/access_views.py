@@ -1,6 +1,6 @@
 """Collects what decides who can read the source of a restore, and who will be able to read its destination.
 
-The caller compares the two, to warn the user before a restore exposes files to more people.
+The caller compares source and destination, to warn the user before a restore exposes files to more people.
 """
 
 from __future__ import annotations

@@ -37,7 +37,6 @@ class AccountWindow:
         self._accounts = accounts
 
     async def restore(self, entries: Sequence[Entry], *, dry: bool) -> list[Outcome]:
-        """Run the step `account`."""
         if dry:
             return await for_each_entry(entries, self._look_up)
         progress = await self._full_restore.require_begun()

@@ -170,7 +170,6 @@ class AccountsRestore:
         return Outcome("there" if stored == existing else "restored", "; ".join(notes))
 
     def _require_format_level(self, kind: Kind, record: Any) -> None:
-        """Raise unless the cluster's storage format is new enough for this record."""
         need(self._replica.epoch, max(kind.level, level_of(record)))
         if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
             # This optional field of single sign-on came with a later format.

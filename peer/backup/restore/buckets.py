@@ -213,7 +213,6 @@ class BucketsRestore:
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
 
     def _require_format_level(self, desired: DesiredBucket, close: bool) -> None:
-        """Raise unless the cluster's storage format, given in `epoch`, is new enough for the bucket and its policy."""
         need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
         if policy := policy_in(desired.rights, desired.record.name):
             need(self._replica.epoch, policy.level)  # the level at which all peers can parse the policy

@@ -39,7 +39,6 @@ class DesiredBucket(NamedTuple):
     """Name, tenant and versioning. Its dictionary `more` has the small optional settings."""
     encrypted: bool
     rights: dict[str, str]
-    """The texts of its policy, ACL, CORS rules and the like. PRINCIPALS and CLUSTER are part of the policy."""
     settings: dict[str, bytes]
     """The remaining settings, each of which is stored in a database row of its own."""
     origin: list[str | int]
@@ -65,7 +64,6 @@ class DesiredBucket(NamedTuple):
 async def desired_bucket(
     replica: Replica, tenants: Tenants, name: str, state: CatalogState, *, into: str, tenant: str
 ) -> DesiredBucket:
-    """Return what should become of the backup's bucket `name`."""
     check_bucket_name(into or name)
     desired = decode_saved_bucket(name, state)
     record = desired.record

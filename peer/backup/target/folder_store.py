@@ -295,7 +295,6 @@ class FolderStore:
     async def _put_alone(
         self, name: str, block: bytes, rest: AsyncIterator[bytes], *, is_only_block: bool
     ) -> None:
-        """Write a file and commit it at once, without a batch."""
         async with self._operation("write", name) as operation:
             if is_only_block:
                 await operation.run_once(
@@ -698,7 +697,6 @@ class FolderStore:
         os.rename(INCOMING, PRUNED, src_dir_fd=control_folder, dst_dir_fd=control_folder)
 
     def _delete_leftovers(self, incoming: int) -> None:
-        """Delete the temporary files that crashes have left."""
         if time.monotonic() >= self._next_sweep_s:
             self._next_sweep_s = time.monotonic() + LEFTOVER_S
             with suppress(OSError), os.scandir(incoming) as entries:

@@ -264,7 +264,6 @@ class InventoryCheck:
             await self._pause()
 
     def is_needed(self, line: Line) -> bool:
-        """Whether a restore may need the file."""
         is_span_empty = line.has_ended_by(line.time_us)  # the next file has the same time
         return not is_span_empty and not line.has_ended_by(self.pruned_us)
 

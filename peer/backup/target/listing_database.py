@@ -177,7 +177,6 @@ class ListingDatabase:
         return bool(await self._query_contents("", f"not exists ({_OWN_RECORDS})"))
 
     async def orphans(self, horizon: Horizon, after: str) -> list[Content]:
-        """See `Listing.orphans`."""
         # Any removal may be that of the content's version. The backup deletes a removal once it is older than the horizon,
         # so wait until none is left. From then on, all changes are records.
         has_removal = f"exists (select 1 from changes where {_IS_REMOVAL})"
@@ -197,7 +196,6 @@ class ListingDatabase:
         )
 
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        """See `Listing.last_content_us`."""
         has_record_of_version = f"exists ({_OWN_RECORDS} and changes.version = :version)"
         # Without a record, only its time shows that a content is from an interrupted copy of the given version.
         is_interrupted_copy = f"(contents.time_us = :modified_us and not exists ({_OWN_RECORDS}))"

@@ -261,7 +261,6 @@ class Lister:
         return spilled or Listing(Folder(name, entries))
 
     async def listings_in(self, pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Listing]:
-        """Yield a listing for each key's folder in the pages of a `Store.list`."""
         spilled, entries = None, []
         async for name, part, is_last in split_by_folder(pages):
             entries += part

@@ -49,7 +49,6 @@ MAX_CLAIM_GAP_US: Final = 3 * DAY_US
 MAX_REFUSALS: Final = 100
 """A pruning run gives up after this many refused deletes in a row."""
 MAX_BUSY_BUCKETS: Final = 8
-"""The limit for `Cover.busy`."""
 COVER_BYTES: Final = 768
 """Each claim's `Cover` is padded to this size. Then a claim's size changes only with its lists of what is backed up, and
 `thin_claims` can see such a change in a listing, without reading the claims."""

@@ -100,7 +100,6 @@ class Record(NamedTuple):
 
     @property
     def is_marker(self) -> bool:
-        """Whether this is an S3 delete marker: a version without content."""
         return self.content is None and bool(self.version)
 
     @property

@@ -19,7 +19,6 @@ _BLOCK_BYTES: Final = 1 << 20
 
 
 def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None, None, None]:
-    """Prefetch the listings of these folders."""
     inodes = {}
     for name in names:
         with suppress(OSError):

@@ -137,7 +137,6 @@ def server_time_s(headers: Mapping[str, str]) -> float | None:
 
 
 def fault_of(error: OSError | aiohttp.ClientError, waited_s: float) -> Fault:
-    """Classify a connection error."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         problem = getattr(error.certificate_error, "verify_message", "") or "it cannot be verified"
         remedy = "check the host's name, or give the certificate of its authority as the CA file"

@@ -123,7 +123,6 @@ class PastStore(S3Store):
     async def _version_pages(
         self, prefix: str, **extra_query: str
     ) -> AsyncIterator[tuple[builtins.list[_Version], builtins.list[str]]]:
-        """Yield the versions and the folders of each page."""
         markers = {"key-marker": "NextKeyMarker", "version-id-marker": "NextVersionIdMarker"}
         query = {"versions": "", **extra_query}
         async for page in self._list_pages("ListVersionsResult", prefix, query, markers):

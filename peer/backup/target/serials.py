@@ -1,7 +1,6 @@
 """Names and lists serials: numbered empty files that show how far a cluster has written its backup.
 
-A cluster writes a serial before each claim. A serial that the cluster does not remember reveals that the cluster was rolled
-back or cloned (`peer.backup.lineage`).
+`peer.backup.lineage` has the rules for writing and checking them.
 
 Serials are spread over folders by number. Old ones are deleted, and a store with versioning keeps a delete marker for
 each, so listing a single folder would become slower and slower.

@@ -65,7 +65,6 @@ class Running:
     damage: str = ""
     """What is wrong with the structure of the metadata database; "" if nothing is known to be."""
     keys: BucketKeys | None = None
-    """The keys of encrypted buckets."""
 
     # Functions that return a part of the report. Their defaults return an empty value.
     notifications: Callable[[], dict[str, Backlog]] = dict
@@ -74,7 +73,6 @@ class Running:
     """For each receiver of alerts: what was last sent to it, and whether sending fails."""
     backups: Callable[[], list[BackupReport]] = list
     restore: Callable[[], RestoreReport | None] = lambda: None
-    """The progress of an unfinished restore from a backup."""
     losses: Callable[[], LossReport] = LossReport
     """The damaged objects that no peer can repair."""
     damage_found_s: Callable[[], list[int]] = list
@@ -105,7 +103,6 @@ class Running:
     service: Service = field(default_factory=Service)
     started_s: float = field(default_factory=time.monotonic)
     upload_turns: Turns | None = None
-    """Limits the number of concurrent uploads."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

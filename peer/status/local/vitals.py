@@ -60,7 +60,6 @@ class _Disk:
             self.start_test_write()
 
     def start_test_write(self) -> asyncio.Future[None]:
-        """Start a test write in a thread, unless one is under way."""
         if self._test_write is None or self._test_write.done():
             self._tested_s = time.monotonic()
             loop = asyncio.get_running_loop()

@@ -28,7 +28,6 @@ from ring.epoch import Epoch
 from ring.hashing import partition_of
 
 CHUNKS_MOST = 100
-"""The largest number of chunks in one result."""
 ASK_S = 2.0
 """How long to wait for a member's reply."""
 LOCATED_AT_ONCE = 10
@@ -162,7 +161,6 @@ class Lookup:
         return list(dict.fromkeys((*self._replica.places_of(name), *self._replica.fallbacks(partition))))
 
     async def _list_chunks(self, head: Head, first: int) -> list[Piece]:
-        """The object's chunks from number `first` on, at most CHUNKS_MOST."""
         pieces = Pieces(self._objects.chunks.load, head, self._replica.epoch.chunk_bytes, first=first)
         listed: list[Piece] = []
         while len(listed) < CHUNKS_MOST and (piece := await pieces.next()):

@@ -303,7 +303,6 @@ class RingAdmin:
         return wanted
 
     def _estimate_stored(self, base: Epoch) -> Stored:
-        """The bytes of data in an average partition, from the members' last reports."""
         snapshot = self._view.snapshot()
         return forecast.estimate_stored(
             base, {member.id: snapshot.info(member.id) for member in snapshot.answering}
@@ -348,7 +347,6 @@ class RingAdmin:
         return planned
 
     def _shared_disk_warnings(self) -> Iterator[str]:
-        """A warning for each file system that counts as several disks."""
         peers_by_file_system: dict[str, list[str]] = {}
         for name, report, _ in self._view.snapshot().reports:
             peers_by_file_system.setdefault(report.get("file_system") or name, []).append(name)

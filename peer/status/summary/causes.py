@@ -59,7 +59,6 @@ def _cause(cluster: ClusterFacts, headline: Headline, faults: list[Reason]) -> C
 
 
 def _peers(cluster: ClusterFacts, fault: Reason) -> list[str]:
-    """The peers that a fault is about."""
     if "node" not in fault:
         return [subject_of(fault)]
     # A fault with `machine` stands for all peers there, unless it only says where an unusable disk is.

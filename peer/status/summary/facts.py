@@ -17,10 +17,8 @@ MOVING_CODES: Final = frozenset(
 RESTORE_CODES: Final = frozenset({"restoring", "restore_stopped"})
 TOO_FEW_CODES: Final = frozenset({"too_few_peers", "seats_vacant"})
 LOW_TOLERANCE_CODES: Final = TOO_FEW_CODES | {"no_machine_may_fail", "no_failures_tolerated"}
-"""The health codes which say that too few failures are tolerated."""
 UNUSABLE_DISK_CODES: Final = tuple(node_status.DISK_CODES.values())
 NO_WRITE_FLAGS: Final = frozenset({"full", "read-only"})
-"""The gossip flags of peers that accept no new data."""
 
 Refused = Literal["none", "chunks", "partitions", "all"]
 """Which writes fail because of full or read-only disks: "chunks" spares small objects, "partitions" hits only some keys."""

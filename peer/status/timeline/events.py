@@ -120,8 +120,6 @@ class Subscription:
 
 
 class Events:
-    """One peer's events, and the clients that follow them."""
-
     def __init__(
         self, cluster: ClusterView, workers: WorkersView, journal: ClusterJournal, history: History
     ) -> None:
@@ -199,7 +197,6 @@ class Events:
     # --- happenings
 
     def member(self, view: MemberView) -> None:
-        """Announce a member's state in gossip."""
         event: records.MembershipEvent = {
             "id": view.id,
             "name": view.name,

@@ -236,7 +236,6 @@ class ClusterJournal:
 
     @staticmethod
     def _merge_newest(journals: Mapping[str, Iterable[Entry]], limit: int) -> list[MemberEntry]:
-        """The newest `limit` entries of all these members together, the oldest first."""
         merged = [(member, entry) for member, entries in journals.items() for entry in entries]
         merged.sort(key=lambda pair: (pair[1].time_us, pair[0], pair[1].mark))
         return merged[max(0, len(merged) - limit) :]

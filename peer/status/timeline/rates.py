@@ -18,7 +18,6 @@ REPAIR = ("hints", "anti-entropy", "recovery", "transition", "adoption", "scrub"
 
 
 def requests_in(counts: Mapping[str, int]) -> dict[str, int]:
-    """Those of a peer's counters that count requests, by kind of request."""
     return {kind: count for kind, count in counts.items() if not kind.startswith(NO_REQUESTS)}
 
 
@@ -35,7 +34,6 @@ class Rates:
         """For each member, its uptime and its counters at the previous call."""
 
     def clear(self) -> None:
-        """Forget all counters, so that the next rates are 0."""
         self._last_counters.clear()
 
     def event(self, time: str, nodes: Iterable[Node], infos: Mapping[str, Report]) -> RequestsEvent:

@@ -63,7 +63,6 @@ class Reporter:
     # --- news from other parts of the peer
 
     def process(self, code: str, message: str, level: Level = INFO) -> None:
-        """Write an entry about this process."""
         self._journal.note(level, PROCESS, code, message)
 
     def member(self, view: MemberView) -> None:
@@ -93,7 +92,6 @@ class Reporter:
         self._journal.note(level, MEMBERSHIP, code, f"{who} {happened}", (view.label,))
 
     def old_copy(self, name: str) -> None:
-        """Write an entry that a member was started from an old copy of its data."""
         message = f"{name} was rolled back: it started from an old copy of its data, and has to join again"
         self._journal.note(WARNING, MEMBERSHIP, "peer_rolled_back", message, (name,))
 

@@ -23,9 +23,7 @@ class CodedTolerance:
         """None if the operator has turned the code off, and the fragments are being turned back into copies."""
         self._fragment_spread = seatmap.spread
         self._holders = self._fragment_spread.owners
-        """The members that hold fragments of any partition."""
         self._down = snapshot.non_voting
-        """The members that are dead, or otherwise unable to serve."""
         self._lacking_metadata = snapshot.lacking_copies
         """The members that are down, and those that may have missed writes or are damaged."""
         self._lacking_chunks = snapshot.lacking_fragments

@@ -30,7 +30,6 @@ class Coded(CodedTolerance):
         return summarize_coding(self._snapshot, self, self._progress, peers, machines, needed)
 
     def left_s(self) -> float | None:
-        """Seconds until recoding is done; None if that is unknown."""
         return self._progress.left_s()
 
     # --- reasons

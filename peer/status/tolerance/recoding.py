@@ -24,8 +24,6 @@ USUAL_RATIO: Final = 2 / 3
 
 
 class Recoding:
-    """The progress of recoding in one snapshot of the members' reports."""
-
     def __init__(self, snapshot: Snapshot, seatmap: SeatMap) -> None:
         self._snapshot = snapshot
         self._seatmap = seatmap

@@ -29,7 +29,6 @@ def refused_writes(snapshot: Snapshot, partitions: Partitions, replica: Replica)
 
 
 def _can_store_all_chunks(snapshot: Snapshot, unable: frozenset[str], replica: Replica) -> bool:
-    """Whether every partition can store a chunk without the `unable` members."""
     epoch = snapshot.epoch
     owners_per_partition = epoch.table.width
     # A fallback must also store a hint, a note to pass the chunk on to its owner later. So it needs space for hints.

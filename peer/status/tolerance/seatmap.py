@@ -56,7 +56,6 @@ class SeatMap:
 
     @cached_property
     def voters(self) -> Spread:
-        """The spread of the members that decide on ring changes."""
         return Spread([self._epoch.voters()], self._zones)
 
     @cached_property

@@ -68,7 +68,6 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
 
 
 def _erasure_coding_report(cluster: Assessment, coded: Coded, peers_may_fail: int) -> Coding:
-    """The status of erasure coding, including how many peers and machines may fail."""
     snapshot = cluster.snapshot
     machines_may_fail = None  # stays None unless status groups the peers by machine
     needed = ""  # the machines that must not fail, if others may

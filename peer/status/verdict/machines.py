@@ -1,4 +1,4 @@
-"""Presents the cluster's status by machine: each machine's state, the faults that its peers share, and who joins or leaves."""
+"""Presents status by machine: each machine's state, the faults that its peers share, and who joins or leaves."""
 
 from __future__ import annotations
 

@@ -33,7 +33,6 @@ class Outage:
         """Whether a running supervisor lists the disk, in whatever state."""
         self._is_machine_down = members == snapshot.machines[first.zone] and not self._is_listed_by_supervisor
         self._is_disk_unusable = snapshot.disks.is_unusable(first.id)
-        """Whether the disk has failed, is not mounted, or may be used only once the operator approves."""
         self.is_rolled_back = first.id in snapshot.rolled_back
         """Whether the member was started from an old copy of its data, such as a snapshot of a virtual machine. Its
         process runs, but the member that had the newest data is missing."""

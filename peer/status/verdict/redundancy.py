@@ -57,7 +57,6 @@ class Redundancy:
         self._coded = coded
         self._a_copy = "one of their copies" if coded is None else "a copy or a fragment"
         self._healing = {member.id: snapshot.healing(member.id) for member in snapshot.living}
-        """Each living member's report on repair."""
         self._limits = {
             member: report.get("bytes_per_s", 0)
             for member, report in self._healing.items()

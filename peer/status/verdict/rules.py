@@ -35,7 +35,6 @@ def apply(rules: Iterable[Rule], cluster: Assessment) -> list[Reason]:
 
 
 def _rolled_back(cluster: Assessment) -> Iterator[Reason]:
-    """Members that were started from an old copy of their data."""
     if peers := cluster.snapshot.display_names(cluster.snapshot.rolled_back):
         yield texts.rolled_back(peers)
 

@@ -105,7 +105,6 @@ class ServiceMonitor:
 
 
 def failing_requests(reports: Iterable[Reported]) -> list[Reason]:
-    """One reason for each peer that makes requests fail or hang."""
     by_name = {name: report for name, report, _ in reports}
     refused = sorted({operation for report in by_name.values() for operation in _listed(report, "refused")})
     return [reason for name, report in by_name.items() if (reason := _blame(name, report, refused))]

@@ -69,7 +69,6 @@ def _advise_hanging(snapshot: Snapshot, member: Member, fault: Reason) -> None:
 
 
 def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None:
-    """Advise mounting the disk again, or else replacing it."""
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
     cause, machine, path = read_only(report), member.zone, disk["path"]
     is_report_current = member.id not in snapshot.silent

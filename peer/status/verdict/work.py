@@ -59,7 +59,6 @@ def kind_of(workers: Sequence[Worker], failed: Sequence[Failure] = ()) -> Work:
 
 
 def standing_of(workers: Iterable[Worker]) -> WorkStanding:
-    """The state of a group of workers, with its severity."""
     states = set(map(_state, workers))
     state = next((state for state in SEVERITIES if state in states), "unknown")
     return {"word": state, "look": SEVERITIES[state]}

@@ -274,7 +274,6 @@ class Preflight:
         return balanced_ring(admitted(ring, joining)) if joining else ring
 
     def check_folder(self, folder: Path) -> None:
-        """Check a folder to which this machine will write a backup."""
         self._check_mount(folder, needs_own_disk=False)
         if shares_disk(folder, self.directories) and not self._plan.options.get("trial"):
             problem = f"{folder} is on one of Atoll's disks, and would be lost with it"

@@ -42,7 +42,6 @@ PROBE_TIMEOUT_S = 30.0
 class Facts:
     host: Host
     given_kit: Kit | None
-    """The kit that --from names."""
     unfinished_kit: Kit | None
     """The kit that an interrupted run has written."""
     today: str
@@ -67,8 +66,6 @@ class Facts:
 
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
-    """What the running cluster reports about itself."""
-
     backups: Mapping[str, KitTarget]
     """The backups by name, without credentials."""
     machines: Mapping[str, str]

@@ -43,7 +43,6 @@ class Host:
     zone: str
     disks: Mapping[Path, DiskScan]
     configured_dirs: Sequence[Path] = ()
-    """The data directories that the service is configured with."""
     member_dir: Path | None = None
     """The member whose stored options and keys setup relies on. None if no directory is a member."""
     cluster: str = ""

@@ -86,7 +86,6 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
 
     atoll: Literal["recovery kit", "invitation"]
     written: str = ""
-    """The date on which it was written."""
     cluster: str = ""
     """The cluster's id. The first kit is written before the cluster exists, and gets the id afterwards."""
     machines: dict[str, str] = {}
@@ -126,7 +125,6 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         return _digest([*(self.keys(name)[:1] for name in KEYS), backups])
 
     def private_key_for(self, target: KitTarget) -> str | None:
-        """The private key of an encrypted backup, if this kit has it."""
         from peer.backup.target.ciphers import for_identities, for_recipient
 
         fingerprint = target.encrypt_to and for_recipient(target.encrypt_to).fingerprint

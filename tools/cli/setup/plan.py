@@ -32,7 +32,6 @@ class Answers:
     name: str | None = None
     """The host name or URL under which users reach the cluster."""
     advertise: str | None = None
-    """The IP address at which other machines reach this one."""
     zone: str | None = None
     rows: Path | None = None
     encrypt: bool | None = None
@@ -45,9 +44,7 @@ class Answers:
     kit: Path | None = None
     drill: bool | None = None
     at: datetime | None = None
-    """Restore the data as it was at this time."""
     target_at: datetime | None = None
-    """Read the backup's own files as they were at this time, before someone tampered with them."""
 
 
 class SetupPlan:
@@ -152,7 +149,6 @@ class SetupPlan:
 
     @property
     def existing_backups(self) -> set[str]:
-        """The names of the backups that the cluster already writes."""
         return set(self.cluster.backups) if self.cluster else set()
 
     @property

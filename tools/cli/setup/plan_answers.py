@@ -97,7 +97,6 @@ def _listen_on_all_addresses(plan: SetupPlan) -> None:
 
 
 def _apply_flags(plan: SetupPlan) -> None:
-    """Apply the secrets that the user gave, and --identity, --rows, --smtp and --name."""
     answers, kit = plan.answers, plan.kit
     kit.secrets |= answers.secrets
     backup_private_key = answers.identity

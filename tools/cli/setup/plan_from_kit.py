@@ -56,7 +56,6 @@ def _adopt_secrets(plan: SetupPlan) -> None:
 
 
 def _kit_options(plan: SetupPlan) -> Options:
-    """Return those of the kit's options that apply to this machine."""
     from_kit = Options()
     if plan.task is Task.REINSTALL:
         from_kit = _options_lost_in_reinstallation(plan)

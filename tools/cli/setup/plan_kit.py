@@ -19,7 +19,6 @@ def missing_secret(plan: SetupPlan) -> MissingSecret | None:
 
 
 def decide_kit(plan: SetupPlan) -> None:
-    """Decide whether the new kit is written, and where."""
     kit, state, missing = plan.kit, plan.state, missing_secret(plan)
     kit.earlier_keys = kit_rules.earlier_keys(kit, plan.input_kit)  # keeps the replaced keys
     kit.drill = state.drill

@@ -169,7 +169,6 @@ def run_restore(plan: SetupPlan, restore: RestoreCommand, host: Host) -> int:
 
 
 def takes_over(plan: SetupPlan) -> bool:
-    """Whether this run will end a drill and take over its backup."""
     state = plan.state
     restores_intact_backup = plan.task is Task.RESTORE and not state.target_at
     return state.is_drill_ending and (bool(state.inherits) or restores_intact_backup)

@@ -85,7 +85,6 @@ class SetupRun(ExitStack):
             self._preflight.check_kit()
 
     def summary_lines(self) -> Iterator[str]:
-        """Describe the plan for the user to confirm."""
         if not self._restarts_service:
             restart_text = ""
         elif self._waits_for_others:
@@ -124,7 +123,6 @@ class SetupRun(ExitStack):
             steps.wait_until_safe_to_stop(plan.host)
 
     def _must_test_backup_place(self) -> bool:
-        """Whether the run starts a backup at a place that has not been tested yet."""
         plan = self._plan
         name = plan.work.backup  # the backup that this run adds or restores, or ""
         if plan.backup_choice == (BackupChange.RESTART, name):  # its place was found empty, so it starts over

@@ -24,8 +24,6 @@ from tools.restoring.choosing.candidates import (
 
 
 class Verdict(NamedTuple):
-    """Two lists of warnings. Both are printed."""
-
     caveats: list[Caveat]
     """These make the exit code 7."""
     notes: list[Caveat]

@@ -72,7 +72,6 @@ class ListCommand(OfflineCommand):
         self.prepare((bucket, name), into=None)
 
     def _check_completeness(self, scope: Scope, recursive: bool) -> None:
-        """Report the reasons why the listing may lack something."""
         if recursive or scope.is_single_key:
             self._check_lost_files((scope.bucket, scope.name))
         else:  # that check reads a list of all files in the backup, which is too slow for one level

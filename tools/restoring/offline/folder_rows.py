@@ -37,7 +37,6 @@ MAX_PROBED = 1000
 
 class FolderRows:
     def __init__(self, source: Source, scope: Scope, at_us: int | None, key_rows: KeyRows) -> None:
-        """The listed folder is `scope.name` in `scope.bucket`."""
         self._source, self._scope, self._at_us, self._key_rows = source, scope, at_us, key_rows
         self._list_directories = source.subfolders
 

@@ -33,7 +33,6 @@ class OfflineCommand(BaseCommand):
             self._faults.append("more files are in doubt; `atoll backup check --from` with --all names them")
 
     def _finish(self, *, is_damaged: bool = False) -> int:
-        """Print the warnings, and return the exit code."""
         sys.stdout.flush()
         self._check_pruning()  # old states may have been deleted from the backup while it was read
         print_notes(self._warnings())

@@ -128,7 +128,6 @@ class CheckCommand:
         return history
 
     def _needed_records(self, history: History) -> Iterator[tuple[Record, Span]]:
-        """Yield the records that a restore to some time may need."""
         for span in history.spans():
             if not isinstance(span.file, Record):
                 continue

@@ -34,7 +34,6 @@ class BucketState(NamedTuple):
 
 
 def read_bucket_states(source: Source, bucket: str) -> list[BucketState]:
-    """Return the states of all buckets of this name."""
     # The backup stores a record, which is a small file, for each change of the settings.
     listing = source.folder(folder_of(BUCKETS, bucket.encode()))
     until_us = {span.file: span.until_us for span in spans_of(listing) if isinstance(span.file, Record)}

@@ -37,7 +37,6 @@ def versions_at(history: History, at_us: int | None) -> Iterator[ListedVersion]:
 
 
 def last_change_us(history: History) -> int:
-    """Return when a version of the key was last stored, changed or removed."""
     spans = (span for span in history.spans() if isinstance(span.file, Record))
     return max((span.until_us or span.file.time_us for span in spans), default=0)
 

@@ -54,7 +54,6 @@ def run_inventory_check(
 
 
 def loss_text(loss: Loss) -> str:
-    """Describe a loss as "KEY: the target has lost ..."."""
     line = loss.line  # the inventory's line for the lost file
     if line.state == REMOVED:
         text = f"the target has lost its deletion of {human_time(line.time_us)}, so it comes back"

@@ -135,7 +135,6 @@ class _Recovery:
 
 
 def _top_version(history: History, at_us: int | None) -> Record | None:
-    """Return the top version at a time, or in the newest state if `at_us` is None."""
     last = deque(history.records_at(at_us), maxlen=1)
     return last[0] if last else None
 

@@ -32,7 +32,6 @@ class SettingsHistory:
         return not self.is_empty and not self._listing.at(at_us)
 
     def gap(self, at_us: int | None) -> Gap:
-        """For a bucket that does not exist at `at_us`, return when it was deleted, and when it is created next."""
         return gap_around(partial(spans_of, self._listing), at_us)
 
     def read(self, at_us: int | None) -> VersionDescription | AtollError:
@@ -71,7 +70,6 @@ def read_settings_history(source: Source, bucket: str) -> SettingsHistory:
 
 
 def read_all_settings_histories(source: Source) -> Iterator[tuple[str, SettingsHistory]]:
-    """Yield each bucket name for which the backup has settings, with their history."""
     for listing in source.folders(prefix_of(BUCKETS)):
         _, bucket, _ = key_of(listing.name)
         yield bucket.decode(), SettingsHistory(source, listing)

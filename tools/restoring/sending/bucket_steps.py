@@ -1,6 +1,6 @@
 """Prepares the destination bucket before a restore sends its objects, and finishes it afterwards.
 
-Both steps carry the bucket's settings from the backup:
+That takes two steps, which both carry the bucket's settings from the backup:
 
     "bucket"        creates the bucket, or checks that the existing one is suitable
     "bucket-done"   applies the last settings, such as the policy, and opens the bucket

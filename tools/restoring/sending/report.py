@@ -32,9 +32,7 @@ class RestoreReport:
         self.tally = Tally(jobs, print_line)
         """Counts the versions of objects that succeeded, and in `tally.failed` the failures of any kind."""
         self.damaged = 0
-        """How many of the failures are due to lost or corrupt files in the backup."""
         self.rejected = 0
-        """How many of the failures are versions that the cluster does not accept in its present state."""
         self.warnings = 0
         self.rejected_accounts = 0
         """How many of the warnings are about accounts that the cluster does not accept."""

@@ -2,7 +2,7 @@
 
 This module puts the steps in order. The lines with a star are only for a full restore:
 
-FullRestore *    checks that the cluster is empty, or that this repeats an earlier run
+    FullRestore *    checks that the cluster is empty, or that this repeats an earlier run
     AccountSteps *   restores tenants, users, access keys, policies and shares
     then for each bucket:
       BucketSteps    creates it closed
@@ -54,7 +54,6 @@ class RestoreSender:
         self._plan, self._client, self._jobs = plan, client, jobs
         self.on_restored: Callable[[Version], None] = lambda version: None
         self.has_warned_unversioned = False
-        """Set this if the user already knows that the bucket accepts neither old versions nor delete markers."""
         self._done_weight = 0
         self._heartbeat = RestoreHeartbeat(client, self._percent_done)
         report = self.report = RestoreReport(jobs or JOBS, print_line)

@@ -149,7 +149,6 @@ class Uploader:
             return error
 
     def _count(self, version: Version, answer: EntryResult | AtollError, *, was_uploaded: bool) -> None:
-        """Add the final result of a version to the report and the progress bar."""
         is_restored = isinstance(answer, EntryResult) and answer.outcome == "restored"
         self.on_counted(version)
         # The bar's totals assumed that every version is uploaded, with its size in the backup. Correct them.

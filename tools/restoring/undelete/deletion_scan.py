@@ -27,7 +27,6 @@ class DeletionScan:
         bucket_states: Sequence[BucketState],
         on_progress: Callable[[], None],
     ) -> None:
-        """`bucket_states` are the settings of all buckets of the scope's name, oldest first."""
         self._plan, self._scope, self._on_progress = plan, scope, on_progress
         self._last_bucket_id = bucket_states[-1].bucket_id if bucket_states else NO_BUCKET
         self._name_was_reused = any(state.bucket_id != self._last_bucket_id for state in bucket_states)

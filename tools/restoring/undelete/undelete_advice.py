@@ -29,7 +29,6 @@ class UndeleteAdvice:
     plan: RestorePlan
     scope: Scope
     bucket_states: Sequence[BucketState]
-    """The settings of all buckets of that name, oldest first, each with its period."""
     restored_bucket_id: BucketId
     from_options: Sequence[str]
 
@@ -85,7 +84,6 @@ class UndeleteAdvice:
         return min(group.last_us, removed_us - 1) if removed_us else group.last_us
 
     def _arguments_for(self, group: DeletionGroup) -> list[str]:
-        """Return the arguments of a restore that undoes this group."""
         at_us = self._at_us_for(group)
         narrowed = self._narrowest_scope(group)
         histories = self.plan.histories(narrowed)  # one for each key
