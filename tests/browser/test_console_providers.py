@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 slow = pytest.mark.slow
 
 
-class Site:
+class SsoLogin:
     """A cluster's entry for a provider, whose group `staff` has access, and the name of a person."""
 
     def __init__(self, world: ClusterWorld) -> None:
@@ -57,26 +57,26 @@ class Site:
 
 
 @pytest.fixture
-def site(cluster: ClusterWorld) -> Iterator[Site]:
-    yield (site := Site(cluster))
+def site(cluster: ClusterWorld) -> Iterator[SsoLogin]:
+    yield (site := SsoLogin(cluster))
     cluster.call("DELETE", f"/v1/providers/{site.name}")
 
 
 @pytest.fixture
-def provider(site: Site, request: pytest.FixtureRequest) -> Iterator[Provider]:
+def provider(site: SsoLogin, request: pytest.FixtureRequest) -> Iterator[Provider]:
     with Provider(getattr(request, "param", "")) as provider:
         provider.person(site.person, groups=["staff"])
         site.use(provider.settings())
         yield provider
 
 
-def arrived(page: Page, site: Site) -> None:
+def arrived(page: Page, site: SsoLogin) -> None:
     """The account is shown, which is where the person wanted to go."""
     assert site.person in until(page, "Through your provider")
     assert page.url.endswith("/#/~you")
 
 
-def test_a_sign_in_begins_at_one_peer_and_ends_at_another(browser: Browser, site: Site) -> None:
+def test_a_sign_in_begins_at_one_peer_and_ends_at_another(browser: Browser, site: SsoLogin) -> None:
     """Goal: with oidc-provider-mock. Its redirect is led to another peer, as a load balancer would."""
     first, other = site.world.api_url(0), site.world.api_url(1)
     with mock_provider() as issuer:
@@ -97,7 +97,7 @@ def test_a_sign_in_begins_at_one_peer_and_ends_at_another(browser: Browser, site
 
 
 @slow
-def test_the_provider_rotates_its_keys(browser: Browser, site: Site, provider: Provider) -> None:
+def test_the_provider_rotates_its_keys(browser: Browser, site: SsoLogin, provider: Provider) -> None:
     for algorithm in ("ES256", "RS256", "RS256"):
         provider.rotate(algorithm)
         time.sleep(AGAIN_S)  # a peer asks for new keys no more often
@@ -108,7 +108,7 @@ def test_the_provider_rotates_its_keys(browser: Browser, site: Site, provider: P
 
 @slow
 def test_while_the_provider_is_down_the_password_works(
-    browser: Browser, site: Site, provider: Provider
+    browser: Browser, site: SsoLogin, provider: Provider
 ) -> None:
     site.content.account("ann")
     provider.down = True
@@ -134,7 +134,7 @@ FAULTS: dict[str, tuple[dict[str, Any], str]] = {
 
 @slow
 def test_each_failure_is_shown_and_the_next_try_ends_where_one_wanted_to_go(
-    browser: Browser, site: Site, provider: Provider
+    browser: Browser, site: SsoLogin, provider: Provider
 ) -> None:
     with site.page(browser) as page:
         for fault, (switches, words) in FAULTS.items():
@@ -163,7 +163,7 @@ DIFFERENCES: dict[str, Callable[[Provider, str], object]] = {
     [("/application/o/atoll/" if kind == "authentik" else "", kind) for kind in DIFFERENCES],
     indirect=["provider"],
 )
-def test_providers_differ(browser: Browser, site: Site, provider: Provider, kind: str) -> None:
+def test_providers_differ(browser: Browser, site: SsoLogin, provider: Provider, kind: str) -> None:
     DIFFERENCES[kind](provider, site.person)
     with site.page(browser) as page:
         site.sign_in(page)
@@ -172,7 +172,7 @@ def test_providers_differ(browser: Browser, site: Site, provider: Provider, kind
 
 @slow
 def test_the_table_gives_tenant_and_policy_and_operators_are_told_so(
-    browser: Browser, site: Site, provider: Provider
+    browser: Browser, site: SsoLogin, provider: Provider
 ) -> None:
     """Goal: also an address with odd characters survives the way through the provider."""
     content = site.content

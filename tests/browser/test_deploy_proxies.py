@@ -25,7 +25,7 @@ from cryptography.x509 import load_pem_x509_certificate
 from tests.support.cluster.tools import MIB
 from tests.support.console.browser import browsers, load_rest, page_of, until
 from tests.support.dav.client import basic
-from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, PROXIES, S3, Machines, Proxy, proxy_for
+from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, PROXIES, S3, Backends, Proxy, proxy_for
 from tests.support.s3.programs import aws, rclone, same
 from tests.support.waiting import wait_until
 
@@ -33,15 +33,15 @@ PASSWORD = "correct horse"
 
 
 @pytest.fixture(scope="module")
-def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    with Machines(tmp_path_factory.mktemp("lone"), 1, replicas=1) as world:
+def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backends]:
+    with Backends(tmp_path_factory.mktemp("lone"), 1, replicas=1) as world:
         yield world
 
 
 @pytest.fixture(scope="module", params=PROXIES)
 def proxy(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxy]:
     """Each proxy in front of three peers. A test that kills one starts it again."""
-    with Machines(tmp_path_factory.mktemp("three")) as world, proxy_for(world, request.param) as running:
+    with Backends(tmp_path_factory.mktemp("three")) as world, proxy_for(world, request.param) as running:
         yield running
 
 
@@ -65,7 +65,7 @@ def wait_for_all(proxy: Proxy) -> None:
 
 
 @pytest.mark.parametrize("name", PROXIES)
-def test_both_ports_work_past_two_dead_peers_and_know_the_client(lone: Machines, name: str) -> None:
+def test_both_ports_work_past_two_dead_peers_and_know_the_client(lone: Backends, name: str) -> None:
     with proxy_for(lone, name) as proxy:
         s3, bucket, body = proxy.boto(), new_bucket(proxy), os.urandom(2 * MIB)
         about = {"Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
@@ -89,7 +89,7 @@ def test_both_ports_work_past_two_dead_peers_and_know_the_client(lone: Machines,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PROXIES)
-def test_webdav_passes(lone: Machines, name: str) -> None:
+def test_webdav_passes(lone: Backends, name: str) -> None:
     with proxy_for(lone, name) as proxy:
         ask = partial(proxy.call, FILES, Authorization=basic(":".join(lone.credentials)))
         drive, body = f"/dav/{new_bucket(proxy)}", os.urandom(2 * MIB)
@@ -108,7 +108,7 @@ def test_webdav_passes(lone: Machines, name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PROXIES)
-def test_signed_headers_may_be_consumed(lone: Machines, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_signed_headers_may_be_consumed(lone: Backends, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("botocore.auth.SIGNED_HEADERS_BLACKLIST", [])
     with proxy_for(lone, name) as proxy:
         path = f"/{new_bucket(proxy)}/a"
@@ -123,7 +123,7 @@ def test_signed_headers_may_be_consumed(lone: Machines, name: str, monkeypatch: 
 
 
 @pytest.mark.outside
-def test_the_etag_of_an_answer_that_apache_compressed_is_good_for_one_save(lone: Machines) -> None:
+def test_the_etag_of_an_answer_that_apache_compressed_is_good_for_one_save(lone: Backends) -> None:
     with proxy_for(lone, "apache2", edits={"SetEnv no-gzip 1": ""}) as proxy:
         ask = partial(proxy.call, FILES, Authorization=basic(":".join(lone.credentials)))
         path = f"/dav/{new_bucket(proxy)}/a.txt"
@@ -306,7 +306,7 @@ def test_the_page_keeps_its_user_over_a_reload_and_follows_the_death_of_its_peer
 
 
 @pytest.mark.slow
-def test_env_warns_that_its_address_passes_the_proxy_by(lone: Machines) -> None:
+def test_env_warns_that_its_address_passes_the_proxy_by(lone: Backends) -> None:
     with proxy_for(lone, "nginx") as proxy:
         ran = lone.atoll("--endpoint", proxy.url(FILES), "--ca-file", str(proxy.ca_file), "env")
     assert ran.returncode == 0 and "past the proxy and without TLS" in ran.stderr, ran.stderr

@@ -13,7 +13,7 @@ from tests.support.console.browser import browsers, violations
 from tests.support.effort import FULL, few
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
-from tests.support.screens.taking import Stage
+from tests.support.screens.taking import SignedInBrowser
 
 CHECKED_ELSEWHERE = {"drive-preview", "drive-share", "you", "peer"}
 """Other tests run axe on these screens."""
@@ -31,7 +31,7 @@ def test_axe_finds_no_accessibility_problem_on_the_screens_of_a_healthy_cluster(
     scenes = [scene for scene in cheap if FULL or scene.name not in CHECKED_ELSEWHERE]
     wrong = []
     with browsers() as browser:
-        stage = Stage(browser, cluster.api_url(), content, 1440, 900)
+        stage = SignedInBrowser(browser, cluster.api_url(), content, 1440, 900)
         for scene, page in stage.tour(scenes, fresh=FULL):
             wrong.append(violations(page))
             if FULL or scene.name in DARK:
@@ -61,7 +61,7 @@ def test_load_time_and_size_of_the_first_view_are_recorded(
     scene = next(scene for scene in SCENES if scene.name == "drive")
     words, names = [], []
     with browsers() as browser:
-        stage = Stage(browser, cluster.api_url(), content, 1440, 900)
+        stage = SignedInBrowser(browser, cluster.api_url(), content, 1440, 900)
         for _ in range(TIMES):
             stage.forget_files(scene.who)
             with stage.opened(scene, SEEN) as page:

@@ -19,7 +19,7 @@ from playwright.sync_api import Browser, Page
 from tests import ROOT
 from tests.support.cli.runner import Atoll
 from tests.support.console.browser import browsers, page_of, until
-from tests.support.deploy.proxy_world import Machines, proxy_for
+from tests.support.deploy.proxy_world import Backends, proxy_for
 
 PASSWORD = "correct horse"
 FILES = {
@@ -42,15 +42,15 @@ ASK_AS_VISITOR = """async (url) => {
 }"""
 
 
-class Scene(NamedTuple):
-    world: Machines
+class Websites(NamedTuple):
+    world: Backends
     browser: Browser
     port: int
     """Caddy's."""
 
 
 @pytest.fixture(scope="module")
-def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Websites]:
     """One peer with the users ann and eve and the website `blog`, behind Caddy. All names lead to this machine."""
     home = tmp_path_factory.mktemp("sites")
     (lines,) = re.findall(r"```caddyfile\n(.*?)```", (ROOT / "docs/websites.md").read_text(), re.DOTALL)
@@ -59,7 +59,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
         (home / "site" / name).write_bytes(content)
     settings = {"ATOLL_SITE_DOMAIN": "sites.example.net"}
     with (
-        Machines(home / "peers", 1, replicas=1, environment=settings) as world,
+        Backends(home / "peers", 1, replicas=1, environment=settings) as world,
         proxy_for(world, "caddy", lines) as proxy,
     ):
         publish(world, home)
@@ -76,10 +76,10 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
         )
         options = ("--no-proxy-server", "--host-resolver-rules=MAP * 127.0.0.1")
         with browsers(*options, f"--ignore-certificate-errors-spki-list={known.decode()}") as browser:
-            yield Scene(world, browser, proxy.port)
+            yield Websites(world, browser, proxy.port)
 
 
-def publish(world: Machines, home: Path) -> None:
+def publish(world: Backends, home: Path) -> None:
     """As the manual does it, on a system without a table of media types."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(mimetypes, "guess_type", mimetypes.MimeTypes().guess_type)
@@ -99,7 +99,7 @@ def publish(world: Machines, home: Path) -> None:
             assert ran.code == 0, ran.err
 
 
-def addresses(scene: Scene) -> list[str]:
+def addresses(scene: Websites) -> list[str]:
     direct = f"http://blog.sites.example.net:{scene.world.place(0).port}"
     return [
         direct,
@@ -121,7 +121,7 @@ def user_of(page: Page) -> str | None:
     return user and user["name"]
 
 
-def test_a_synced_folder_works_and_redirects_stay_at_the_visitors_address(scene: Scene) -> None:
+def test_a_synced_folder_works_and_redirects_stay_at_the_visitors_address(scene: Websites) -> None:
     for address in addresses(scene):
         with page_of(scene.browser, address) as page:
             until(page, "runs rgb(1, 2, 3) font/woff2")
@@ -132,7 +132,7 @@ def test_a_synced_folder_works_and_redirects_stay_at_the_visitors_address(scene:
             assert answer is not None and (answer.status, answer.text()) == (404, "Nothing here")
 
 
-def test_a_script_of_a_site_gets_neither_the_cookies_nor_the_api_of_a_user(scene: Scene) -> None:
+def test_a_script_of_a_site_gets_neither_the_cookies_nor_the_api_of_a_user(scene: Websites) -> None:
     """Goal: SITE-1, also for a site whose name is a neighbour of the page's. Nor can it plant another user's session."""
     files, api_port = f"https://files.example.org:{scene.port}", scene.world.place(0).api_port
     login = json.dumps({"user": "eve", "password": PASSWORD}).encode()

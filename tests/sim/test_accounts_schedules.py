@@ -19,7 +19,7 @@ from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError
 from tests.support.accounts.world import accounts_of
 from tests.support.effort import only
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 from tools.lab.sim.machine.network import Weather
 
 SEEDS = 16
@@ -46,7 +46,7 @@ class Credential:
 class Clients:
     """The random operations of one run's clients, and the users and credentials that they know."""
 
-    def __init__(self, world: World, seed: int) -> None:
+    def __init__(self, world: SimPeers, seed: int) -> None:
         self.world = world
         self.rng = random.Random(f"accounts {seed}")
         self.accounts = {peer.id: accounts_of(peer) for peer in world.peers}
@@ -207,7 +207,7 @@ def test_names_stay_unique_and_revocations_hold_under_random_faults(seed: int) -
     through all peers at once, while messages are lost and peers die. A name or address has at most one owner and does not
     stay reserved for ever. Every revoked credential is refused TRUSTED_S later."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         clients = Clients(world, seed)
         world.network.rng, world.network.weather = clients.rng, ROUGH
         crashes = asyncio.create_task(clients.crash_peers())

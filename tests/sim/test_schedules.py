@@ -40,7 +40,7 @@ from tests.support.replication.world import (
     ROW_REQUESTS,
     SPACE,
     Peer,
-    World,
+    SimPeers,
     appended,
     create,
     error_of,
@@ -67,7 +67,7 @@ def test_two_peers_that_take_each_other_for_the_owner_do_not_both_delete_a_chunk
     other at the same moment, to delete their own copy. While they disagree at least one keeps it (`deaf`: the peer that is
     behind cannot learn the newer epoch). Afterwards only the owner has it."""
 
-    async def scenario(world: World, a: Store, b: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store) -> None:
         old = one_copy(ring_of(a.peer.member, b.peer.member))
         await asyncio.gather(a.peer.start(old), b.peer.start(old))
         behind, ahead = (a, b) if b.chunks.owners_of(name_of(SMALL)) == (b.peer.id,) else (b, a)
@@ -95,7 +95,7 @@ def test_a_former_owner_stops_deleting_when_the_ring_changes() -> None:
     """Schedule 1: the owner has confirmed two chunks, so another peer begins to delete its copies. After the first one it
     becomes the owner itself, and keeps the second."""
 
-    async def scenario(world: World, a: Store, b: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store) -> None:
         old = one_copy(ring_of(a.peer.member, b.peer.member))
         await asyncio.gather(a.peer.start(old), b.peer.start(old))
         contents = (b"%d" % number for number in range(100))
@@ -149,7 +149,7 @@ def test_a_value_accepted_by_a_minority_is_never_seen_and_then_unseen(holder: in
 
 
 async def _seen(
-    world: World, peers: Sequence[Peer], holder: int, deleted: bool, course: Sequence[Any], number: int
+    world: SimPeers, peers: Sequence[Peer], holder: int, deleted: bool, course: Sequence[Any], number: int
 ) -> None:
     """Plant a value on one owner, then read through different peers while one is cut off, as `course` says. Check that once
     the value was seen, no read returns the former one."""
@@ -200,7 +200,7 @@ def test_of_gateways_that_race_to_create_a_key_exactly_one_succeeds(gateways: in
     messages to one owner are late. One succeeds, the others get Conflict, and all read the same value. Without a majority
     each gets Unavailable, and nothing changes."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         for number in range(4):
             key = SPACE.row_key(b"key %d" % number)
             owners = world.owners(key)
@@ -242,7 +242,7 @@ def test_a_ring_of_another_partition_power_is_refused_and_nothing_moves() -> Non
     """Schedule 11: a peer has an epoch with another partition power, chunk size or cluster id. It announces and proposes
     that epoch, and asks for rows under it. All members refuse, keep their epoch and rows, and go on serving."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"kept")
         await until(lambda: world.holding(b"kept") == 3)
         base = a.replica.epoch
@@ -283,7 +283,7 @@ def test_a_peer_with_another_replica_count_is_refused_until_it_knows_the_ring() 
     until it has learnt that epoch, then goes on. (For two different rings with one number see test_rpc_hello and
     test_cluster_refusals.)"""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"kept")
         await until(lambda: world.holding(b"kept") == 3)
         base = a.replica.epoch
@@ -313,7 +313,7 @@ def test_a_later_write_wins_over_one_from_a_clock_an_hour_ahead(corrected_s: flo
     overwrites the key. The last acknowledged write counts, also after restarts. So does a later deletion, also after its
     tombstone is purged."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.env.skew_s = HOUR_S
         ahead = (await a.put(b"from the future,")).ballot
         a.env.skew_s = corrected_s

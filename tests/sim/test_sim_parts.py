@@ -140,7 +140,7 @@ def test_threads_are_refused() -> None:
         VirtualLoop().run(main())
 
 
-class World:
+class EchoPeers:
     """Simulated peers that record each request and return it as the reply."""
 
     def __init__(self, seed: int = 1, names: str = "abc") -> None:
@@ -176,7 +176,7 @@ class World:
 
 def test_messages_take_time_and_tuples_arrive_as_lists() -> None:
     """Goal: as on a real network, tuples arrive as lists, bytes and text arrive unchanged, and messages take time."""
-    world = World()
+    world = EchoPeers()
 
     async def main() -> Any:
         reply = await world.call("a", "b", (1, (b"\x00\xff", "text"), None))
@@ -190,7 +190,7 @@ def test_messages_take_time_and_tuples_arrive_as_lists() -> None:
 def test_a_cut_drops_messages_in_one_direction_until_it_is_healed() -> None:
     """Goal: a cut drops the messages of one direction only. A call whose request or reply is dropped ends with Unavailable
     at its deadline. After `heal` calls work again."""
-    world = World()
+    world = EchoPeers()
 
     async def main() -> None:
         world.network.cut.add(("b", "a"))
@@ -209,7 +209,7 @@ def test_a_cut_drops_messages_in_one_direction_until_it_is_healed() -> None:
 def test_loss_duplication_and_reordering_happen_and_are_counted() -> None:
     """Goal: messages are lost, duplicated and reordered, and the story counts these faults. Each call still ends exactly
     once."""
-    world = World()
+    world = EchoPeers()
     world.network.weather = Weather(loss=0.1, duplicate=0.2, straggle=0.2, straggle_s=0.5)
 
     async def main() -> list[Any]:
@@ -228,7 +228,7 @@ def test_loss_duplication_and_reordering_happen_and_are_counted() -> None:
 def test_a_reset_fails_calls_at_once() -> None:
     """Goal: a reset of the connection between two peers ends their calls at once with Unavailable, although the other peer
     may still act on them."""
-    world = World()
+    world = EchoPeers()
     world.network.weather = Weather(delay_s=0.2)
 
     async def main() -> None:
@@ -246,7 +246,7 @@ def test_a_reset_fails_calls_at_once() -> None:
 def test_a_paused_peer_answers_late_and_a_dead_one_never() -> None:
     """Goal: a paused peer gets its messages when it resumes. A killed peer gets none, and calls that it has begun never
     end."""
-    world = World()
+    world = EchoPeers()
 
     async def main() -> None:
         world.envs["b"].pause()

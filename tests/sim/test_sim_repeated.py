@@ -9,7 +9,7 @@ import pytest
 
 from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.multipart.uploads import Multipart
-from tests.support.objects.tended import Cluster
+from tests.support.objects.tended import UpkeepPeers
 from tests.support.replication.chunks import simulate_stores
 from tools.lab.sim.objects.version_clients import VERSIONED
 from tools.lab.sim.objects.whole_peer import ISSUED, Body
@@ -53,7 +53,7 @@ def test_the_judge_notices_a_completion_that_overlooks_its_version() -> None:
 @pytest.mark.parametrize("replaced", [False, True])
 def test_a_repeated_request_names_the_version_that_it_has_made(way: str, replaced: bool) -> None:
     async def scenario(world, *stores) -> None:
-        it, operation = Cluster(world, stores), b"12345678"
+        it, operation = UpkeepPeers(world, stores), b"12345678"
         await it.a.buckets.create("bucket", 1)
         await it.a.buckets.set_versioning("bucket", ENABLED)
         await it.put(b"key")

@@ -227,7 +227,7 @@ class Sender:
 
 
 @dataclass(slots=True)
-class Scene:
+class TenantData:
     """Tenant A with data of every kind, and the senders that try to see them."""
 
     cluster: ClusterWorld
@@ -300,7 +300,7 @@ def _filled(text: str, names: Mapping[str, str]) -> str:
     return re.sub(r"<(\w+)>", lambda found: names[found[1]], text)
 
 
-def _user(scene: Scene, name: str, **more: Any) -> Sender:
+def _user(scene: TenantData, name: str, **more: Any) -> Sender:
     """Create a user with an access key."""
     root = Sender(":".join(scene.cluster.credentials))
     scene.made("POST", "/v1/users", {"name": name, **more}, root)
@@ -309,9 +309,9 @@ def _user(scene: Scene, name: str, **more: Any) -> Sender:
 
 
 @pytest.fixture(scope="module")
-def scene(cluster: ClusterWorld) -> Iterator[Scene]:
+def scene(cluster: ClusterWorld) -> Iterator[TenantData]:
     mark, free = secrets.token_hex(5), secrets.token_hex(5)
-    scene = Scene(cluster)
+    scene = TenantData(cluster)
     ann, email = f"ann-{mark}", f"ann-{mark}@example.org"
     scene.owner = _user(scene, ann, email=email, password=PASSWORD, phone="+43 1 7654321")
     bucket = f"/v1/buckets/box-{mark}"
@@ -385,7 +385,7 @@ def test_the_table_has_every_route() -> None:
 @pytest.mark.parametrize(
     "who", ["a stranger", "another tenant", "a colleague", "a narrowed key", "a viewer", "an operator"]
 )
-def test_no_route_reveals_or_changes_data_for_a_sender_without_access(scene: Scene, who: str) -> None:
+def test_no_route_reveals_or_changes_data_for_a_sender_without_access(scene: TenantData, who: str) -> None:
     """Goal: a sender without access gets the same answer for existing and missing data, and changes nothing."""
     sender, before = scene.others[who], scene.state()
     wrong: list[object] = []
@@ -463,10 +463,10 @@ def _expected(who: str, one: Try, name: str) -> tuple[int, ...]:
 
 
 @pytest.fixture(scope="module")
-def paged(cluster: ClusterWorld) -> Scene:
+def paged(cluster: ClusterWorld) -> TenantData:
     """A tenant with the buckets `a` to `e`, and uploads of the keys `a` to `e` in three of them. The narrowed key may read
     the keys `b` and `d` in the buckets `b` and `d`."""
-    mark, scene = secrets.token_hex(5), Scene(cluster)
+    mark, scene = secrets.token_hex(5), TenantData(cluster)
     scene.owner = _user(scene, f"pia-{mark}")
     scene.real = {letter: f"paged-{mark}-{letter}" for letter in "abcde"}
     for letter, bucket in scene.real.items():
@@ -482,7 +482,7 @@ def paged(cluster: ClusterWorld) -> Scene:
     return scene
 
 
-def _pages(scene: Scene, path: str, sender: Sender, **first: str) -> Iterator[Any]:
+def _pages(scene: TenantData, path: str, sender: Sender, **first: str) -> Iterator[Any]:
     """Yield the pages of a listing with the limit 1. `first`: the arguments of the first request."""
     following: Any = first
     while following is not None:
@@ -493,7 +493,7 @@ def _pages(scene: Scene, path: str, sender: Sender, **first: str) -> Iterator[An
 
 
 @pytest.mark.parametrize("path", ["/v1/buckets", "/v1/usage"])
-def test_cursors_name_no_hidden_bucket(paged: Scene, path: str) -> None:
+def test_cursors_name_no_hidden_bucket(paged: TenantData, path: str) -> None:
     """Goal: `next` names no bucket outside of the sender's grants or tenant, and no page stands for such a bucket."""
     pages = _pages(paged, path, paged.others["a narrowed key"])
     b, d = paged.real["b"], paged.real["d"]
@@ -503,7 +503,7 @@ def test_cursors_name_no_hidden_bucket(paged: Scene, path: str) -> None:
     assert next(_pages(paged, path, paged.others["an operator"], after=b))["next"] not in paged.real.values()
 
 
-def test_cursors_name_no_hidden_upload(paged: Scene) -> None:
+def test_cursors_name_no_hidden_upload(paged: TenantData) -> None:
     """Goal: `next` names no bucket or key outside of the sender's grants, even if the request begins in such a bucket."""
     sender, known = paged.others["a narrowed key"], [paged.real["b"], paged.real["d"]]
     pages = list(_pages(paged, "/v1/uploads", sender))
@@ -515,7 +515,7 @@ def test_cursors_name_no_hidden_upload(paged: Scene) -> None:
         assert list(_pages(paged, "/v1/uploads", sender, bucket=paged.real["a"], **more)) == pages
 
 
-def test_cursors_name_no_hidden_target(paged: Scene) -> None:
+def test_cursors_name_no_hidden_target(paged: TenantData) -> None:
     """Goal: `next` names no target that serves only another tenant."""
     root = paged.others["an operator"]
     with Hook() as hook:
@@ -548,7 +548,7 @@ def s3_operations() -> list[tuple[str, Operation]]:
 
 
 def s3_ask(
-    scene: Scene, sender: Sender, method: str, path: str, headers: Mapping[str, str], body: str = ""
+    scene: TenantData, sender: Sender, method: str, path: str, headers: Mapping[str, str], body: str = ""
 ) -> tuple[int, str]:
     """Send a request signed by the sender's key; return status and body."""
     port = scene.cluster.place(secrets.randbelow(3)).port
@@ -567,7 +567,9 @@ def s3_ask(
 
 
 @pytest.mark.parametrize("who", ["a stranger", "another tenant", "a narrowed key", "an operator"])
-def test_no_s3_operation_reveals_or_changes_data_for_a_sender_without_access(scene: Scene, who: str) -> None:
+def test_no_s3_operation_reveals_or_changes_data_for_a_sender_without_access(
+    scene: TenantData, who: str
+) -> None:
     """Goal: each S3 operation is denied in the same way whether the object exists or not, and changes nothing."""
     sender, before = scene.others[who], scene.state()
     wrong: list[object] = []
@@ -702,7 +704,7 @@ S3_EDITS = {Action.PutObject, Action.DeleteObject, Action.ListBucketMultipartUpl
 
 
 @pytest.fixture(scope="module")
-def shared(scene: Scene) -> Scene:
+def shared(scene: TenantData) -> TenantData:
     """A has shared FOLDER with a viewer and an editor. In it are an old version and an upload that they must not see."""
     bucket, mark = scene.real["bucket"], secrets.token_hex(5)
     shared = replace(scene, others={})
@@ -728,12 +730,12 @@ def shared(scene: Scene) -> Scene:
     return shared
 
 
-def _leaks(scene: Scene, text: str) -> list[str]:
+def _leaks(scene: TenantData, text: str) -> list[str]:
     return [hidden for hidden in scene.hidden if hidden in text]
 
 
 @pytest.mark.parametrize("who", [pytest.param("viewer", marks=pytest.mark.slow), "editor"])
-def test_no_route_reveals_or_changes_anything_outside_a_share(shared: Scene, who: str) -> None:
+def test_no_route_reveals_or_changes_anything_outside_a_share(shared: TenantData, who: str) -> None:
     """Goal: PEOPLE-5. Outside the folder a recipient is refused alike whether a key exists or not, and changes nothing."""
     sender, before = shared.others[who], shared.state()
     wrong: list[object] = []
@@ -756,7 +758,7 @@ def test_no_route_reveals_or_changes_anything_outside_a_share(shared: Scene, who
 
 
 @pytest.mark.parametrize("who", ["viewer", "editor"])
-def test_each_route_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
+def test_each_route_gives_a_recipient_what_is_shared_and_no_more(shared: TenantData, who: str) -> None:
     """Goal: PEOPLE-4. Within the folder a viewer changes nothing, and an editor only adds versions."""
     sender, names = shared.others[who], shared.real | {"upload": shared.real["inner"]}
     wrong: list[object] = []
@@ -780,7 +782,7 @@ def test_each_route_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, 
 
 
 @pytest.mark.parametrize("who", ["viewer", "editor"])
-def test_each_s3_operation_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
+def test_each_s3_operation_gives_a_recipient_what_is_shared_and_no_more(shared: TenantData, who: str) -> None:
     """Goal: PEOPLE-4 and PEOPLE-5 at the S3 port, for keys within the folder and outside, and for an old version."""
     sender, wrong = shared.others[who], list[object]()
     allowed = S3_VIEWS | (S3_EDITS if who == "editor" else set())
@@ -827,7 +829,7 @@ def test_each_s3_operation_gives_a_recipient_what_is_shared_and_no_more(shared: 
 
 @pytest.mark.parametrize("who", ["viewer", "editor"])
 def test_a_recipient_posts_forms_only_where_it_may_edit_and_cannot_take_the_bucket(
-    shared: Scene, who: str
+    shared: TenantData, who: str
 ) -> None:
     """Goal: PEOPLE-4 and PEOPLE-5 for the two S3 operations that the test above passes over."""
     sender, bucket = shared.others[who], shared.real["bucket"]
@@ -860,7 +862,7 @@ def test_a_recipient_posts_forms_only_where_it_may_edit_and_cannot_take_the_buck
 
 
 @contextmanager
-def _only_adding(shared: Scene, who: str) -> Iterator[Callable[[], None]]:
+def _only_adding(shared: TenantData, who: str) -> Iterator[Callable[[], None]]:
     """Assert that a viewer changes nothing, and that an editor loses no version or upload. Yields what stores the shared
     file again."""
 
@@ -894,13 +896,15 @@ DAV_BODIES = {
 NO_TOKEN = "<urn:uuid:00000000-0000-4000-8000-000000000000>"
 
 
-def dav_ask(scene: Scene, sender: Sender, method: str, path: str, **headers: str) -> Answer:
+def dav_ask(scene: TenantData, sender: Sender, method: str, path: str, **headers: str) -> Answer:
     usual = {"PROPFIND": {"depth": "1"}, "UNLOCK": {"lock_token": NO_TOKEN}}.get(method, {})
     sent, body = headers_of(sender.key, usual | headers), DAV_BODIES[method].encode()
     return scene.cluster.call(method, path, body, sent, peer=secrets.randbelow(3), authorised=False)
 
 
-def dav_answers(scene: Scene, sender: Sender, bucket: str, name: str, own: str) -> dict[str, tuple[int, str]]:
+def dav_answers(
+    scene: TenantData, sender: Sender, bucket: str, name: str, own: str
+) -> dict[str, tuple[int, str]]:
     """The answers to all requests that name a file or folder, without that name. The sender may read the file `own`."""
     path = f"/dav/{bucket}/{name}"
     answers = {
@@ -919,7 +923,7 @@ def dav_answers(scene: Scene, sender: Sender, bucket: str, name: str, own: str) 
 
 
 @pytest.fixture
-def vault(shared: Scene) -> Iterator[str]:
+def vault(shared: TenantData) -> Iterator[str]:
     """The address of A's drive, which has a locked file in a folder that is not shared."""
     drive = f"/dav/{shared.real['bucket']}"
     for key in ("vault/locked", "vault/hidden", "vaults-%C3%A9"):
@@ -935,7 +939,7 @@ def test_every_webdav_method_is_tried() -> None:
 
 
 @pytest.mark.parametrize("who", only(["a stranger", "another tenant"], ["an operator", "a viewer"]))
-def test_webdav_reveals_no_drive_of_another_tenant(scene: Scene, vault: str, who: str) -> None:
+def test_webdav_reveals_no_drive_of_another_tenant(scene: TenantData, vault: str, who: str) -> None:
     sender, before = scene.others[who], scene.state()
     for name in ("", "vault", "vault/locked"):
         real, free = (
@@ -950,7 +954,7 @@ def test_webdav_reveals_no_drive_of_another_tenant(scene: Scene, vault: str, who
 
 @pytest.mark.parametrize("who", only(["a narrowed key", "editor"], ["viewer"]))
 def test_webdav_reveals_only_the_way_to_what_a_sender_may_see(
-    scene: Scene, shared: Scene, vault: str, who: str
+    scene: TenantData, shared: TenantData, vault: str, who: str
 ) -> None:
     """Goal: PEOPLE-5. Neither a file, a folder, a lock, an ETag nor another Unicode form changes an answer."""
     sender, before = (scene.others | shared.others)[who], scene.state()
@@ -970,7 +974,9 @@ def test_webdav_reveals_only_the_way_to_what_a_sender_may_see(
 
 
 @pytest.mark.parametrize("who", only(["viewer"], ["editor"]))
-def test_each_webdav_method_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
+def test_each_webdav_method_gives_a_recipient_what_is_shared_and_no_more(
+    shared: TenantData, who: str
+) -> None:
     """Goal: PEOPLE-4, for a file and for a folder. A viewer's lock is only pretended (DAVLOCK-4)."""
     sender, folder = shared.others[who], f"/dav/{shared.real['bucket']}/open"
     for method in sorted(DAV_BODIES.keys() - {"UNLOCK"}):

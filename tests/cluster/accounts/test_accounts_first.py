@@ -15,7 +15,7 @@ from peer.accounts.signin.first import make_first
 from peer.accounts.users import NewUser
 from tests.support.accounts.world import PASSWORD, accounts_of
 from tests.support.cluster.world import ClusterWorld
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 from tests.support.waiting import wait_until
 
 
@@ -30,7 +30,7 @@ async def operators(peer: Peer) -> list[User]:
 
 
 def test_peers_that_all_create_the_first_operator_create_exactly_one() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await accounts_of(peers[0]).users.create(NewUser("ann"))  # a user who registered before
         await asyncio.gather(*(make(peer) for peer in peers))
         (first,) = await operators(peers[0])
@@ -45,7 +45,7 @@ def test_an_operator_left_inactive_by_a_crash_is_activated_by_the_next_peer() ->
     """Goal: if a peer dies after it wrote the operator's record, the next peer to start activates that user and creates no
     second one."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         users = accounts_of(a).users
         begun = await users.create(NewUser("admin", password=PASSWORD, role=OPERATOR), activate=False)
         await make(b)
@@ -55,7 +55,7 @@ def test_an_operator_left_inactive_by_a_crash_is_activated_by_the_next_peer() ->
 
 
 def test_a_user_of_that_name_is_not_promoted() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await accounts_of(a).users.create(NewUser("Admin"))
         await make(b)
         assert (await accounts_of(c).users.find("admin")).role == USER
@@ -66,7 +66,7 @@ def test_a_user_of_that_name_is_not_promoted() -> None:
 def test_the_name_of_the_root_key_is_refused_with_a_logged_error(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: no user can have this name, so the peer logs an error and does not try for ever."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         making = a.env.spawn(make(a, "Root"), "first user")
         await a.env.sleep(30)
         assert making.done() and not await operators(b)

@@ -13,7 +13,7 @@ from peer.accounts.signin.throttles import WAIT_S
 from peer.errors import AtollError, Unavailable
 from tests.support.accounts.world import PASSWORD, accounts_of
 from tests.support.cluster.world import ClusterWorld
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 AT_ONCE = 20
 
@@ -43,7 +43,7 @@ def test_twenty_right_passwords_at_once_all_sign_in_and_open_a_link(
 
 @pytest.mark.parametrize("wrong_before", [0, 2])
 def test_right_passwords_wait_for_each_other_while_one_try_is_left(wrong_before: int) -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         guesses = [partial(accounts_of(peer).throttles.guess, "own", b"ann", 3) for peer in peers]
         for _ in range(wrong_before):
             assert not await guesses[0](partial(checked, peers[0], False))
@@ -53,7 +53,7 @@ def test_right_passwords_wait_for_each_other_while_one_try_is_left(wrong_before:
 
 
 def test_a_try_beyond_the_wrong_ones_is_refused_without_waiting() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         guess = partial(accounts_of(peers[0]).throttles.guess, "own", b"ann", 1)
         assert not await guess(partial(checked, peers[0], False))
         began_s = peers[0].env.now()
@@ -67,7 +67,7 @@ def test_waiting_for_a_try_whose_result_never_comes_is_bounded(monkeypatch: pyte
     """Goal: such a try, as of a peer that has died or is of an earlier version, counts as a wrong one."""
     monkeypatch.setattr("peer.accounts.signin.throttles.WAITING_MOST", 3)
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         throttles = accounts_of(peers[0]).throttles
         await throttles.take("own", b"ann", 1)
         right = partial(checked, peers[0], True)
@@ -85,7 +85,7 @@ def test_a_password_that_a_busy_peer_did_not_check_does_not_count() -> None:
     async def busy() -> bool:
         raise Unavailable("too many people are signing in", code="SlowDown")
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         guess = partial(accounts_of(peers[0]).throttles.guess, "own", b"ann", 2)
         assert not await guess(partial(checked, peers[0], False))
         for _ in range(3):

@@ -55,7 +55,7 @@ atoll() {
 
 
 @dataclass
-class Site:
+class KeycloakSso:
     world: ClusterWorld
     home: Path
     url: str
@@ -135,16 +135,16 @@ def keycloak(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def site(keycloak: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(keycloak: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[KeycloakSso]:
     with ClusterWorld(tmp_path_factory.mktemp("sso"), 1, replicas=1) as world:
-        site = Site(world, tmp_path_factory.mktemp("desk"), keycloak)
+        site = KeycloakSso(world, tmp_path_factory.mktemp("desk"), keycloak)
         (site.home / "realm.json").write_text(json.dumps(REALM))
         site.run(recipe("config credentials").splitlines()[0] + "\nkcadm.sh create realms -f realm.json")
         assert "fits its settings" in site.run(recipe("config credentials", "atoll doctor"))
         yield site
 
 
-def test_groups_and_subgroups_get_their_rights(site: Site) -> None:
+def test_groups_and_subgroups_get_their_rights(site: KeycloakSso) -> None:
     for name, rights in {
         "ada": ("operators", "operator"),
         "sam": ("team", "user"),
@@ -156,7 +156,7 @@ def test_groups_and_subgroups_get_their_rights(site: Site) -> None:
     assert not site.sign_in("gus")
 
 
-def test_a_scope_groups_that_the_client_lacks_keeps_nobody_out(site: Site) -> None:
+def test_a_scope_groups_that_the_client_lacks_keeps_nobody_out(site: KeycloakSso) -> None:
     site.run("kcadm.sh create client-scopes -r company -s name=groups -s protocol=openid-connect")
     assert site.sign_in("sam") and not site.problems()
     site.run("atoll provider set company --scope profile")
@@ -166,7 +166,7 @@ def test_a_scope_groups_that_the_client_lacks_keeps_nobody_out(site: Site) -> No
     site.run("atoll provider set company --scope ''")
 
 
-def test_a_service_account_gets_a_temporary_key(site: Site) -> None:
+def test_a_service_account_gets_a_temporary_key(site: KeycloakSso) -> None:
     site.run(recipe("clientId=nightly"))
     secret = (site.home / "nightly.txt").read_text().strip()
     form = urlencode({"grant_type": "client_credentials", "client_id": "nightly", "client_secret": secret})
@@ -176,7 +176,7 @@ def test_a_service_account_gets_a_temporary_key(site: Site) -> None:
     assert b"<SessionToken>" in Browser().ask(f"{site.world.place(0).s3_url}/", form)[1]
 
 
-def test_the_key_of_a_person_whom_keycloak_has_disabled_lapses(site: Site) -> None:
+def test_the_key_of_a_person_whom_keycloak_has_disabled_lapses(site: KeycloakSso) -> None:
     session = site.sign_in("tom")
     made = site.world.call("POST", "/v1/keys", b"{}", {"Authorization": f"Bearer {session}"}).json
     key = f"{made['access_key']}:{made['secret_key']}"

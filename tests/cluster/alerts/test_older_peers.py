@@ -17,7 +17,7 @@ from peer.status.backups import BackupHealth
 from peer.status.members import Snapshot
 from peer.status.summary import causes, title
 from peer.status.verdict import answers
-from tests.support.alerts.site import DUE_S, SLOW, TIMES, Fault, Peer, Site, play
+from tests.support.alerts.site import DUE_S, SLOW, TIMES, AlertPeer, AlertPeers, Fault, play
 from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code
 
 BEFORE_REMINDERS = "a7e9178f426995ea252fbe34a450ec4696919853"
@@ -69,10 +69,10 @@ def test_beside_older_peers_each_fault_is_told_once(tmp_path, monkeypatch, commi
     monkeypatch.setattr(cluster, "time", SimpleNamespace(monotonic=float))
     alerts = alerts_of(commit, tmp_path, monkeypatch)
 
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         for member in [list(site.peers)[index] for index in older]:
             site.peers[member].task.cancel()
-            site.peers[member] = Peer(site, member, "a", alerts)
+            site.peers[member] = AlertPeer(site, member, "a", alerts)
         await site.lookers()
         site.more["m2-1"] = SLOW
         await asyncio.sleep(3 * DUE_S)
@@ -94,11 +94,11 @@ def test_older_peers_send_in_place_of_a_watcher_that_is_cut_off(tmp_path, monkey
     monkeypatch.setattr(cluster, "time", SimpleNamespace(monotonic=float))
     alerts = alerts_of(BEFORE_REMINDERS, tmp_path, monkeypatch)
 
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         first, *others = site.peers
         for member in others:
             site.peers[member].task.cancel()
-            site.peers[member] = Peer(site, member, "a", alerts)
+            site.peers[member] = AlertPeer(site, member, "a", alerts)
         await site.lookers()
         site.faults = [Fault(first, member, "connecting", site.first.now()) for member in others]
         await asyncio.sleep(3 * DUE_S)

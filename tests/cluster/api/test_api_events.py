@@ -25,7 +25,7 @@ from peer.status.timeline.events import (
     Subscription,
 )
 from peer.status.timeline.rates import requests_in
-from tests.support.api.listening import WAIT_S, FakeCluster, Stream, check, listening
+from tests.support.api.listening import WAIT_S, FakeState, Stream, check, listening
 from tests.support.cluster.tools import content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.status.rings import pending_in
@@ -188,12 +188,12 @@ def told_in(data: bytes | None) -> list[tuple[str, Any]]:
     return [(kind.removeprefix("event: "), json.loads(what.removeprefix("data: "))) for kind, what in parts]
 
 
-def with_events(body: Callable[[FakeCluster, Events], Any], *, looks: bool = False) -> None:
+def with_events(body: Callable[[FakeState, Events], Any], *, looks: bool = False) -> None:
     """Run `body(cluster, events)`. With `looks` the events look at the cluster regularly, as long as they have clients; else
     only when `check` is called."""
 
     async def main() -> None:
-        fake = FakeCluster()
+        fake = FakeState()
         events = Events(fake, fake, fake.log, fake.history)
         if not looks:
             events._watch = asyncio.Event().wait  # type: ignore[method-assign, assignment]
@@ -206,7 +206,7 @@ def test_a_client_that_does_not_read_loses_its_oldest_events_and_gets_their_coun
     """Goal: for a client that does not read, a peer keeps at most QUEUED_MOST events and the newest of each state. The
     client then hears how many events it lost."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(TYPES)
         for number in range(QUEUED_MOST + 10):
             events._send_happening("epoch", number)
@@ -229,7 +229,7 @@ def test_clients_beyond_the_limit_are_refused_and_polling_stops_without_clients(
     not asked for their state."""
     monkeypatch.setattr(events_module, "EVERY_S", 0.001)
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         some = [events.subscribe(TYPES) for _ in range(CLIENTS_MOST)]
         with pytest.raises(Unavailable):
             events.subscribe(TYPES)
@@ -251,7 +251,7 @@ def test_clients_beyond_the_limit_are_refused_and_polling_stops_without_clients(
 def test_a_stopping_peer_ends_its_streams_and_refuses_new_ones() -> None:
     """Goal: a stopping peer ends its streams and refuses new ones, as a new stream would delay its end."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(TYPES)
         events.close()
         with pytest.raises(Unavailable, match="is stopping"):
@@ -267,7 +267,7 @@ def test_a_state_is_sent_again_only_after_a_significant_change() -> None:
     """Goal: a state is sent again when its verdict, ring, pending partitions or beliefs change, but not for its time, used
     bytes or ages alone. `requests` comes last after each look and says that the states sent before it are current."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(STATES)
 
         async def told() -> list[str]:
@@ -298,7 +298,7 @@ def test_a_state_is_sent_again_only_after_a_significant_change() -> None:
 def test_a_new_client_first_gets_the_latest_log_entries() -> None:
     """Goal: a client gets each new entry of the journals once, and a new client first gets the latest entries."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(["log"])
         fake.log.coming = [{"id": "1", "code": ""}, {"id": "2", "code": ""}]
         await events.check()
@@ -318,7 +318,7 @@ def test_a_new_client_first_gets_the_latest_log_entries() -> None:
 def test_only_operators_see_mails_in_the_log() -> None:
     """Goal: only operators see mails in the log, as a mail may contain a code that signs an operator in."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         entries = [{"code": "mail"}, {"code": "peer_dead"}]
 
         async def listed(limit: int) -> dict[str, Any]:
@@ -351,7 +351,7 @@ def test_updates_of_a_large_state_are_rate_limited(monkeypatch: pytest.MonkeyPat
     end."""
     monkeypatch.setattr(events_module, "BYTES_S", 0.001)
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(["ring"])
         await events.check()
         assert told_in(await one.next())[0][1] == {"epoch": {"number": 1}}
@@ -372,7 +372,7 @@ def test_an_idle_stream_gets_a_heartbeat_within_a_second(monkeypatch: pytest.Mon
     assert HEARTBEAT_S < 1.0
     monkeypatch.setattr(events_module, "HEARTBEAT_S", 0.001)
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(["epoch"])
         assert await one.next() == b":\n\n"
         events.leave(one)
@@ -383,7 +383,7 @@ def test_an_idle_stream_gets_a_heartbeat_within_a_second(monkeypatch: pytest.Mon
 def test_hello_names_the_sending_peer_and_the_event_types() -> None:
     """Goal: the event `hello` names the peer that sends the stream, and the types of events."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         ((kind, data),) = told_in(events.hello())
         check(kind, data)
         assert (kind, data["peer"]["name"], data["types"]) == ("hello", "p1", list(TYPES))
@@ -395,7 +395,7 @@ def test_rates_follow_each_peers_uptime_and_are_none_for_a_silent_peer() -> None
     """Goal: rates are measured by each peer's own clock, begin at 0 after its restart, and count requests alone. They are
     None where a peer does not answer or does not count."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(["requests"])
 
         async def rates() -> Any:
@@ -428,7 +428,7 @@ def test_rates_follow_each_peers_uptime_and_are_none_for_a_silent_peer() -> None
 def test_the_backlog_counts_repairs_and_not_garbage() -> None:
     """Goal: the backlog counts what waits to restore copies, and not what waits to be deleted."""
 
-    async def body(fake: FakeCluster, events: Events) -> None:
+    async def body(fake: FakeState, events: Events) -> None:
         one = events.subscribe(["requests"])
         await events.check()
         assert told_in(await one.next())[0][1]["backlog"] == 3

@@ -31,7 +31,7 @@ from peer.objects.heads import CHUNKS, Found, Head
 from peer.runtime.realenv import LoopEnv
 from peer.status.timeline.events import STATES, Events
 from peer.tls.certificates import Certificates, Files
-from tests.support.api.listening import FakeCluster
+from tests.support.api.listening import FakeState
 from tests.support.api.steps import context_of
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.replication.pools import OverwritingPool
@@ -482,7 +482,7 @@ def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
     is cut off after `idle_body_s`."""
 
     async def act(port: int, context: ApiContext) -> None:
-        fake = FakeCluster()
+        fake = FakeState()
         events = context.events = Events(fake, fake, fake.log, fake.history)
         request = f"GET /v1/events HTTP/1.1\r\n{AUTH}\r\n".encode()
         (lazy, lazy_writer), (keen, keen_writer) = [

@@ -24,7 +24,7 @@ UNCLAIMED = (0, 7)
 """A time that only the cluster has claimed lies in an interruption, unless a further claim has reached the target."""
 
 
-class Site:
+class BackedUpPeer:
     """A peer whose bucket "docs" has OLD."""
 
     def __init__(self, world: ClusterWorld, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -93,12 +93,12 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[BackedUpPeer]:
     with drills.site(tmp_path / "site") as world:
-        yield Site(world, tmp_path, monkeypatch)
+        yield BackedUpPeer(world, tmp_path, monkeypatch)
 
 
-def go_on_after_a_snapshot(site: Site) -> list[str]:
+def go_on_after_a_snapshot(site: BackedUpPeer) -> list[str]:
     """Return times with NEW that were called complete: one at the target, and a later one only by the cluster."""
     site.run(*site.target.add)
     site.complete()
@@ -107,7 +107,7 @@ def go_on_after_a_snapshot(site: Site) -> list[str]:
     return [site.complete(), drills.backed_up(site.world).isoformat()]
 
 
-def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(site: Site) -> None:
+def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(site: BackedUpPeer) -> None:
     times = go_on_after_a_snapshot(site)
     site.swap()
     files = site.files()
@@ -124,7 +124,7 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     assert site.restored(warned.partition("restore BUCKET --at ")[2].split()[0]) == NEW
 
 
-def test_bringing_back_what_is_newer_spares_what_was_stored_since(site: Site) -> None:
+def test_bringing_back_what_is_newer_spares_what_was_stored_since(site: BackedUpPeer) -> None:
     go_on_after_a_snapshot(site)
     site.swap()
     site.assert_held()
@@ -140,7 +140,7 @@ def test_bringing_back_what_is_newer_spares_what_was_stored_since(site: Site) ->
 
 
 @pytest.mark.slow
-def test_only_confirm_or_the_newer_disks_end_the_hold(site: Site) -> None:
+def test_only_confirm_or_the_newer_disks_end_the_hold(site: BackedUpPeer) -> None:
     """Goal: not unplugging, a change, another name or a restart. A confirmation holds the other copy."""
     times, disk = go_on_after_a_snapshot(site), Path(site.target.address)
     away = disk.rename(disk.with_name("away"))
@@ -170,7 +170,7 @@ def test_only_confirm_or_the_newer_disks_end_the_hold(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_a_backup_that_is_added_again_with_confirm_warns_too(site: Site) -> None:
+def test_a_backup_that_is_added_again_with_confirm_warns_too(site: BackedUpPeer) -> None:
     """Goal: only the peer can tell that it would be held."""
     go_on_after_a_snapshot(site)
     site.swap()
@@ -180,7 +180,7 @@ def test_a_backup_that_is_added_again_with_confirm_warns_too(site: Site) -> None
 
 
 @pytest.mark.slow
-def test_a_snapshot_from_before_the_backup_was_added_is_held_too(site: Site) -> None:
+def test_a_snapshot_from_before_the_backup_was_added_is_held_too(site: BackedUpPeer) -> None:
     """Goal: it has no salt, and an object that the target has never seen."""
     site.take_snapshot()
     site.store(NEW)
@@ -196,7 +196,7 @@ def test_a_snapshot_from_before_the_backup_was_added_is_held_too(site: Site) -> 
 
 
 @pytest.mark.slow
-def test_a_rename_while_the_backup_is_removed_does_not_change_the_past(site: Site) -> None:
+def test_a_rename_while_the_backup_is_removed_does_not_change_the_past(site: BackedUpPeer) -> None:
     """Goal (COPIER-7): the object keeps its time."""
     site.run(*site.target.add)
     times = [site.complete(), drills.backed_up(site.world).isoformat()]
@@ -216,7 +216,7 @@ def test_claims_of_0_17_0_hold_nothing_but_their_past_stays(
         earlier = world.code = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
         world.start(0)
         world.wait_ready(0)
-        site = Site(world, tmp_path, monkeypatch)
+        site = BackedUpPeer(world, tmp_path, monkeypatch)
         times = go_on_after_a_snapshot(site)
         world.code = None
         site.swap()
@@ -240,7 +240,7 @@ def test_peers_of_0_17_0_copy_and_mend_together_with_new_ones(
         for peer in range(2):
             world.start(peer)
             world.wait_ready(peer)
-        site = Site(world, tmp_path, monkeypatch)
+        site = BackedUpPeer(world, tmp_path, monkeypatch)
         site.run(*site.target.add)
         for new in range(2):
             for peer in range(2):

@@ -12,7 +12,7 @@ import pytest
 
 from peer.runtime import examine
 from tests.support.cli.runner import Atoll
-from tests.support.deploy.proxy_world import FILES, PROXIES, S3, Machines, Proxy, proxy_for
+from tests.support.deploy.proxy_world import FILES, PROXIES, S3, Backends, Proxy, proxy_for
 
 Rows = list[dict[str, str]]
 Doctor = Callable[..., Rows]
@@ -38,8 +38,8 @@ DEFAULTS = {
 
 
 @pytest.fixture(scope="module")
-def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    with Machines(tmp_path_factory.mktemp("lone"), 1, replicas=1) as world:
+def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backends]:
+    with Backends(tmp_path_factory.mktemp("lone"), 1, replicas=1) as world:
         assert world.call("PUT", "/v1/buckets/box").status == 201
         world.call(
             "PUT", "/v1/buckets/box/objects/d/a.html", b"<p>" * 999, headers={"Content-Type": "text/html"}
@@ -76,7 +76,7 @@ def skipped(rows: Rows) -> set[str]:
 
 
 @pytest.mark.parametrize("name", PROXIES)
-def test_the_recipes_pass_every_check(lone: Machines, doctor: Doctor, name: str) -> None:
+def test_the_recipes_pass_every_check(lone: Backends, doctor: Doctor, name: str) -> None:
     with proxy_for(lone, name) as proxy:
         for where in ((S3,), (FILES,), (FILES, "/dav/"), (FILES, "/dav/box")):
             (row,) = doctor(proxy, *where)
@@ -85,7 +85,7 @@ def test_the_recipes_pass_every_check(lone: Machines, doctor: Doctor, name: str)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PROXIES)
-def test_what_the_defaults_of_a_proxy_break_is_found(lone: Machines, doctor: Doctor, name: str) -> None:
+def test_what_the_defaults_of_a_proxy_break_is_found(lone: Backends, doctor: Doctor, name: str) -> None:
     lines, at_s3, at_api = DEFAULTS[name]
     with proxy_for(lone, name, edits={lines: ""}) as proxy:
         s3, api = doctor(proxy, S3), doctor(proxy, FILES)
@@ -96,7 +96,7 @@ def test_what_the_defaults_of_a_proxy_break_is_found(lone: Machines, doctor: Doc
 @pytest.mark.slow
 @pytest.mark.parametrize("path", ["/webdav/", "/files/box"])
 def test_the_line_that_doctor_names_mends_the_listing_under_another_path(
-    lone: Machines, doctor: Doctor, path: str
+    lone: Backends, doctor: Doctor, path: str
 ) -> None:
     def mapped(line: str) -> dict[str, str]:
         passing = f"proxy_pass http://atoll_api/dav/; proxy_set_header X-Forwarded-For $remote_addr; {line}"
@@ -113,7 +113,7 @@ def test_the_line_that_doctor_names_mends_the_listing_under_another_path(
     ("dropped", "fault"), [("If-Match If-None-Match Range", "conditions"), ("Authorization", "address")]
 )
 def test_nothing_changes_even_if_headers_are_dropped(
-    lone: Machines, doctor: Doctor, dropped: str, fault: str
+    lone: Backends, doctor: Doctor, dropped: str, fault: str
 ) -> None:
     def stored() -> Any:
         with proxy_for(lone, "nginx") as plain:
@@ -152,7 +152,7 @@ def test_nothing_changes_even_if_headers_are_dropped(
     assert stored() == before
 
 
-def test_a_cache_that_turns_head_into_get_is_found(lone: Machines, doctor: Doctor) -> None:
+def test_a_cache_that_turns_head_into_get_is_found(lone: Backends, doctor: Doctor) -> None:
     """As Cloudflare does, for some endings only."""
     edits = {
         r"\A": "proxy_cache_path cache keys_zone=static:1m; map $uri $zone { ~[.]jpg$ static; default off; }",
@@ -163,20 +163,20 @@ def test_a_cache_that_turns_head_into_get_is_found(lone: Machines, doctor: Docto
         assert row["check"] == "HEAD" and "Cloudflare" in row["remedy"]
 
 
-def test_what_a_new_caddy_drops_is_named(lone: Machines, doctor: Doctor) -> None:
+def test_what_a_new_caddy_drops_is_named(lone: Backends, doctor: Doctor) -> None:
     with proxy_for(lone, "caddy", edits={"(?=header_up)": "header_up -x-amz-meta-a_b.c\n"}) as proxy:
         (row,) = [row for row in doctor(proxy, S3) if row["state"] != "ok"]
         assert row["state"] == "warning" and "with _ or ." in row["message"] and "2.11.4" in row["remedy"]
 
 
-def test_a_proxy_that_refuses_all_uploads_does_not_pass(lone: Machines, doctor: Doctor) -> None:
+def test_a_proxy_that_refuses_all_uploads_does_not_pass(lone: Backends, doctor: Doctor) -> None:
     with proxy_for(
         lone, "nginx", edits={"(?=proxy_http_version)": "limit_except GET { deny all; }"}
     ) as proxy:
         assert faults(doctor(proxy, S3)) == {"address"}
 
 
-def test_what_a_key_may_not_do_is_skipped_and_said(lone: Machines, doctor: Doctor) -> None:
+def test_what_a_key_may_not_do_is_skipped_and_said(lone: Backends, doctor: Doctor) -> None:
     assert lone.call("POST", "/v1/users", b'{"name": "ann", "password": "correct horse"}').status == 201
     key = json.loads(lone.atoll("key", "create", "--user", "ann", "-o", "json").stdout)
     with proxy_for(lone, "nginx") as proxy:
@@ -189,7 +189,7 @@ def test_what_a_key_may_not_do_is_skipped_and_said(lone: Machines, doctor: Docto
         assert faults(doctor(proxy, S3, keys=("AKNONE", "wrong"))) == {"address"}
 
 
-def test_a_peer_passes_without_a_proxy(lone: Machines) -> None:
+def test_a_peer_passes_without_a_proxy(lone: Backends) -> None:
     for url in (lone.place(0).s3_url, lone.place(0).api_url + "/dav"):
         ran = lone.atoll(
             "doctor", "--endpoint", url, "--credentials-file", str(lone.place(0).directory / "root.json")

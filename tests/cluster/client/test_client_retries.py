@@ -56,7 +56,7 @@ def test_every_method_of_the_clients_is_a_read_or_has_a_test_here() -> None:
 
 
 @dataclass
-class Stage:
+class ClientPair:
     """`client` goes through the relay, `other` does not. `name` is free for buckets, accounts and targets."""
 
     client: Any
@@ -96,13 +96,15 @@ class Stage:
         return {key: self.other.get(self.name, key).read() for key in keys}
 
 
-def _stage(request: pytest.FixtureRequest, kind: Any, world: ClusterWorld, relay: Relay) -> Iterator[Stage]:
+def _stage(
+    request: pytest.FixtureRequest, kind: Any, world: ClusterWorld, relay: Relay
+) -> Iterator[ClientPair]:
     access, secret = world.credentials
     with (
         kind(relay.url, access_key=access, secret_key=secret, pin=True, patience_s=PATIENCE_S) as client,
         world.client(0, pin=True) as other,
     ):
-        stage = Stage(client, other, relay)
+        stage = ClientPair(client, other, relay)
         failed = request.session.testsfailed
         yield stage
     assert request.session.testsfailed > failed or stage.tried == set(covered[request.function.__name__])
@@ -121,7 +123,7 @@ def relay(cluster: ClusterWorld) -> Iterator[Relay]:
 
 
 @pytest.fixture
-def s(request: pytest.FixtureRequest, kind: Any, cluster: ClusterWorld, relay: Relay) -> Iterator[Stage]:
+def s(request: pytest.FixtureRequest, kind: Any, cluster: ClusterWorld, relay: Relay) -> Iterator[ClientPair]:
     yield from _stage(request, kind, cluster, relay)
 
 
@@ -130,7 +132,7 @@ def s(request: pytest.FixtureRequest, kind: Any, cluster: ClusterWorld, relay: R
 
 @writes("put", "delete", "delete_many")
 @pytest.mark.parametrize("versions", [False, True], ids=["plain", "versions"])
-def test_puts_and_deletes_succeed_and_leave_what_was_stored_since(s: Stage, versions: bool) -> None:
+def test_puts_and_deletes_succeed_and_leave_what_was_stored_since(s: ClientPair, versions: bool) -> None:
     box = s.bucket(versions=versions)
     assert s.lose("put", box, "k", b"mine", then=s.puts("k", b"1")).size == 4
     assert s.content() == {"k": b"1"}
@@ -144,7 +146,7 @@ def test_puts_and_deletes_succeed_and_leave_what_was_stored_since(s: Stage, vers
 
 
 @writes("put", "delete", "copy")
-def test_writes_with_a_condition_have_an_unknown_outcome(s: Stage) -> None:
+def test_writes_with_a_condition_have_an_unknown_outcome(s: ClientPair) -> None:
     box = s.bucket()
     assert s.lose("put", box, "k", b"x", if_none_match="*", then=lambda: s.other.delete(box, "k")) is UNKNOWN
     assert s.content() == {}
@@ -158,7 +160,7 @@ def test_writes_with_a_condition_have_an_unknown_outcome(s: Stage) -> None:
 
 
 @writes("delete", "delete_many")
-def test_removing_a_version_spares_the_next_one_with_its_id(s: Stage) -> None:
+def test_removing_a_version_spares_the_next_one_with_its_id(s: ClientPair) -> None:
     """Goal: the id "null" is used again, so a retry must not remove the version that has it by then."""
     box = s.bucket(versions=True)
     s.other.set_versioning(box, enabled=False)
@@ -175,7 +177,7 @@ def test_removing_a_version_spares_the_next_one_with_its_id(s: Stage) -> None:
 
 @writes("restore_step")
 @pytest.mark.parametrize("kind", [Client])
-def test_a_restore_adds_nothing_twice(s: Stage) -> None:
+def test_a_restore_adds_nothing_twice(s: ClientPair) -> None:
     box = s.bucket(versions=True)
     s.other.put(box, "k", b"newer")
     state = {"modified_us": 1, "etag": etag_of(b"then")}
@@ -186,7 +188,7 @@ def test_a_restore_adds_nothing_twice(s: Stage) -> None:
 
 
 @writes("rewind_page")
-def test_a_rewind_leaves_what_was_stored_since_and_adds_nothing_twice(s: Stage) -> None:
+def test_a_rewind_leaves_what_was_stored_since_and_adds_nothing_twice(s: ClientPair) -> None:
     box = s.bucket(versions=True)
     for key in "ab":
         s.other.put(box, key, b"then")
@@ -199,7 +201,7 @@ def test_a_rewind_leaves_what_was_stored_since_and_adds_nothing_twice(s: Stage) 
 
 
 @writes("start_move", "stop_move")
-def test_a_folder_is_moved_once(s: Stage) -> None:
+def test_a_folder_is_moved_once(s: ClientPair) -> None:
     box = s.bucket()
     s.other.put(box, "a/k", b"1")
 
@@ -213,7 +215,7 @@ def test_a_folder_is_moved_once(s: Stage) -> None:
 
 
 @writes("copy", "move")
-def test_copies_and_moves_leave_a_new_target_and_a_new_source(s: Stage) -> None:
+def test_copies_and_moves_leave_a_new_target_and_a_new_source(s: ClientPair) -> None:
     box = s.bucket()
     s.other.put(box, "a", b"1")
     assert s.lose("copy", box, "a", box, "b", then=s.puts("b", b"22")) is not UNKNOWN
@@ -226,7 +228,7 @@ def test_copies_and_moves_leave_a_new_target_and_a_new_source(s: Stage) -> None:
 
 @BOTH
 @writes("put", "abort_upload")
-def test_an_upload_in_parts_makes_its_object_once(s: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_upload_in_parts_makes_its_object_once(s: ClientPair, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the same for each of its requests: begin, two parts, complete. Only an upload without parts may be left."""
     monkeypatch.setattr(parts, "SIZES", ((2, 1000),))
     monkeypatch.setattr(parts, "PARTS_FROM_BYTES", 1000)
@@ -250,7 +252,9 @@ def test_an_upload_in_parts_makes_its_object_once(s: Stage, monkeypatch: pytest.
 # settings: done if the client can read so, otherwise unknown
 
 
-def _setting(s: Stage, method: str, read: Callable[[], object], *place: Any, mine: Any, theirs: Any) -> None:
+def _setting(
+    s: ClientPair, method: str, read: Callable[[], object], *place: Any, mine: Any, theirs: Any
+) -> None:
     """`mine` and `theirs`: the keyword arguments of two changes of the setting that `read` returns."""
     change = getattr(s.other, method)
     change(*place, **theirs)
@@ -263,7 +267,7 @@ def _setting(s: Stage, method: str, read: Callable[[], object], *place: Any, min
 
 @BOTH
 @writes("set_tags")
-def test_tags_are_not_set_again(s: Stage) -> None:
+def test_tags_are_not_set_again(s: ClientPair) -> None:
     box = s.bucket()
     s.other.put(box, "k", b"1")
     mine, theirs = {"tags": {"a": "1"}}, {"tags": {"a": "1", "b": "2"}}
@@ -273,7 +277,7 @@ def test_tags_are_not_set_again(s: Stage) -> None:
 
 
 @writes("rename_bucket", "change_bucket", "set_versioning", "set_lock")
-def test_properties_of_a_bucket_are_not_set_again(s: Stage) -> None:
+def test_properties_of_a_bucket_are_not_set_again(s: ClientPair) -> None:
     box = s.bucket()
     for method, mine, theirs in (
         ("rename_bucket", {"title": ""}, {"title": "theirs"}),
@@ -285,7 +289,7 @@ def test_properties_of_a_bucket_are_not_set_again(s: Stage) -> None:
 
 
 @writes("set_lifecycle", "set_notifications")
-def test_rules_of_a_bucket_are_not_set_again(s: Stage) -> None:
+def test_rules_of_a_bucket_are_not_set_again(s: ClientPair) -> None:
     box = s.bucket()
     s.other.set_lifecycle(box, {"rules": [{"expire": {"days": 1}}]})
     mine, theirs = {"rules": s.other.lifecycle(box)}, {"rules": {"rules": [{"expire": {"days": 400}}]}}
@@ -302,7 +306,7 @@ def test_rules_of_a_bucket_are_not_set_again(s: Stage) -> None:
 
 
 @writes("set_bucket_setting")
-def test_a_setting_of_a_bucket_is_not_set_again(s: Stage) -> None:
+def test_a_setting_of_a_bucket_is_not_set_again(s: ClientPair) -> None:
     box = s.bucket()
     mine, theirs = {"value": {"tags": {"a": "1"}}}, {"value": {"tags": {"a": "1", "b": "2"}}}
     read = lambda: s.other.bucket_setting(box, "tagging")  # noqa: E731
@@ -310,7 +314,7 @@ def test_a_setting_of_a_bucket_is_not_set_again(s: Stage) -> None:
 
 
 @writes("change_user", "change_tenant")
-def test_accounts_that_were_disabled_meanwhile_stay_disabled(s: Stage) -> None:
+def test_accounts_that_were_disabled_meanwhile_stay_disabled(s: ClientPair) -> None:
     s.other.create_tenant(s.name)
     s.other.create_user(s.name, tenant=s.name)
     mine, theirs = {"state": "active", "max_objects": 5}, {"state": "disabled", "max_objects": 0}
@@ -319,7 +323,7 @@ def test_accounts_that_were_disabled_meanwhile_stay_disabled(s: Stage) -> None:
 
 
 @writes("set_policy", "delete_policy", "set_group", "delete_group")
-def test_policies_and_groups_are_not_set_or_deleted_again(s: Stage) -> None:
+def test_policies_and_groups_are_not_set_or_deleted_again(s: ClientPair) -> None:
     allow, deny = (
         {"text": f'{{"Statement": {{"Effect": "{effect}", "Action": "s3:*", "Resource": "*"}}}}'}
         for effect in ("Allow", "Deny")
@@ -336,7 +340,7 @@ def test_policies_and_groups_are_not_set_or_deleted_again(s: Stage) -> None:
 
 
 @writes("set_provider", "delete_provider")
-def test_providers_are_not_set_or_deleted_again(s: Stage) -> None:
+def test_providers_are_not_set_or_deleted_again(s: ClientPair) -> None:
     put = partial(s.other.set_provider, s.name, issuer="https://id.invalid", audiences=["theirs"])
     assert (
         s.lose("set_provider", s.name, issuer="https://id.invalid", audiences=["mine"], then=put) is UNKNOWN
@@ -350,7 +354,7 @@ def test_providers_are_not_set_or_deleted_again(s: Stage) -> None:
 
 
 @writes("create_bucket", "delete_bucket")
-def test_a_bucket_is_not_made_or_deleted_again(s: Stage) -> None:
+def test_a_bucket_is_not_made_or_deleted_again(s: ClientPair) -> None:
     assert s.lose("create_bucket", s.name, shards=1, then=lambda: s.other.delete_bucket(s.name)) is True
     with pytest.raises(NotFound):
         s.other.bucket(s.name)
@@ -360,13 +364,13 @@ def test_a_bucket_is_not_made_or_deleted_again(s: Stage) -> None:
 
 
 @writes("create_user", "delete_user", "create_tenant", "delete_tenant", "create_target", "delete_target")
-def test_accounts_and_targets_are_not_made_or_deleted_again(s: Stage) -> None:
+def test_accounts_and_targets_are_not_made_or_deleted_again(s: ClientPair) -> None:
     with Hook() as hook:
         for what, more in (("user", {}), ("tenant", {}), ("target", {"url": hook.url, "local": True})):
             _is_not_made_or_deleted_again(s, what, more)
 
 
-def _is_not_made_or_deleted_again(s: Stage, what: str, more: dict[str, Any]) -> None:
+def _is_not_made_or_deleted_again(s: ClientPair, what: str, more: dict[str, Any]) -> None:
     create, delete, every = (
         getattr(s.other, name) for name in (f"create_{what}", f"delete_{what}", f"{what}s")
     )
@@ -382,7 +386,7 @@ def _is_not_made_or_deleted_again(s: Stage, what: str, more: dict[str, Any]) -> 
 
 
 @writes("create_access_key", "revoke_access_key", "make_sign_in_link")
-def test_keys_are_made_once_and_revoked_for_sure(s: Stage) -> None:
+def test_keys_are_made_once_and_revoked_for_sure(s: ClientPair) -> None:
     s.other.create_user(s.name)
     assert s.lose("create_access_key", user=s.name) is UNKNOWN
     (key,) = s.other.access_keys(user=s.name)
@@ -399,7 +403,7 @@ def test_keys_are_made_once_and_revoked_for_sure(s: Stage) -> None:
 
 
 @writes("give_access_key", "note_applied")
-def test_a_given_key_is_found_again_and_undoes_no_later_change(s: Stage) -> None:
+def test_a_given_key_is_found_again_and_undoes_no_later_change(s: ClientPair) -> None:
     s.other.create_user(s.name)
     assert s.lose("give_access_key", s.name, "first secret", user=s.name).key.access_key == s.name
     give = {"user": s.name, "replace": True}
@@ -410,7 +414,7 @@ def test_a_given_key_is_found_again_and_undoes_no_later_change(s: Stage) -> None
 
 
 @writes("share", "announce_moves", "revoke_share")
-def test_links_are_made_once_and_revoked_for_sure(s: Stage) -> None:
+def test_links_are_made_once_and_revoked_for_sure(s: ClientPair) -> None:
     box = s.bucket()
     assert s.lose("share", box, prefix="mine/") is UNKNOWN
     (link,) = (one for one in s.other.shares() if one.bucket == box)
@@ -422,7 +426,7 @@ def test_links_are_made_once_and_revoked_for_sure(s: Stage) -> None:
 
 
 @writes("share_with")
-def test_a_share_with_people_is_not_made_again(s: Stage) -> None:
+def test_a_share_with_people_is_not_made_again(s: ClientPair) -> None:
     box = s.bucket()
     s.other.create_user(f"of-{box}")
     assert s.lose("share_with", box, prefix="", user=f"of-{box}") is UNKNOWN
@@ -431,7 +435,7 @@ def test_a_share_with_people_is_not_made_again(s: Stage) -> None:
 
 
 @writes("set_backup", "check_backup", "remove_backup")
-def test_a_backup_is_not_added_or_removed_again(s: Stage, tmp_path: Path) -> None:
+def test_a_backup_is_not_added_or_removed_again(s: ClientPair, tmp_path: Path) -> None:
     wish = {"to": str(tmp_path), "plain": True, "buckets": [s.bucket()]}
     try:
         assert s.lose("set_backup", s.name, **wish, then=lambda: s.other.remove_backup(s.name)) is UNKNOWN
@@ -446,7 +450,7 @@ def test_a_backup_is_not_added_or_removed_again(s: Stage, tmp_path: Path) -> Non
 
 
 @writes("test_target")
-def test_a_test_event_is_sent_once(s: Stage) -> None:
+def test_a_test_event_is_sent_once(s: ClientPair) -> None:
     with Hook() as hook:
         s.other.create_target(s.name, hook.url, local=True)
         assert s.lose("test_target", s.name) is UNKNOWN and len(hook.got) == 1
@@ -454,7 +458,7 @@ def test_a_test_event_is_sent_once(s: Stage) -> None:
 
 
 @writes("set_user_password", "sign_in", "sign_out")
-def test_a_new_password_and_a_new_session_stay_valid(s: Stage, cluster: ClusterWorld) -> None:
+def test_a_new_password_and_a_new_session_stay_valid(s: ClientPair, cluster: ClusterWorld) -> None:
     """Goal: also a sign-in succeeds after a lost answer; nobody has the token of its first session."""
     s.other.create_user(s.name)
     theirs = lambda: s.other.set_user_password(s.name, PASSWORD)  # noqa: E731
@@ -473,14 +477,14 @@ def test_a_new_password_and_a_new_session_stay_valid(s: Stage, cluster: ClusterW
 
 
 @writes("sign_in_by_link")
-def test_a_code_that_works_once_is_not_sent_again(s: Stage) -> None:
+def test_a_code_that_works_once_is_not_sent_again(s: ClientPair) -> None:
     s.other.create_user(s.name)
     code = s.other.make_sign_in_link(s.name).url.rpartition("/")[2]
     assert s.lose("sign_in_by_link", code, "") is UNKNOWN
 
 
 @writes("break_peer")
-def test_a_fault_is_not_asked_for_again(s: Stage) -> None:
+def test_a_fault_is_not_asked_for_again(s: ClientPair) -> None:
     """Method: the shared cluster refuses faults. Only a retry would learn that."""
     assert s.lose("break_peer", "kill", "nobody") is UNKNOWN
 
@@ -498,12 +502,12 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[ClusterWorld
 
 
 @pytest.fixture
-def c(request: pytest.FixtureRequest, kind: Any, own: tuple[ClusterWorld, Relay]) -> Iterator[Stage]:
+def c(request: pytest.FixtureRequest, kind: Any, own: tuple[ClusterWorld, Relay]) -> Iterator[ClientPair]:
     yield from _stage(request, kind, *own)
 
 
 @writes("encryption", "encrypt_bucket", "rotate_master", "upgrade_ring")
-def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_not(c: Stage) -> None:
+def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_not(c: ClientPair) -> None:
     box = c.bucket()
     _setting(
         c,
@@ -519,7 +523,9 @@ def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_no
 
 
 @writes("rotate_cluster_key")
-def test_a_replacement_of_the_cluster_key_is_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
+def test_a_replacement_of_the_cluster_key_is_sent_again(
+    c: ClientPair, own: tuple[ClusterWorld, Relay]
+) -> None:
     wait_until(lambda: c.other.ring()["epoch"]["kind"] == "final", "the second peer has joined")
     new = secrets.token_hex(32)
     for file in (own[0].place(peer).directory / "cluster.key" for peer in range(2)):
@@ -529,7 +535,7 @@ def test_a_replacement_of_the_cluster_key_is_sent_again(c: Stage, own: tuple[Clu
 
 
 @writes("set_root_key", "switch_root_key_off")
-def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
+def test_a_change_of_the_root_key_is_not_sent_again(c: ClientPair, own: tuple[ClusterWorld, Relay]) -> None:
     world = own[0]
     c.other.create_user(c.name, password="a long password", role="operator")
     with Client(world.api_url(), patience_s=PATIENCE_S) as operator:
@@ -543,7 +549,7 @@ def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[Cluster
 
 @pytest.mark.slow
 @writes("command_workers", "change_node", "set_replicas", "set_code", "abort_change")
-def test_changes_of_the_cluster_are_not_made_again(c: Stage) -> None:
+def test_changes_of_the_cluster_are_not_made_again(c: ClientPair) -> None:
     def scrubs() -> set[str]:
         return {one["state"] for one in c.other.workers()["workers"] if one["worker"] == "scrub"}
 

@@ -16,7 +16,7 @@ from peer.client.sync import Client
 from tests import ROOT
 from tests.support.deploy import servers
 from tests.support.deploy.containers import checkout
-from tests.support.deploy.servers import BARE, HOOK, Server, Site, disks
+from tests.support.deploy.servers import BARE, HOOK, DebianHosts, Server, disks
 from tests.support.documents import fences
 from tests.support.faults.loop_disks import cut_off
 from tests.support.faults.wrong_clock import WrongClock
@@ -79,7 +79,7 @@ def site(next_python, tmp_path):
 class Year:
     """One machine, whose clock the test sets. Ann is its owner."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: DebianHosts) -> None:
         self.site, self.day, self.authority = site, 0, new_authority(days=1000)
         (clock := site.home / "clock").mkdir()
         self.clock = WrongClock(clock)

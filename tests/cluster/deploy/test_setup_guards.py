@@ -13,7 +13,7 @@ import pytest
 
 from peer.errors import AtollError
 from peer.machine import mounts
-from tests.support.deploy.stand_in import Site
+from tests.support.deploy.stand_in import LocalHosts
 from tools.cli.setup import checks, command, firewall, host, steps, system
 from tools.cli.setup import kit as kits
 from tools.cli.setup.kit import CLUSTER, MASTER
@@ -23,7 +23,7 @@ from tools.clikit import session
 @pytest.fixture
 def machine(tmp_path, monkeypatch):
     """Its service does not start."""
-    machine = (site := Site(tmp_path)).machine("nas-1")
+    machine = (site := LocalHosts(tmp_path)).machine("nas-1")
     machine.calls = []
 
     def start():

@@ -13,7 +13,7 @@ import pytest
 
 from peer.machine.database_moves import Move, MovePlan
 from peer.storage import relocation
-from tests.support.deploy.stand_in import Site
+from tests.support.deploy.stand_in import LocalHosts
 from tests.support.storage.moves import reset
 from tools.cli.setup import steps, system
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_setup_moves_the_databases_also_after_failures(tmp_path, monkeypatch):
-    with closing(Site(tmp_path)) as site:
+    with closing(LocalHosts(tmp_path)) as site:
         server, ssd = site.machine("nas"), tmp_path / "ssd"
         server.setup()
         server.atoll("mb", "photos")
@@ -46,7 +46,7 @@ def test_setup_moves_the_databases_also_after_failures(tmp_path, monkeypatch):
 
 
 def test_a_new_machine_takes_it_and_later_another_directory(tmp_path):
-    with closing(Site(tmp_path)) as site:
+    with closing(LocalHosts(tmp_path)) as site:
         server = site.machine("nas")
         for ssd in (tmp_path / "first", tmp_path / "second"):
             ssd.mkdir()

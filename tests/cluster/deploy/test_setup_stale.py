@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.deploy.stand_in import Site
+from tests.support.deploy.stand_in import LocalHosts
 from tests.support.deploy.stories import found, names, store, take_kit
 from tools.cli.setup.messages import MOVE_FILES_ASIDE
 from tools.clikit.exits import DEGRADED, PARTLY
@@ -21,7 +21,7 @@ END = ("--from", "-", "--no-drill", "--yes")
 @pytest.fixture
 def site(tmp_path):
     (tmp_path / "usb").mkdir()
-    yield (site := Site(tmp_path))
+    yield (site := LocalHosts(tmp_path))
     site.close()
 
 

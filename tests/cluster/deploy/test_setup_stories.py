@@ -10,7 +10,7 @@ import textwrap
 
 import pytest
 
-from tests.support.deploy.stand_in import Site
+from tests.support.deploy.stand_in import LocalHosts
 from tests.support.deploy.stories import found, names, store, take_kit
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.waiting import wait_until
@@ -22,7 +22,7 @@ from tools.clikit.exits import PARTLY
 @pytest.fixture
 def site(tmp_path):
     (tmp_path / "usb").mkdir()
-    yield (site := Site(tmp_path))
+    yield (site := LocalHosts(tmp_path))
     site.close()
 
 

@@ -7,13 +7,13 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.support.deploy.stand_in import Machine, Site
+from tests.support.deploy.stand_in import LocalHost, LocalHosts
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 
-class Unzoned(Machine):
+class Unzoned(LocalHost):
     """Only setup knows its host name, so its service needs --zone."""
 
     def _place(self) -> str:
@@ -28,7 +28,7 @@ class Unzoned(Machine):
 
 @pytest.fixture
 def site(tmp_path):
-    with closing(Site(tmp_path)) as site:
+    with closing(LocalHosts(tmp_path)) as site:
         yield site
 
 

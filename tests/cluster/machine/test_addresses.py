@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from tests.support.drill.faults import new_address
-from tests.support.drill.rig import SHAPES, Host, Rig
+from tests.support.drill.rig import SHAPES, DrillRig, Host
 from tests.support.waiting import wait_until
 from tools.lab.chaos.ailments import run_program
 
 pytestmark = pytest.mark.slow
 
 
-def wait_healthy(rig: Rig, host: Host, advertised: list[str], *, trusting: bool = False) -> None:
+def wait_healthy(rig: DrillRig, host: Host, advertised: list[str], *, trusting: bool = False) -> None:
     def is_healthy() -> bool:
         answer = rig.call(host, "GET", "/v1/cluster", trusting=trusting)
         if answer.status != 200:
@@ -30,7 +30,7 @@ def wait_healthy(rig: Rig, host: Host, advertised: list[str], *, trusting: bool 
 
 
 def test_a_mirror_works_without_an_address_and_grows_with_its_old_options(tmp_path: Path) -> None:
-    with Rig(tmp_path, SHAPES["mirror"], own_certificates=False) as rig:
+    with DrillRig(tmp_path, SHAPES["mirror"], own_certificates=False) as rig:
         rig.build()
         (host,) = rig.hosts
         host.environment["ATOLL_ADVERTISE"] = host.host
@@ -54,7 +54,7 @@ def test_a_mirror_works_without_an_address_and_grows_with_its_old_options(tmp_pa
 def test_machines_that_all_move_find_each_other_by_a_name_in_join(tmp_path: Path) -> None:
     """The first advertises its name, and the second, which is not in the list, its number."""
     names = tmp_path / "hosts"
-    with Rig(tmp_path, SHAPES["mirror"], own_certificates=False) as rig:
+    with DrillRig(tmp_path, SHAPES["mirror"], own_certificates=False) as rig:
         rig.build()
         first, second = rig.hosts[0], rig.new_host()
         names.write_text(f"{first.host} nas-1\n")

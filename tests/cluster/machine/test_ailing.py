@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.drill.faults import FAULTS
-from tests.support.drill.rig import Rig, Shape
+from tests.support.drill.rig import DrillRig, Shape
 from tests.support.drill.run import Drill
 from tests.support.drill.trials import insist
 from tests.support.storage.tools import refuse_or_skip
@@ -20,7 +20,7 @@ from tools.lab.chaos.ailments import make_writable
     [("immutable", 5, 1), ("hanging", 5, 1), ("full", 4, 0)],
 )
 def test_a_removal_ends_and_the_backup_goes_on(tmp_path, fault: str, disks: int, leaver: int) -> None:
-    with Rig(tmp_path, Shape(1, disks), own_certificates=False) as rig, ExitStack() as undo:
+    with DrillRig(tmp_path, Shape(1, disks), own_certificates=False) as rig, ExitStack() as undo:
         rig.build()
         drill, host = Drill(rig), rig.hosts[0]
         drill._prepare()

@@ -27,7 +27,7 @@ from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 from tests.support.objects.encrypted import Encrypted
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, member, ring_of
+from tests.support.replication.world import SimPeers, member, ring_of
 
 
 class Crash(BaseException):
@@ -187,7 +187,7 @@ def test_a_bucket_created_before_the_founding_is_complete_is_encrypted() -> None
     """Goal: a client that is faster than the peers' own task gets an encrypted bucket. A founder that starts late does
     not undo what an operator has set since."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         it = Encrypted(world, stores)
         it.a.keys.founding = it.c.keys.founding = True
         assert await it.a.keys.number_for_new(b"bucket 1") == 1

@@ -28,7 +28,7 @@ PASSWORD, LINK_PASSWORD, WRONG = "seven-green-herons", "nine-blue-otters", "four
 LARGE = 3_000_000
 
 
-class Scene:
+class LoggedMachine:
     def __init__(self, machine, file):
         self.machine, self.file = machine, file
         self.s3 = self.client("s3", ACCESS, SECRET)
@@ -84,7 +84,7 @@ def scene(tmp_path_factory):
             "--access-log", str(file), "--trusted-proxies", "127.0.0.1", "--site-domain", "sites.test"
         )
         world.wait_healthy()
-        made = Scene(machine, file)
+        made = LoggedMachine(machine, file)
         made.s3.create_bucket(Bucket="photos")
         made.s3.put_object(Bucket="photos", Key="large", Body=bytes(LARGE))
         yield made

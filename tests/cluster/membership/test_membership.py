@@ -23,7 +23,7 @@ from tests.support.network.membership_world import (
     DEADLINE_S,
     FAST,
     KEY,
-    Town,
+    Gossipers,
     address_of,
     run,
     state,
@@ -35,7 +35,7 @@ from tests.support.waiting import until
 def test_three_members_meet_through_one_seed() -> None:
     """Goal: members that join through one seed all learn of each other, with every field of their records."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         everyone = await three(town)
         await until(lambda: all(state(m, n) == "alive" for m in everyone for n in (1, 2, 3)))
         view = everyone[0].get(f"{3:016x}")
@@ -54,7 +54,7 @@ def test_a_crashed_member_is_suspected_then_dead_and_comes_back_at_once() -> Non
     """Goal: a crashed member becomes suspect, then dead. When it restarts with a higher boot it is alive at once, although
     its incarnation starts again at 0."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second, third = await three(town)
         port = address_of(third)[1]
         # An incarnation that the restarted member will not remember.
@@ -79,7 +79,7 @@ def test_a_crashed_member_is_suspected_then_dead_and_comes_back_at_once() -> Non
 def test_a_member_that_leaves_is_seen_as_left_and_never_as_dead() -> None:
     """Goal: a member that leaves in order is "left" at all others, and never "dead"."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second, third = await three(town)
         await third.stop(leave=True)
         await until(lambda: state(first, 3) == "left" and state(second, 3) == "left")
@@ -94,7 +94,7 @@ def test_a_member_that_leaves_is_seen_as_left_and_never_as_dead() -> None:
 def test_a_new_epoch_and_new_flags_of_a_member_reach_all_others() -> None:
     """Goal: a member's new epoch and flags spread to all others."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second, third = await three(town)
         first.update(epoch=(1, 7), flags=frozenset({"draining"}))
 
@@ -111,7 +111,7 @@ def test_members_accept_each_other_during_a_key_rotation_and_refuse_a_removed_ke
     """Goal: members that seal with different keys of the same keyring accept each other's packets. After a key is
     removed, packets sealed with it are counted as strangers."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         old, new = KEY, bytes(32)
         first = await town.add(1, keys=[old, new])
         second = await town.add(2, keys=[new, old])
@@ -137,7 +137,7 @@ def test_members_accept_each_other_during_a_key_rotation_and_refuse_a_removed_ke
 def test_the_error_for_a_udp_port_in_use_names_the_port_and_its_option() -> None:
     """Goal: if the UDP port is taken, the error names it and the option `--peer-port`."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         member = await town.add(1)
         port = address_of(member)[1]
         with pytest.raises(StartupError, match=rf"UDP port {port} .*--peer-port"):
@@ -173,7 +173,7 @@ def test_an_ack_that_arrives_while_the_event_loop_is_blocked_causes_no_suspicion
     """Goal: an answer that arrived while the event loop was blocked still counts after its deadline, whichever callback runs
     first."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         bound = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         bound.bind(("127.0.0.1", 0))
         port = bound.getsockname()[1]
@@ -205,7 +205,7 @@ def test_members_join_and_probe_each_other_on_uvloop() -> None:
     """Goal: membership works on uvloop, the peer's event loop, as on asyncio's own."""
 
     async def main() -> None:
-        town = Town()
+        town = Gossipers()
         try:
             everyone = await three(town)
             await until(lambda: all(m.stats()["probes"] > 3 for m in everyone))
@@ -222,7 +222,7 @@ def test_the_older_of_two_processes_with_one_id_is_told_once_that_it_is_supersed
     """Goal: if a second process starts under the same id with a higher boot, the older process is told once that it is
     superseded, and the later one is not."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         ended: list[str] = []
         third = await town.add(3)
         older = await town.add(1, boot=1, on_superseded=lambda: ended.append("older"))
@@ -241,7 +241,7 @@ def test_each_change_of_state_is_logged_once_with_the_name_of_the_member(
 ) -> None:
     """Goal: each change of a member's state is logged in one line, with the member's name."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second = await town.add(1), await town.add(2)
         await first.join([address_of(second)])
         await until(lambda: first.is_alive(second_id))

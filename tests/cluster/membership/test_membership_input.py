@@ -18,7 +18,7 @@ from gossip.record import Record
 from peer.errors import ProtocolError, Refused
 from peer.membership.datagrams import Datagrams
 from tests.support.effort import examples
-from tests.support.network.membership_world import CLUSTER, KEY, Town, address_of, run
+from tests.support.network.membership_world import CLUSTER, KEY, Gossipers, address_of, run
 from tests.support.waiting import until
 
 
@@ -26,7 +26,7 @@ def test_noise_and_packets_of_other_keys_or_clusters_are_dropped_and_counted() -
     """Goal: noise and packets sealed with another key or for another cluster are counted, change nothing and get no
     answer."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         member = await town.add(1)
         stranger = Record("f" * 16, "stranger", "127.0.0.1", 9, 0, 0, 1, 0, "0", 1)
         body = pack(stranger.id, [encode(Ping(1, f"{1:016x}"))])
@@ -54,7 +54,7 @@ def test_noise_and_packets_of_other_keys_or_clusters_are_dropped_and_counted() -
 def test_bad_exchanges_are_refused() -> None:
     """Goal: an exchange from another cluster raises Refused and a malformed one ProtocolError; neither adds a member."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         member = await town.add(1)
         other = await town.add(2, cluster_id="d2" * 16)
         with pytest.raises(Refused):
@@ -93,7 +93,7 @@ def test_any_datagram_is_accepted_or_counted_as_dropped_and_never_raises(
 def test_a_stopped_member_refuses_exchanges() -> None:
     """Goal: a member that was stopped refuses exchanges over TCP, although its process still runs."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second = await town.add(1), await town.add(2)
         await second.stop(leave=False)
         assert await first.join([address_of(second)]) == 0

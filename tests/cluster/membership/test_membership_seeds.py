@@ -12,7 +12,16 @@ from gossip.record import Record
 from peer.errors import Unavailable
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.service import ADDRESSES_MOST, ALONE, Membership, Transport
-from tests.support.network.membership_world import CLUSTER, FAST, KEY, Town, address_of, run, state, three
+from tests.support.network.membership_world import (
+    CLUSTER,
+    FAST,
+    KEY,
+    Gossipers,
+    address_of,
+    run,
+    state,
+    three,
+)
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -28,7 +37,7 @@ def test_seeds_are_resolved_anew_until_one_answers(monkeypatch: pytest.MonkeyPat
     """Goal: a member without contacts resolves its seeds' names again at each try, and joins once a seed answers at its new
     address."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         real = socket.getaddrinfo
         where: list[tuple[str, int]] = [("127.0.0.1", free_port())]
         lookups = 0
@@ -53,7 +62,7 @@ def test_seeds_are_resolved_anew_until_one_answers(monkeypatch: pytest.MonkeyPat
 def test_remembered_addresses_come_before_the_seeds() -> None:
     """Goal: seeds are asked only if no remembered address answers."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second = await town.add(1), await town.add(2)
         third = await town.add(3, book=book_of(address_of(first)))
         assert await third.join([address_of(second)]) == 1
@@ -72,7 +81,7 @@ def test_a_member_calls_the_addresses_of_a_new_ring_only_once_it_is_alone(
     monkeypatch.setattr("peer.membership.service.ALONE", ALONE._replace(first_s=0.02))
     monkeypatch.setattr("peer.membership.service.MISSING_S", 1e6)
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         book = book_of()
         first, second, third = await town.add(1), await town.add(2, book=book), await town.add(3)
         town.cut.add(address_of(third))
@@ -91,7 +100,7 @@ def test_members_that_all_start_alone_find_each_other(monkeypatch: pytest.Monkey
     """Goal: members that reach no other member at first keep trying remembered addresses and seeds."""
     monkeypatch.setattr("peer.membership.service.ALONE", ALONE._replace(first_s=0.02, most_s=0.1))
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         books = [book_of(), book_of()]
         everyone = [await town.add(1, book=books[0]), await town.add(2, book=books[1]), await town.add(3)]
         addresses = [address_of(member) for member in everyone]
@@ -117,7 +126,7 @@ def test_many_remembered_addresses_are_tried_in_batches_until_one_answers(
     """Goal: a member tries at most ADDRESSES_MOST remembered addresses at a time, and in the end reaches the only one of
     100 that answers."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         book = book_of()
         first, second = await town.add(1, book=book), await town.add(2)
         nobody = [("127.0.0.2", port) for port in range(10_000, 10_099)]
@@ -136,7 +145,7 @@ def test_many_remembered_addresses_are_tried_in_batches_until_one_answers(
 def test_a_cut_off_member_finds_the_others_again_when_its_network_is_back() -> None:
     """Goal: a member that was cut off, and believes all others dead, finds them by itself once its network is back."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second, third = await three(town)
         cut = address_of(third)
         real_send = third._datagrams.send
@@ -173,7 +182,7 @@ def test_a_member_that_left_is_called_until_it_is_found_after_its_restart(
         "peer.rpc.resolver.lookup", lambda _, __, *options: socket.getaddrinfo(*where[0], *options)
     )
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second, third = await three(town)
         where.append(address_of(third))
         called = ("third.example", 7402) if named else address_of(third)
@@ -193,7 +202,7 @@ def test_a_new_member_at_the_address_of_a_dead_one_is_not_mistaken_for_it() -> N
     """Goal: if a new member starts at the address of a dead one, it is known under its own id. The dead one stays dead, and
     pings meant for it are counted as misdirected."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first, second, third = await three(town)
         await town.crash(third)
         other = await town.add(4, port=address_of(third)[1])
@@ -208,7 +217,7 @@ def test_a_new_member_at_the_address_of_a_dead_one_is_not_mistaken_for_it() -> N
 def test_a_member_that_advertises_a_host_name_is_reachable() -> None:
     """Goal: a member that advertises a host name instead of an address can be reached."""
 
-    async def story(town: Town) -> None:
+    async def story(town: Gossipers) -> None:
         first = await town.add(1)
         port = free_port()
         me = Record(f"{2:016x}", "named", "localhost", port, 0, 0, 1, 0, "0.1.0", 1)

@@ -38,7 +38,7 @@ from tests.support.effort import only
 from tests.support.objects.told import ALL, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 from tests.support.waiting import until
 
 KEYS = (b"one", b"two", b"three", b"four")
@@ -147,8 +147,8 @@ class Sending(Told):
             await asyncio.sleep(1.0)
 
 
-def simulate(scenario: Callable[[World, Sending], Awaitable[None]], *rules: Rule) -> None:
-    async def run(world: World, *stores: Store) -> None:
+def simulate(scenario: Callable[[SimPeers, Sending], Awaitable[None]], *rules: Rule) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         CALLER.set(ROOT)
         it = Sending(stores)
         await it.a.buckets.create("bucket", 2)
@@ -168,7 +168,7 @@ def test_events_are_sent_once_and_in_order() -> None:
     """Goal: if several keys change through all gateways at once, the target gets each key's events once and in order, and
     the queue ends up empty."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         async def change(number: int) -> None:
             for size in range(1, 6):
                 await it.put(it.all[(number + size) % 3], b"x" * size, key=b"k%d" % number)
@@ -193,7 +193,7 @@ def test_no_event_is_lost_when_peers_crash_and_messages_are_dropped(seed: int) -
     order of their places, and the last one matches the object that the key holds."""
     rng = random.Random(seed)
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         done, refused = set[int](), set[int]()
         sizes = itertools.count(1)
 
@@ -243,7 +243,7 @@ def test_a_refusing_target_does_not_delay_other_targets() -> None:
     """Goal (NOTIFY-2, NOTIFY-4): while one target refuses for two minutes, the other one gets its events. Peers report since
     when the first one refuses and how many events wait. Then it gets all of them, in order."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         it.receiver.refuses["hooks.example"] = "it answered 500"
         for size in range(1, 12):
             await it.put(it.all[size % 3], b"x" * size, key=b"a")
@@ -265,7 +265,7 @@ def test_a_refusing_target_does_not_delay_other_targets() -> None:
 def test_another_peer_sends_the_events_of_a_dead_sender() -> None:
     """Goal: if the peer that sends events dies, another peer sends the waiting events and those of later changes."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         it.receiver.takes_s = 3600.0
         await it.put(it.a, b"x")
         await until(lambda: any(one._busy for one in it.senders))
@@ -288,7 +288,7 @@ def test_an_event_left_in_doubt_is_sent_only_if_its_change_happened() -> None:
     """Goal (NOTIFY-5): a gateway announces a change and then falls silent. Events of later changes wait until it is known
     whether that change happened. Its event is sent only if it did."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         events = it.a._writes.events
         known = await it.known()
         for happens in (True, False):
@@ -320,7 +320,7 @@ def test_events_are_found_behind_many_tombstones(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(sender, "WHOLE_S", 0.0)
     monkeypatch.setattr(sender, "PAGE", 4)
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         for size in range(1, 41):
             await it.put(it.all[size % 3], b"x" * size)
             await asyncio.sleep(size % 3)
@@ -334,7 +334,7 @@ def test_the_event_of_a_retried_put_is_ordered_by_when_the_put_took_effect() -> 
     """Goal (NOTIFY-2): a client's first try announces a put and gets no further, another put follows, then the client
     retries. The events have the order in which the puts happened, so the last one matches the object that the key holds."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         await it.put(it.a, b"1", key=b"k")
         head = (await it.a.find("bucket", b"k")).head
         first = it.a._writes.events.of(await it.known(), b"k", b"repeated", "Put")
@@ -351,7 +351,7 @@ def test_the_event_of_a_retried_put_is_ordered_by_when_the_put_took_effect() -> 
 def test_the_sender_yields_to_the_loop_between_pages_of_tombstones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the sender yields to the event loop between two pages of tombstones, of which there may be a million."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         for size in range(1, 9):
             await it.put(it.a, b"x" * size)
         await it.drained()
@@ -371,7 +371,7 @@ def test_the_sender_yields_to_the_loop_between_pages_of_tombstones(monkeypatch: 
 def test_a_recreated_target_gets_only_later_events() -> None:
     """Goal: events of a deleted target are dropped. Once a target of that name exists again, it gets all later events."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         await it.targets[0].delete("hooks")
         await asyncio.sleep(FRESH_S)
         await it.put(it.a, b"1")
@@ -385,7 +385,7 @@ def test_a_recreated_target_gets_only_later_events() -> None:
 
 
 def test_the_event_of_a_peer_whose_clock_is_behind_is_not_dropped_as_old() -> None:
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         await it.put(it.a)
         await it.drained(600)
         env = it.replicas[0].env
@@ -407,7 +407,7 @@ def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
     monkeypatch.setattr(sender, "PAGE", 10)
     monkeypatch.setattr(sender, "DROPS_TOLD_S", 300.0)
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         def dropped() -> int:
             return sum(one.detail["dropped"] for one in it.senders)
 
@@ -445,7 +445,7 @@ def test_targets_are_managed_through_any_peer_and_restricted_to_their_tenant() -
     """Goal: targets can be created, listed and deleted through any peer. A rule may name only targets that its bucket's
     tenant may use."""
 
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         one, two = it.targets[:2]
         made, secret = await one.create("mine", "http://hooks.example:8080/x?y=1", tenant=b"tenant 1")
         assert secret.startswith("whsec_") and secret.encode() not in made.sealed
@@ -610,7 +610,7 @@ def test_a_delivery_error_does_not_reveal_the_url() -> None:
 
 
 def test_events_in_a_versioned_bucket_carry_the_version_id() -> None:
-    async def scenario(world: World, it: Sending) -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
         await it.a.buckets.set_versioning("bucket", ENABLED)
         version = await it.put(it.b)
         await it.c.delete("bucket", b"a/key", version=version)

@@ -18,7 +18,7 @@ from peer.rpc import bulkclient as bulk_module
 from peer.rpc import bulkserver as bulkserver_module
 from peer.rpc.bulksocket import BulkSocket
 from peer.rpc.noise import TAG_BYTES
-from tests.support.network.rpc_world import KEY, Peer, Run, member, pair, peers
+from tests.support.network.rpc_world import KEY, EchoPeer, Run, member, pair, peers
 from tests.support.waiting import until
 
 CHUNK = 4 << 20
@@ -66,7 +66,7 @@ def test_the_first_fragment_raises_the_bound_on_connections(
     monkeypatch.setattr(bulkserver_module, "MAX_CONNECTIONS", 1)
 
     async def main() -> None:
-        a, b, c = Peer(1), Peer(2), Peer(3)
+        a, b, c = EchoPeer(1), EchoPeer(2), EchoPeer(3)
         async with peers(a, b, c):
             with suppress(AtollError):
                 await a.transfer(b.id, "get-fragment")
@@ -152,7 +152,7 @@ def test_reads_pass_writes_that_wait_for_a_disk(run: Run) -> None:
     """Goal (BULK-5): reads succeed while writes occupy all threads, and all connections to their peer."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
+        a, b = EchoPeer(1), EchoPeer(2)
         a.bulk._most_threads = bulk_module.PER_MEMBER
         async with peers(a, b):
             await a.transfer(b.id, "put", payload=b"x")
@@ -173,7 +173,7 @@ def test_the_deadline_ends_a_transfer(run: Run) -> None:
     """Goal: transfers to a peer that does not answer fail at their deadline, and transfers to other peers go on."""
 
     async def main() -> None:
-        a, b, c = Peer(1), Peer(2), Peer(3)
+        a, b, c = EchoPeer(1), EchoPeer(2), EchoPeer(3)
         async with peers(a, b, c):
             hung = [asyncio.create_task(a.transfer(b.id, "hang", silence_s=100)) for _ in range(6)]
             await until(lambda: b.hanging == bulk_module.PER_MEMBER)
@@ -194,7 +194,7 @@ def test_a_transfer_to_a_peer_that_accepts_but_never_answers_times_out(run: Run)
     """Goal (BULK-1): a connection that hangs fails at its deadline, and the transfer's memory is not used afterwards."""
 
     async def main() -> None:
-        a = Peer(1)
+        a = EchoPeer(1)
         with socket.create_server(("127.0.0.1", 0)) as silent:
             a.book[member(2)] = ("127.0.0.1", silent.getsockname()[1])
             with pytest.raises(Unavailable, match="in time"):
@@ -282,7 +282,7 @@ def test_a_slow_transfer_succeeds_while_its_bytes_move(monkeypatch: pytest.Monke
     monkeypatch.setattr(bulk_module, "PROGRESS_S", 0.1)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
+        a, b = EchoPeer(1), EchoPeer(2)
         a.bulk._per_member = 1
         async with peers(a, b):
             payload = os.urandom(4 << 20)
@@ -326,7 +326,7 @@ def piece_by_piece(
     return slowly
 
 
-async def looked(peer: Peer, times: int, unless: asyncio.Future[Any] | None = None) -> None:
+async def looked(peer: EchoPeer, times: int, unless: asyncio.Future[Any] | None = None) -> None:
     """Wait until the client has checked its transfers `times` times, or until `unless` is done."""
     for _ in range(times):
         last_s = peer.bulk._checked
@@ -365,7 +365,7 @@ def test_a_wrong_key_a_full_server_and_a_full_queue_fail_a_transfer(
     monkeypatch.setattr(bulk_module, "MAX_WAITING_PER_MEMBER", 2)
 
     async def main() -> None:
-        a, b, thief = Peer(1), Peer(2), Peer(3, key=KEY[::-1])
+        a, b, thief = EchoPeer(1), EchoPeer(2), EchoPeer(3, key=KEY[::-1])
         async with peers(a, b, thief):
             with pytest.raises(Refused) as refused:
                 await thief.transfer(b.id, "put", payload=b"x")
@@ -386,7 +386,7 @@ def test_peers_that_send_to_each_other_with_one_buffer_each_do_not_deadlock(run:
     """Goal: peers that all send to each other, with one replica buffer each, do not deadlock."""
 
     async def main() -> None:
-        made = [Peer(i) for i in (1, 2, 3)]
+        made = [EchoPeer(i) for i in (1, 2, 3)]
         kept = [await peer.replica_buffers.take(1) for peer in made * 3]
         async with peers(*made):
             payload = bytes(1 << 20)

@@ -12,7 +12,7 @@ import pytest
 from peer.errors import AtollError, Invalid, Refused, Unavailable
 from peer.rpc import link as link_module
 from peer.rpc import peers as peers_module
-from tests.support.network.rpc_world import KEY, Peer, Run, member, pair, peers
+from tests.support.network.rpc_world import KEY, EchoPeer, Run, member, pair, peers
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -249,7 +249,7 @@ def test_call_address_works_for_joining_peers_and_members_but_not_to_itself(run:
     """Goal: `call_address` works for a joining peer without an id and for a member. A call to the peer itself is refused."""
 
     async def main() -> None:
-        a, b, c = Peer(1), Peer(2), Peer(0, cluster="", power=0, stranger=True)
+        a, b, c = EchoPeer(1), EchoPeer(2), EchoPeer(0, cluster="", power=0, stranger=True)
         async with peers(a, b):
             try:
                 assert await c.peers.call_address(*a.address, ("echo", 7), 5) == [7]
@@ -274,12 +274,12 @@ def test_refusals_name_their_reason(run: Run) -> None:
     """Goal: a wrong key, cluster, partition power or member raises Refused with its own code."""
 
     async def main() -> None:
-        a = Peer(1)
+        a = EchoPeer(1)
         others = {
-            "WrongKey": Peer(2, key=KEY[::-1]),
-            "WrongCluster": Peer(3, cluster="d" * 32),
-            "WrongPartitionPower": Peer(4, power=13),
-            "SameMember": Peer(1, boot=2),
+            "WrongKey": EchoPeer(2, key=KEY[::-1]),
+            "WrongCluster": EchoPeer(3, cluster="d" * 32),
+            "WrongPartitionPower": EchoPeer(4, power=13),
+            "SameMember": EchoPeer(1, boot=2),
         }
         async with peers(a):
             for code, other in others.items():
@@ -288,7 +288,7 @@ def test_refusals_name_their_reason(run: Run) -> None:
                 assert refused.value.code == code
                 assert f"the peer at 127.0.0.1:{a.address[1]} re" in str(refused.value)
                 await other.close()
-            b = Peer(5)
+            b = EchoPeer(5)
             b.book[member(6)] = a.address
             with pytest.raises(Refused, match="this is peer") as wrong:
                 await b.call(member(6), "echo", 1)

@@ -14,7 +14,7 @@ from peer.base.buffers import Buffer
 from peer.base.tcpinfo import TcpInfo
 from peer.rpc.bulkclient import FAR_CHUNKS, FAR_READS, Job, Route
 from peer.rpc.lines import AHEAD_S, MIN_WINDOW_BYTES, Line
-from tests.support.network.rpc_world import Peer, Run, pair, peers
+from tests.support.network.rpc_world import EchoPeer, Run, pair, peers
 from tests.support.waiting import until
 
 CHUNK = bytes(4 << 20)
@@ -46,7 +46,7 @@ def test_acknowledged_bytes_widen_the_window_of_their_line() -> None:
 
 def test_which_running_transfers_hold_up_a_far_one(run: Run) -> None:
     async def main() -> None:
-        async with peers(peer := Peer(1)):
+        async with peers(peer := EchoPeer(1)):
 
             def may_start(job: Job, *running: Job) -> bool:
                 with mock.patch.object(peer.bulk, "_running", set(running)):
@@ -70,7 +70,7 @@ def test_which_running_transfers_hold_up_a_far_one(run: Run) -> None:
 
 def test_large_payloads_wait_for_their_line_but_not_for_a_stalled_member(run: Run) -> None:
     async def main() -> None:
-        a, stalled, sound = Peer(1), Peer(2), Peer(3)
+        a, stalled, sound = EchoPeer(1), EchoPeer(2), EchoPeer(3)
         async with peers(a, stalled, sound):
             a.bulk.is_far = lambda _: True
             taken = [stalled.replica_buffers.try_take() for _ in range(stalled.replica_buffers.bound)]
@@ -88,7 +88,7 @@ def test_large_payloads_wait_for_their_line_but_not_for_a_stalled_member(run: Ru
 
 def test_waiting_in_the_own_queue_is_progress_unless_the_member_has_stalled(run: Run) -> None:
     async def main() -> None:
-        a, b, c, queued = map(Peer, range(1, 5))
+        a, b, c, queued = map(EchoPeer, range(1, 5))
         async with peers(a, b, c, queued):
             a.bulk.is_far = lambda _: True
             await a.transfer(b.id, "put", payload=b"x")

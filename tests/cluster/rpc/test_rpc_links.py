@@ -13,7 +13,7 @@ import pytest
 from peer.errors import Refused, Unavailable
 from peer.rpc import link as link_module
 from tests.support.effort import only
-from tests.support.network.rpc_world import Peer, Run, pair, peers
+from tests.support.network.rpc_world import EchoPeer, Run, pair, peers
 from tests.support.waiting import until
 
 
@@ -144,7 +144,7 @@ def test_outdated_peers_are_disconnected_when_the_minimum_wire_level_rises(run: 
     links stay."""
 
     async def main() -> None:
-        a, old, new = Peer(1), Peer(2, level=2), Peer(3, level=3)
+        a, old, new = EchoPeer(1), EchoPeer(2, level=2), EchoPeer(3, level=3)
         async with peers(a, old, new):
             for other in (old, new):
                 assert await a.call(other.id, "echo", 1) == [1]
@@ -193,8 +193,8 @@ def test_a_connection_from_a_new_boot_fails_the_calls_to_the_old_process(run: Ru
     """Goal (DIAL-3): when a peer connects with a new boot, calls to its former process fail."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        reborn = Peer(2, boot=2)
+        a, b = EchoPeer(1), EchoPeer(2)
+        reborn = EchoPeer(2, boot=2)
         async with peers(a, b, reborn):
             a.knows(b)
             hung = asyncio.create_task(a.call(b.id, "hold", deadline_s=60))
@@ -215,7 +215,7 @@ def test_every_call_ends_once_while_links_break(run: Run, seed: int) -> None:
     rng = random.Random(seed)
 
     async def main() -> None:
-        made = [Peer(i) for i in range(1, 5)]
+        made = [EchoPeer(i) for i in range(1, 5)]
         for peer in made:
             peer.peers._jitter = rng.random
         ended: list[int] = []

@@ -22,11 +22,11 @@ from peer.rpc import listener as listener_module
 from peer.rpc.hello import Session
 from peer.rpc.sockets import connect
 from tests.support.effort import examples
-from tests.support.network.rpc_world import KEY, Peer, Run, member, pair, peers
+from tests.support.network.rpc_world import KEY, EchoPeer, Run, member, pair, peers
 from tests.support.waiting import until
 
 
-async def raw(peer: Peer, data: bytes) -> bytes:
+async def raw(peer: EchoPeer, data: bytes) -> bytes:
     """Send `data` to the peer port. Return all that it answers until it closes the connection."""
     reader, writer = await asyncio.open_connection(*peer.address)
     try:
@@ -43,7 +43,7 @@ async def raw(peer: Peer, data: bytes) -> bytes:
             pass
 
 
-async def open_as(peer: Peer, kind: str, to: Peer) -> tuple[socket.socket, Session]:
+async def open_as(peer: EchoPeer, kind: str, to: EchoPeer) -> tuple[socket.socket, Session]:
     return await connect(to.address, keys=[KEY], hello=lambda: peer.hello, kind=kind, wanted="", timeout_s=5)
 
 
@@ -69,7 +69,7 @@ def test_an_unfinished_handshake_is_disconnected_at_its_deadline(
     monkeypatch.setattr(listener_module, "STRANGER_TIMEOUT_S", 0.1)
 
     async def main() -> None:
-        a = Peer(1)
+        a = EchoPeer(1)
         async with peers(a):
             assert await asyncio.gather(raw(a, b""), raw(a, b"\x00\x30half")) == [b"", b""]
             assert a.stats.strangers_timed_out == 2
@@ -106,7 +106,7 @@ def test_the_limit_on_unauthenticated_connections_holds_for_a_burst(
     monkeypatch.setattr(listener_module, "MAX_STRANGERS", 3)
 
     async def main() -> None:
-        a = Peer(1)
+        a = EchoPeer(1)
         async with peers(a):
             with contextlib.ExitStack() as silent:
                 for _ in range(8):
@@ -122,7 +122,7 @@ def test_a_port_in_use_names_the_remedy(run: Run) -> None:
     raises StartupError, too."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
+        a, b = EchoPeer(1), EchoPeer(2)
         async with peers(a):
             with pytest.raises(StartupError, match=f"{a.address[1]} is in use: .*--peer-port"):
                 await b.listener.start(*a.address)
@@ -144,7 +144,7 @@ def test_dialling_an_address_without_a_peer_raises_an_error_with_the_cause(run: 
             writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
             writer.close()
 
-        a = Peer(1)
+        a = EchoPeer(1)
         async with await asyncio.start_server(http, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
             with pytest.raises(ProtocolError, match="is it the peer port"):
@@ -170,7 +170,7 @@ def test_peers_connect_over_ipv6_and_show_such_addresses_in_brackets(run: Run) -
         pytest.skip(f"no IPv6 loopback here: {error}")
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
+        a, b = EchoPeer(1), EchoPeer(2)
         async with peers(b):
             a.address = ("::1", await a.listener.start("::1", 0))
             b.knows(a)
@@ -180,12 +180,12 @@ def test_peers_connect_over_ipv6_and_show_such_addresses_in_brackets(run: Run) -
     run(main())
 
 
-def hostile(peer: Peer, plain: bytes, kind: str, *, sealed: bool) -> Coroutine[Any, Any, None]:
+def hostile(peer: EchoPeer, plain: bytes, kind: str, *, sealed: bool) -> Coroutine[Any, Any, None]:
     """Complete a valid hello, send one frame, and wait until the connection ends."""
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        sock, session = await open_as(Peer(9), kind, peer)
+        sock, session = await open_as(EchoPeer(9), kind, peer)
         with sock:
             data = frames.seal(session.send, plain) if sealed else plain
             await loop.sock_sendall(sock, data)
@@ -238,7 +238,7 @@ def test_an_exchange_is_answered_up_to_the_size_limit_and_refused_beyond(
     monkeypatch.setattr(exchange_module, "MAX_EXCHANGE_BYTES", 1 << 20)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2, cluster="", power=0, stranger=True)
+        a, b = EchoPeer(1), EchoPeer(2, cluster="", power=0, stranger=True)
         async with peers(a, b):
             for size in (0, 1, 1000, 1 << 20):
                 payload = os.urandom(size)
@@ -248,7 +248,7 @@ def test_an_exchange_is_answered_up_to_the_size_limit_and_refused_beyond(
             await until(lambda: a.stats.exchanges_served == 4)
             with pytest.raises(Refused):
                 await a.exchange(a.address, b"x", 5)
-            other = Peer(3, key=KEY[::-1])
+            other = EchoPeer(3, key=KEY[::-1])
             with pytest.raises(Refused, match="rejected this peer's cluster key"):
                 await other.exchange(a.address, b"x", 5)
             await other.close()
@@ -289,7 +289,7 @@ def test_a_connection_of_a_kind_that_is_not_served_is_refused(run: Run) -> None:
     """Goal: a connection of a kind that the peer does not serve is refused with a code."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
+        a, b = EchoPeer(1), EchoPeer(2)
         del a.services["gossip"]
         async with peers(a, b):
             with pytest.raises(Refused) as refused:

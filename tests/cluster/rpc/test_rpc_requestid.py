@@ -13,11 +13,11 @@ from peer.errors import Unavailable
 from peer.rpc import frames
 from peer.rpc import link as link_module
 from peer.rpc.hello import REQUEST_IDS
-from tests.support.network.rpc_world import Peer, Run, member, pair, peers
+from tests.support.network.rpc_world import EchoPeer, Run, member, pair, peers
 from tests.support.waiting import until
 
 
-async def told(a: Peer, b: Peer, request_id: str, size: int = 100) -> list[str]:
+async def told(a: EchoPeer, b: EchoPeer, request_id: str, size: int = 100) -> list[str]:
     """Make a call and a transfer for this request, in a task of their own. Return the ids that arrived with them."""
     b.for_requests.clear()
 
@@ -73,7 +73,7 @@ def test_a_callback_has_its_request_id_even_if_nothing_could_be_sent() -> None:
     """Goal: the callback of a call or transfer that could not be sent runs with the request id, too."""
 
     async def main() -> None:
-        a = Peer(1)
+        a = EchoPeer(1)
         async with peers(a):
             found: asyncio.Queue[str] = asyncio.Queue()
             CURRENT.set("r")
@@ -102,7 +102,7 @@ def test_a_peer_with_a_lower_wire_level_is_sent_no_request_id(
     monkeypatch.setattr(link_module, "pack_message", noted)
 
     async def main() -> None:
-        new, old = Peer(1), Peer(2, level=REQUEST_IDS - 1)
+        new, old = EchoPeer(1), EchoPeer(2, level=REQUEST_IDS - 1)
         async with peers(new, old):
             assert await told(new, old, "quokka") == ["", ""]
             assert await told(old, new, "wombat") == ["wombat", "wombat"], (

@@ -18,7 +18,7 @@ from peer.errors import ProtocolError, Refused, Unavailable
 from peer.rpc.bulksocket import LEND, STEP_BYTES
 from peer.rpc.siblings import Siblings
 from peer.rpc.sockets import NotListening
-from tests.support.network.rpc_world import Peer, Run, member, pair, peers
+from tests.support.network.rpc_world import EchoPeer, Run, member, pair, peers
 from tests.support.waiting import until
 
 CHUNK = 4 << 20
@@ -28,8 +28,8 @@ class Machine:
     def __init__(self) -> None:
         self.board, self.inboxes = Board(), inboxes()
 
-    def peer(self, number: int, slot: int, **options: Any) -> Peer:
-        return Peer(number, siblings=Siblings(self.board, self.inboxes, slot, member(number)), **options)
+    def peer(self, number: int, slot: int, **options: Any) -> EchoPeer:
+        return EchoPeer(number, siblings=Siblings(self.board, self.inboxes, slot, member(number)), **options)
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> dict[int, bytearray]:
     return by_family
 
 
-async def round_trip(caller: Peer, holder: Peer, size: int = 100) -> bytes:
+async def round_trip(caller: EchoPeer, holder: EchoPeer, size: int = 100) -> bytes:
     payload, buffer, view = os.urandom(size), Buffer(), memoryview(bytearray(size))
     await caller.transfer(holder.id, "put", payload=payload)
     await caller.transfer(holder.id, "get", -1, into=buffer)
@@ -63,7 +63,7 @@ async def round_trip(caller: Peer, holder: Peer, size: int = 100) -> bytes:
     return payload
 
 
-def lend_from(holder: Peer, path: Path) -> bytes:
+def lend_from(holder: EchoPeer, path: Path) -> bytes:
     path.write_bytes(content := os.urandom(CHUNK + 20))
 
     @contextmanager
@@ -78,7 +78,7 @@ def lend_from(holder: Peer, path: Path) -> bytes:
 
 def test_nothing_plain_goes_over_tcp(run: Run, machine: Machine, sent: dict[int, bytearray]) -> None:
     async def main() -> None:
-        a, b, c, other = machine.peer(1, 0), machine.peer(2, 1), machine.peer(3, 63), Peer(4)
+        a, b, c, other = machine.peer(1, 0), machine.peer(2, 1), machine.peer(3, 63), EchoPeer(4)
         async with peers(a, b, c, other):
             for caller, holder, size in ((a, b, 32), (b, a, STEP_BYTES + 1), (a, c, CHUNK)):
                 assert sent[socket.AF_UNIX].count((await round_trip(caller, holder, size))[:32]) == 3
@@ -92,7 +92,7 @@ def test_nothing_plain_goes_over_tcp(run: Run, machine: Machine, sent: dict[int,
 
 def test_only_a_sibling_is_sent_a_part_of_a_file(run: Run, machine: Machine, tmp_path: Path) -> None:
     async def main() -> None:
-        a, b, other, into = machine.peer(1, 0), machine.peer(2, 1), Peer(3), Buffer()
+        a, b, other, into = machine.peer(1, 0), machine.peer(2, 1), EchoPeer(3), Buffer()
         content = lend_from(b, tmp_path / "segment")
         async with peers(a, b, other):
             assert await other.transfer(b.id, LEND, 10, into=into) == (["sealed"], 0)
@@ -128,7 +128,7 @@ def test_the_reader_of_an_inbox_must_prove_who_it_is(
     run: Run, machine: Machine, code: str, options: dict[str, Any]
 ) -> None:
     async def main() -> None:
-        a, wanted, wrong = machine.peer(1, 0), Peer(2), machine.peer(3, 2, **options)
+        a, wanted, wrong = machine.peer(1, 0), EchoPeer(2), machine.peer(3, 2, **options)
         async with peers(a, wanted, wrong):
             machine.board.listeners[2] = 2
             with pytest.raises(Refused) as refused:
@@ -174,7 +174,7 @@ def test_a_sibling_dies_moves_and_is_replaced(run: Run, machine: Machine, sent: 
 
 def test_the_port_serves_if_an_inbox_is_full(run: Run, machine: Machine, sent: dict[int, bytearray]) -> None:
     async def main() -> None:
-        a, b = machine.peer(1, 0), Peer(2)
+        a, b = machine.peer(1, 0), EchoPeer(2)
         machine.board.listeners[2] = 2
         with suppress(BlockingIOError):
             while True:
@@ -187,7 +187,7 @@ def test_the_port_serves_if_an_inbox_is_full(run: Run, machine: Machine, sent: d
 
 def test_a_sibling_that_hangs_is_given_up(run: Run, machine: Machine) -> None:
     async def main() -> None:
-        a, b, frozen = machine.peer(1, 0), machine.peer(2, 1), Peer(3)
+        a, b, frozen = machine.peer(1, 0), machine.peer(2, 1), EchoPeer(3)
         machine.board.listeners[2] = 3
         async with peers(a, b, frozen):
             for holder in (b, frozen):

@@ -23,7 +23,7 @@ from botocore.exceptions import ClientError
 
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 from tests.support.s3.world import boto, refusal, repeat_next
 from tests.support.waiting import wait_until
 
@@ -286,7 +286,7 @@ def test_malformed_keys_store_nothing() -> None:
         HEADERS | {"x-amz-server-side-encryption": "AES256"},
         HEADERS | {"x-amz-server-side-encryption-aws-kms-key-id": "a"},
     ]  # fmt: skip
-    with Inside() as port:
+    with SimS3() as port:
         port.ask("PUT", "/box")
         for headers in partial + spoiled:
             answer = port.ask("PUT", "/box/k", headers, b"x")
@@ -317,7 +317,7 @@ def test_a_proxy_on_loopback_is_no_client_on_loopback(
     """Goal: over plain HTTP a key is taken only from loopback, or if a trusted proxy says that its client may send it."""
     with contextlib.nullcontext() if trusted else pytest.raises(ClientError, match="secure connection"):
         sending(boto(world), says).put_object(**what, **MINE)
-    with Inside() as port:
+    with SimS3() as port:
         port.ask("PUT", "/box")
         assert port.ask("PUT", "/box/k", HEADERS | says).status == (200 if untrusted else 400)
 

@@ -16,7 +16,7 @@ from botocore.config import Config
 
 from peer.access.rules import POLICY, PRINCIPALS
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 from tests.support.s3.world import boto, refusal, repeat_next
 
 DENIED = (403, "AccessDenied")
@@ -102,7 +102,7 @@ def test_a_statement_that_never_applies_is_refused_but_a_stored_one_stays() -> N
     """Goal: a Deny that protects nothing is not accepted. A policy of an earlier version that has one keeps working."""
     useless = rule("Deny", "GetObject", "ListBucket") | {"Resource": f"{ARN}box"}
     text = json.dumps({"Statement": useless})
-    with Inside() as port:
+    with SimS3() as port:
         port.ask("PUT", "/box")
         answer = port.ask("PUT", "/box?policy", body=text.encode())
         assert (answer.status, answer.code) == (
@@ -294,7 +294,7 @@ def test_a_condition_on_the_source_of_a_copy_holds_for_every_spelling(pattern: s
     denial = rule("Deny", "PutObject", StringLike={"s3:x-amz-copy-source": pattern}) | {
         "Resource": f"{ARN}box/*"
     }
-    with Inside() as port:
+    with SimS3() as port:
         for target in ("/box", "/box/se%20cret", "/box/open"):
             assert port.ask("PUT", target).status == 200
         assert port.ask("PUT", "/box?policy", body=json.dumps({"Statement": denial}).encode()).status == 204

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 from tests.support.s3.members import ABSENT, EXCEPTIONS, MODEL, covers, members, treatments
 from tests.support.s3.operations import PAGE, by_state, smallest_request, table, written
 from tests.support.s3.tour import TARGET, tour
@@ -26,7 +26,7 @@ def test_the_page_says_what_the_router_does() -> None:
 
 def test_an_operation_that_atoll_lacks_is_never_taken_for_another() -> None:
     """Goal: each gets 501, also the reads, which ignore parameters that they do not know."""
-    with Inside() as port:
+    with SimS3() as port:
         port.ask("PUT", "/box")
         port.ask("PUT", "/box/a")
         statuses = {}

@@ -16,14 +16,14 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 from tests.support.s3.world import boto, refusal
 
 
 @pytest.fixture(scope="module")
-def port() -> Iterator[Inside]:
+def port() -> Iterator[SimS3]:
     """A port with the object `box/a`, which no test changes."""
-    with Inside("s3.test") as inside:
+    with SimS3("s3.test") as inside:
         assert inside.ask("PUT", "/box").status == inside.ask("PUT", "/box/a", body=b"hello").status == 200
         yield inside
 
@@ -57,7 +57,7 @@ def completed(s3: Any, upload: dict[str, str], part: dict[str, Any], **arguments
 @pytest.mark.parametrize(
     "target", ["/?", "/box?", "/box?list-type=2&", "/box?versions&", "/box/a?", "/box/a?tagging&"]
 )
-def test_a_read_ignores_parameters_that_are_no_subresource(port: Inside, target: str, extra: str) -> None:
+def test_a_read_ignores_parameters_that_are_no_subresource(port: SimS3, target: str, extra: str) -> None:
     """Goal: a cache buster, or an extension of another server, does not change the answer."""
     plain, answer = port.ask("GET", target[:-1]), port.ask("GET", target + extra)
     assert (answer.status, answer.body) == (200, plain.body)
@@ -65,7 +65,7 @@ def test_a_read_ignores_parameters_that_are_no_subresource(port: Inside, target:
 
 
 @pytest.mark.parametrize("name", ["x-amz-tagging-directive", "x-amz-storage-class", "x-amz-unheard-of"])
-def test_a_read_ignores_headers_that_cannot_change_its_answer(port: Inside, name: str) -> None:
+def test_a_read_ignores_headers_that_cannot_change_its_answer(port: SimS3, name: str) -> None:
     """Goal: `mc mirror -a`, which sends the first of them, restores files."""
     assert port.ask("GET", "/box/a", {name: "ACCESS"}).body == b"hello"
     assert port.ask("HEAD", "/box/a", {name: "ACCESS"}).status == 200
@@ -104,14 +104,14 @@ def test_a_read_ignores_headers_that_cannot_change_its_answer(port: Inside, name
     ],
 )
 def test_a_mistake_is_a_4xx_and_a_missing_feature_a_501(
-    port: Inside, method: str, target: str, headers: dict[str, str], status: int
+    port: SimS3, method: str, target: str, headers: dict[str, str], status: int
 ) -> None:
     """Goal: neither is taken for a plain get, put or delete."""
     assert port.ask(method, target, headers).status == status
     assert port.ask("GET", "/box/a").body == b"hello"
 
 
-def test_every_listing_encodes_all_its_names(port: Inside) -> None:
+def test_every_listing_encodes_all_its_names(port: SimS3) -> None:
     """Goal: with `encoding-type=url` no plus is left in any answer, because clients decode it to a space."""
     port.ask("PUT", "/plus")
     for key in ("c%2B%2B/1%2B", "c%2B%2B/2%2B%2Bx", "c%2B%2B/3%2B", "c%2B%2B/4%2B"):
@@ -205,7 +205,7 @@ def test_the_location_of_an_upload_is_a_url_of_its_object(
     connection.close()
 
 
-def test_the_location_keeps_a_bucket_in_the_host_name(port: Inside) -> None:
+def test_the_location_keeps_a_bucket_in_the_host_name(port: SimS3) -> None:
     """Goal: the bucket is not named a second time, in the path."""
     host = {"Host": "box.s3.test:7400"}
     upload = re.findall("<UploadId>(.*)</UploadId>", port.ask("POST", "/b%20c?uploads", host).body.decode())[
@@ -241,7 +241,7 @@ def test_a_copy_computes_a_checksum_that_its_source_lacks(
 
 
 @pytest.mark.parametrize("source", ["box%2Fa", "%2Fbox%2Fa", "/box/%61?versionId=null"])
-def test_the_source_of_a_copy_may_have_encoded_slashes(port: Inside, source: str) -> None:
+def test_the_source_of_a_copy_may_have_encoded_slashes(port: SimS3, source: str) -> None:
     """Goal: Terraform encodes the whole header."""
     assert port.ask("PUT", "/box/copy", {"x-amz-copy-source": source}).status == 200
     assert port.ask("GET", "/box/copy").body == b"hello"
@@ -266,7 +266,7 @@ def test_parts_are_summed_by_the_algorithm_of_their_upload(cluster: ClusterWorld
     assert done["ChecksumSHA256"] == f"{sha256(hashlib.sha256(b'part').digest())}-1"
 
 
-def test_a_checksum_that_is_no_base64_is_an_invalid_request(port: Inside) -> None:
+def test_a_checksum_that_is_no_base64_is_an_invalid_request(port: SimS3) -> None:
     """Goal: clients do not send it again, as they do after BadDigest."""
     assert port.ask("PUT", "/box/a", {"x-amz-checksum-crc32": "zz!"}, b"other").code == "InvalidRequest"
 
@@ -282,7 +282,7 @@ def test_a_copied_part_has_its_md5_as_etag(cluster: ClusterWorld, bucket: str) -
         assert completed(s3, upload, part)["ETag"] == f'"{hashlib.md5(md5.digest()).hexdigest()}-1"'
 
 
-def test_a_lock_in_a_bucket_without_locks_is_refused_before_any_byte(port: Inside) -> None:
+def test_a_lock_in_a_bucket_without_locks_is_refused_before_any_byte(port: SimS3) -> None:
     """Goal: no upload begins, and a put is answered although its body never comes."""
     hold = {"x-amz-object-lock-legal-hold": "ON"}
     assert port.ask("POST", "/box/held?uploads", hold).code == "InvalidRequest"

@@ -12,11 +12,11 @@ import pytest
 
 from tests.support.cluster.machine_world import ACCESS, SECRET
 from tests.support.cluster.world import FEW
-from tests.support.drill.rig import SHAPES, Host, Rig
+from tests.support.drill.rig import SHAPES, DrillRig, Host
 from tests.support.waiting import wait_until
 
 
-class Unstarted(Rig):
+class Unstarted(DrillRig):
     def found(self, hosts: list[Host]) -> None:
         pass
 

@@ -20,7 +20,7 @@ from peer.objects.callers import CALLER, NOBODY, Caller, acting_for, as_system
 from peer.objects.heads import ACL
 from tests.support.objects.world import Body, objects_of
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 TEAM, RIVALS = b"the team", b"a rival."
 ANN = Principal(Caller(TEAM, b"ann"), "ann", operator=False)
@@ -61,7 +61,7 @@ def rule(
     return named | principal | {"Condition": conditions}
 
 
-class Scene:
+class SimGate:
     """The bucket `box` of ann's and bob's tenant. Rules are set through another cache than the gate's."""
 
     def __init__(self, store: Store) -> None:
@@ -112,9 +112,9 @@ def request(work: Awaitable[Any]) -> Awaitable[str]:
     return asyncio.ensure_future(outcome(work))
 
 
-def in_scene(test: Callable[[Scene], Awaitable[None]]) -> Callable[[], None]:
-    async def scenario(_: World, store: Store) -> None:
-        scene = Scene(store)
+def in_scene(test: Callable[[SimGate], Awaitable[None]]) -> Callable[[], None]:
+    async def scenario(_: SimPeers, store: Store) -> None:
+        scene = SimGate(store)
         with acting_for(TEAM):
             for name in ("box", "second"):
                 await scene.elsewhere.buckets.create(name, 1)

@@ -10,7 +10,7 @@ from peer.accounts.quotas.usage import Amount, MissingRows, Usage
 from peer.objects.store import Objects
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 from tools.lab.sim.objects.ending import weighed
 
 
@@ -57,7 +57,7 @@ class Gateway:
 def simulate_gateways(scenario: Callable[..., Awaitable[None]]) -> None:
     """Run `scenario(world, *gateways)` with a bucket named `bucket`."""
 
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         gateways = [Gateway(store) for store in stores]
         await gateways[0].objects.buckets.create("bucket", 4)
         await scenario(world, *gateways)

@@ -1,4 +1,4 @@
-"""Accounts on virtual time: each peer of a `World` has its own, and passwords are not really hashed."""
+"""Accounts on virtual time: each of the `SimPeers` has its own, and passwords are not really hashed."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ BACKUP = {
 }  # fmt: skip
 
 
-class Cluster(Machines):
+class FakeReports(Machines):
     """`more` is added to every report."""
 
     def __init__(self, *counts: int) -> None:

@@ -36,10 +36,10 @@ class Fault(NamedTuple):
     """When the probes begin to fail."""
 
 
-class Peer(Machines):
+class AlertPeer(Machines):
     """One member's view of `site`, with real polls and alerts."""
 
-    def __init__(self, site: Site, member: str, hook: str, alerts: type[Alerts] = Alerts) -> None:
+    def __init__(self, site: AlertPeers, member: str, hook: str, alerts: type[Alerts] = Alerts) -> None:
         super().__init__(*site.counts)
         self.site, self.me, self.dead, self.full = site, member, site.dead, site.full
         self.more = site.more
@@ -104,7 +104,7 @@ class Peer(Machines):
     sleep = staticmethod(asyncio.sleep)
 
 
-class Site:
+class AlertPeers:
     def __init__(self, hooks: str) -> None:
         self.boots, self.more, self.titles = Counter(), {}, []
         self.faults: list[Fault] = []
@@ -114,7 +114,7 @@ class Site:
         self.counts = (1,) * len(hooks)
         self.dead, self.full, self.polls, self.told, self.refused = set(), set(), Counter(), [], set()
         ids = sorted(one.id for one in Machines(*self.counts).epoch.members)
-        self.peers = {member: Peer(self, member, hook) for member, hook in zip(ids, hooks, strict=True)}
+        self.peers = {member: AlertPeer(self, member, hook) for member, hook in zip(ids, hooks, strict=True)}
         self.first, *_, self.last = self.peers.values()
 
     def is_answered(self, asker: str, member: str) -> bool:
@@ -127,7 +127,7 @@ class Site:
             return False
         return "large" not in there | back or self.rng.random() < self.small_part
 
-    async def receive(self, sender: Peer, hook: str, message) -> str:
+    async def receive(self, sender: AlertPeer, hook: str, message) -> str:
         if sender in self.refused:
             return "refused"
         self.told.append((hook, bool(message.begun)))
@@ -145,7 +145,7 @@ class Site:
 
 def play(scenario, hooks: str = "aaaa") -> None:
     async def main() -> None:
-        site = Site(hooks)
+        site = AlertPeers(hooks)
         try:
             await scenario(site)
         finally:

@@ -80,7 +80,7 @@ def listening(world: ClusterWorld, peer: int = 0, query: str = "") -> Iterator[S
         stream.close()
 
 
-class FakeCluster:
+class FakeState:
     """The cluster's state, as far as `Events` reads it."""
 
     def __init__(self) -> None:

@@ -40,7 +40,7 @@ from peer.objects.store import Objects
 from ring.levels import READS
 from tests.support.accounts.world import PASSWORD, Plain
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, ring_of
+from tests.support.replication.world import SimPeers, ring_of
 
 T = TypeVar("T")
 States = dict[str, dict[str, Any]]
@@ -50,10 +50,10 @@ NOTE = {"backup": "b1", "at_us": 0, "salt": "5a17"}
 OLD, NEW, THIRD = 1, 2, 3
 
 
-class Cluster:
+class CatalogPeer:
     """One peer's view of a cluster. `number` decides the cluster's id, key and master key."""
 
-    def __init__(self, world: World, store: Store, number: int, master: bool) -> None:
+    def __init__(self, world: SimPeers, store: Store, number: int, master: bool) -> None:
         self.world, self.replica = world, store.peer.replica
         masters = Masters([bytes([100 + number]) * 32] if master else [])
         self.objects = Objects(self.replica, store.chunks, store.pool, masters=masters)
@@ -116,16 +116,16 @@ class Cluster:
 
 
 def in_cluster(
-    number: int, scenario: Callable[[Cluster], Awaitable[T]], *, master: bool = True, generation: int = 0
+    number: int, scenario: Callable[[CatalogPeer], Awaitable[T]], *, master: bool = True, generation: int = 0
 ) -> T:
     results = []
 
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         epoch = ring_of(*(peer.member for peer in world.peers))
         epoch = replace(epoch, format_level=READS, cluster_id=f"{number:02x}" * 16, generation=generation)
         await asyncio.gather(*(peer.start(epoch) for peer in world.peers))
         await asyncio.sleep(100 * number)
-        results.append(await scenario(Cluster(world, stores[0], number, master)))
+        results.append(await scenario(CatalogPeer(world, stores[0], number, master)))
 
     simulate_stores(run, founded=False)
     return results[0]
@@ -140,7 +140,7 @@ def statement(effect: str, principal: str, action: str) -> dict[str, Any]:
     }
 
 
-async def fill(it: Cluster) -> SimpleNamespace:
+async def fill(it: CatalogPeer) -> SimpleNamespace:
     """Make the accounts and buckets. Return what their users know."""
     accounts, known = it.accounts, SimpleNamespace()
     known.team = await accounts.tenants.create("team", limits=Limits(10**12, 0))
@@ -207,7 +207,7 @@ async def fill(it: Cluster) -> SimpleNamespace:
     return known
 
 
-def code_of(it: Cluster, secret: str) -> str:
+def code_of(it: CatalogPeer, secret: str) -> str:
     return pyotp.TOTP(secret).at(it.replica.env.wall_us() // 1_000_000)
 
 
@@ -215,7 +215,7 @@ def code_of(it: Cluster, secret: str) -> str:
 def lost() -> SimpleNamespace:
     """What is left of a filled cluster: its states, also those of a plain backup, and what its users know."""
 
-    async def scenario(it: Cluster) -> SimpleNamespace:
+    async def scenario(it: CatalogPeer) -> SimpleNamespace:
         known = await fill(it)
         known.states, known.plain = await it.states(), await it.states(plain=True)
         known.left_out = await it.catalog(plain=True).left_out()

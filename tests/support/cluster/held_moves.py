@@ -28,12 +28,12 @@ def held(directory: Path, after: int = BATCH) -> Iterator[None]:
 def world_with_held_moves(directory: Path, peers: int = 3, replicas: int = 0):
     from tests.support.cluster.world import ClusterWorld  # the peers start faster without it
 
-    class World(ClusterWorld):
+    class HeldMoves(ClusterWorld):
         def command(self, index: int) -> list[str]:
             python, _, _, *arguments = super().command(index)
             return [python, "-m", __name__, *arguments]
 
-    return World(
+    return HeldMoves(
         directory / "peers", peers, replicas=replicas or peers, environment={VARIABLE: str(directory)}
     )
 

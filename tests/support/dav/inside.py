@@ -20,7 +20,7 @@ from peer.objects.store import Objects
 from tests.support.accounts.world import accounts_of
 from tests.support.dav.client import Answer, headers_of, target_of
 from tests.support.replication.chunks import Store
-from tests.support.s3.inside import Inside, exchange, request_of
+from tests.support.s3.inside import SimS3, exchange, request_of
 
 HOST = "127.0.0.1:7401"
 _ABSENT = """targets alerts backups backup_setup cluster workers ring rotation events lookup journal cluster_journal
@@ -31,7 +31,7 @@ class InsideDav:
     """`objects`, `accounts` and `s3` are those of the first peer. `run` runs a coroutine with all rights."""
 
     def __init__(self, peers: int = 1) -> None:
-        self.s3 = Inside(peers=peers)
+        self.s3 = SimS3(peers=peers)
         self.world, self.run, self.close = self.s3.world, self.s3.run, self.s3.close
         self.contexts: list[ApiContext] = []
         self.ports: list[HttpServer] = []

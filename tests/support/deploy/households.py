@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests import ROOT
-from tests.support.deploy.stand_in import Machine
+from tests.support.deploy.stand_in import LocalHost
 from tests.support.network.internet import Internet
 
 NEW_NETWORK = 0x40000000
@@ -71,7 +71,7 @@ def inside(namespace: str) -> Iterator[None]:
             enter(before)
 
 
-class Server(Machine):
+class Server(LocalHost):
     """`address` is that on its present LAN, and `router` the namespace of that LAN's people."""
 
     def __init__(self, place: Path, street: Street, home: int) -> None:

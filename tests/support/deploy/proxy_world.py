@@ -67,7 +67,7 @@ PROXIES = (
 )
 
 
-class Machines(ClusterWorld):
+class Backends(ClusterWorld):
     """Peer i is at 127.0.0.(i+1), and all have the same ports, as on separate machines. They trust the proxy."""
 
     def command(self, index: int) -> list[str]:
@@ -87,7 +87,7 @@ class Proxy:
     """A running proxy. It keeps all of its files in `home`."""
 
     name: str
-    world: Machines
+    world: Backends
     home: Path
     port: int
     edits: Mapping[str, str]
@@ -148,7 +148,7 @@ class Proxy:
 
 
 @contextmanager
-def proxy_for(world: Machines, name: str, more: str = "", edits: Mapping[str, str] = {}) -> Iterator[Proxy]:
+def proxy_for(world: Backends, name: str, more: str = "", edits: Mapping[str, str] = {}) -> Iterator[Proxy]:
     """Run one of PROXIES in front of the peers. In a cluster of fewer than three, the others count as dead.
     `more`: lines for the Caddyfile. With them, the page is at files.example.org, too.
     `edits`: patterns in the shipped files, and what replaces them."""

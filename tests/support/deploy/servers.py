@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 BARE, INSTALLED = "localhost/bare", "localhost/installed"
 NETWORK = "10.77.0"
 HOOK = f"http://{NETWORK}.1:8000/secret-topic"
-"""Leads to `Site.messages`."""
+"""Leads to `DebianHosts.messages`."""
 _BOOT = "mount --make-rshared / && exec /lib/systemd/systemd"  # as systemd does outside a container
 
 
@@ -29,7 +29,7 @@ class Server:
 
     def __init__(
         self,
-        site: Site,
+        site: DebianHosts,
         number: int,
         disks: dict[str, str],
         image: str = INSTALLED,
@@ -115,7 +115,7 @@ class Server:
         self.engine.podman("rm", "--force", "--time=0", self.name)
 
 
-class Site:
+class DebianHosts:
     def __init__(self, engine: Engine) -> None:
         self.engine, self.home = engine, engine.home
         self.messages: list[dict] = []
@@ -154,7 +154,7 @@ def disks(label: str, count: int) -> dict[str, str]:
 
 
 @contextmanager
-def site(home: Path, *, installs: bool = True) -> Iterator[Site]:
+def site(home: Path, *, installs: bool = True) -> Iterator[DebianHosts]:
     """The calling thread is on the machines' network, and on no other."""
 
     class Receiver(BaseHTTPRequestHandler):
@@ -164,7 +164,7 @@ def site(home: Path, *, installs: bool = True) -> Iterator[Site]:
             self.end_headers()
 
     with containers.engine(home, builds=False) as engine, HTTPServer(("", 8000), Receiver) as receiver:
-        made = Site(engine)
+        made = DebianHosts(engine)
         if installs:
             made.install()
         threading.Thread(target=receiver.serve_forever).start()

@@ -1,6 +1,6 @@
 """Machines, clusters, backups and an obedient owner in memory, on which the real `atoll setup` plans and runs.
 
-`World` is the reference: it knows nothing of setup's rules. `Edges` replaces setup's I/O with changes of a world.
+`SetupSim` is the reference: it knows nothing of setup's rules. `Edges` replaces setup's I/O with changes of a world.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Medium:
 
 
 @dataclass
-class Cluster:
+class SimCluster:
     id: str
     keys: dict[str, str]
     is_drill: bool
@@ -76,9 +76,9 @@ class Cluster:
 
 
 @dataclass
-class Machine:
+class SimHost:
     name: str
-    cluster: Cluster | None = None
+    cluster: SimCluster | None = None
     """The one that its disk belongs to."""
     remembered: dict = field(default_factory=dict)
     """The disk's `zone`, and `advertise` if that is on the VPN. All else is on the system's disk."""
@@ -114,8 +114,8 @@ class Machine:
 
 
 @dataclass
-class World:
-    machines: dict[str, Machine] = field(default_factory=dict)
+class SetupSim:
+    machines: dict[str, SimHost] = field(default_factory=dict)
     media: dict[str, Medium] = field(default_factory=dict)
     away: set[str] = field(default_factory=set)
     """Places that are unplugged or unreachable."""
@@ -127,13 +127,13 @@ class World:
         self.count += 1
         return hashlib.sha256(b"%d" % self.count).hexdigest()
 
-    def members(self, cluster: Cluster) -> list[Machine]:
+    def members(self, cluster: SimCluster) -> list[SimHost]:
         return [machine for machine in self.machines.values() if machine.cluster is cluster]
 
-    def clusters(self) -> list[Cluster]:
+    def clusters(self) -> list[SimCluster]:
         return list({one.cluster.id: one.cluster for one in self.machines.values() if one.cluster}.values())
 
-    def back_up(self, cluster: Cluster) -> None:
+    def back_up(self, cluster: SimCluster) -> None:
         for target in cluster.backups.values():
             medium = self.media.get(target.place)
             if medium and medium.writer == cluster.id and target.place not in self.away:
@@ -151,7 +151,7 @@ class World:
     def opens_medium(self, kit: Kit, place: str) -> bool:
         return self.finds(kit, place) and self.media[place].recipient in map(_public, kit.backup_keys)
 
-    def opens_cluster(self, kit: Kit, cluster: Cluster) -> bool:
+    def opens_cluster(self, kit: Kit, cluster: SimCluster) -> bool:
         named = {(target.place, target.encrypt_to) for target in kit.backups.values()}
         return all(kit.secrets.get(name) == cluster.keys.get(name) for name in KEYS) and all(
             (target.place, target.encrypt_to) in named
@@ -160,7 +160,7 @@ class World:
             for target in cluster.backups.values()
         )
 
-    def kits_for(self, cluster: Cluster) -> list[str]:
+    def kits_for(self, cluster: SimCluster) -> list[str]:
         return [text for text in self.vault if self.opens_cluster(parsed(text), cluster)]
 
     def within_reach(self) -> frozenset[int]:
@@ -204,7 +204,7 @@ class Edges:
     """What setup's I/O does in a world. Each change counts as a step, after which the run can be killed."""
 
     def set_up(
-        self, world: World, machine: Machine, source: str | None, pasted: str, kill_at: int, **answers
+        self, world: SetupSim, machine: SimHost, source: str | None, pasted: str, kill_at: int, **answers
     ) -> dict[str, object] | AtollError | Killed:
         """Returns what the owner is told to do with each kit, or why the run has ended."""
         self.world, self.machine, self.pasted = world, machine, pasted
@@ -456,7 +456,7 @@ class Edges:
         keys = {name: machine.secrets[name] for name in KEYS if name in machine.secrets}
         written = [parsed(text).secrets for text in machine.files.values()]
         assert any(keys.items() <= secrets.items() for secrets in written), "SETUP-2: a key is in no kit"
-        machine.cluster = Cluster(world.new_id()[:32], keys | {ROOT: "random:key"}, self.is_drill)
+        machine.cluster = SimCluster(world.new_id()[:32], keys | {ROOT: "random:key"}, self.is_drill)
 
     def _finish_bootstrap(self, plan, _host) -> Host:
         assert not plan.work.has_root_key, "SETUP-2: the owner may have replaced the root key since"

@@ -36,15 +36,15 @@ class Done(NamedTuple):
     said: str
 
 
-class Site:
+class LocalHosts:
     """Machines that share a port, and so can form a cluster."""
 
     def __init__(self, home: Path) -> None:
         self.home, self.ports, self.machines = home, Block(), []
 
-    def machine(self, name: str, kind: type[Machine] | None = None) -> Machine:
+    def machine(self, name: str, kind: type[LocalHost] | None = None) -> LocalHost:
         self.machines.append(
-            (kind or Machine)(self.home / name, f"127.0.0.{len(self.machines) + 2}", self.ports.first)
+            (kind or LocalHost)(self.home / name, f"127.0.0.{len(self.machines) + 2}", self.ports.first)
         )
         return self.machines[-1]
 
@@ -54,7 +54,7 @@ class Site:
         self.ports.release()
 
 
-class Machine:
+class LocalHost:
     def __init__(self, place: Path, address: str, port: int) -> None:
         self.name, self.disk, self.system = place.name, place / "disk", place / "system"
         self.home, self.etc = self.system / "home", self.system / "etc"

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.support.drill.rig import DISK_BYTES, Host, Rig
+from tests.support.drill.rig import DISK_BYTES, DrillRig, Host
 from tests.support.drill.trials import Trials, insist
 
 
@@ -24,7 +24,7 @@ def need(condition: object) -> None:
 class Operator:
     """Has a method for each `Action`."""
 
-    def __init__(self, rig: Rig, trials: Trials) -> None:
+    def __init__(self, rig: DrillRig, trials: Trials) -> None:
         self.rig, self.trials = rig, trials
         self.has_restored = False
 

@@ -66,7 +66,7 @@ class Disk:
 
 
 class Host(Machine):
-    def __init__(self, rig: Rig, index: int) -> None:
+    def __init__(self, rig: DrillRig, index: int) -> None:
         super().__init__(rig.home / f"nas-{index + 1}", 7400, 0, rig.environment, rig.network.address(index))
         self.index, self.module, self.names = index, hasty.__name__, {self.name}
         self.state = self.place / "state"
@@ -81,7 +81,7 @@ class Host(Machine):
         """What status should advise to check, if its network is half broken: "connect" or "check_mtu"."""
 
 
-class Rig(ExitStack):
+class DrillRig(ExitStack):
     """Within its `with` block, the calling thread is on the machines' network, and on no other."""
 
     def __init__(self, home: Path, shape: Shape, *, own_certificates: bool, is_jumbo: bool = False) -> None:

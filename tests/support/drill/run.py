@@ -17,7 +17,7 @@ from pathlib import Path
 from peer.status.verdict.answers import MOVING
 from tests.support.drill.faults import FAULTS, FIRST, OF_DISKS, OF_LINKS, OF_TARGETS
 from tests.support.drill.operator import Operator
-from tests.support.drill.rig import SHAPES, Rig
+from tests.support.drill.rig import SHAPES, DrillRig
 from tests.support.drill.trials import LARGE, PATIENCE_S, SMALL, Trials, answers, insist
 
 ROUNDS = 3
@@ -46,7 +46,9 @@ def drawn(seed: int) -> str:
 def play(home: Path, case: str) -> None:
     shape, faults, first = case.split("-")
     own_certificates = "expired" in faults or "misnamed" in faults
-    with Rig(home, SHAPES[shape], own_certificates=own_certificates, is_jumbo="wrong_mtu" in faults) as rig:
+    with DrillRig(
+        home, SHAPES[shape], own_certificates=own_certificates, is_jumbo="wrong_mtu" in faults
+    ) as rig:
         if FAULTS.get(faults) in OF_LINKS:  # the peers need time to find out who is cut off
             rig.environment["DRILL_ALERT_S"] = "40"
         rig.build()
@@ -59,7 +61,7 @@ def play(home: Path, case: str) -> None:
 
 
 class Drill:
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: DrillRig) -> None:
         self.rig, self.trials = rig, Trials(rig)
         self.operator = Operator(rig, self.trials)
         self._gist, self._since_s = (), 0.0

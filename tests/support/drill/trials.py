@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 from tests.support.cluster.tools import content
-from tests.support.drill.rig import Host, Rig
+from tests.support.drill.rig import DrillRig, Host
 from tests.support.faults.loop_disks import cut_off
 
 SMALL, LARGE, PIECE = 1000, 400_000, 4 << 20
@@ -27,7 +27,7 @@ def insist(objection, patience_s: float = PATIENCE_S) -> None:
         time.sleep(1)
 
 
-def fill(rig: Rig, host: Host, prefix: str, size: int, patience_s: float = 20) -> int:
+def fill(rig: DrillRig, host: Host, prefix: str, size: int, patience_s: float = 20) -> int:
     """Store up to `size` bytes outside the backup. Returns the number of objects."""
     count, stored_s = 0, time.monotonic()
     while count < size // PIECE:
@@ -47,7 +47,7 @@ def answers(status) -> list[str]:
 
 
 class Trials:
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: DrillRig) -> None:
         self.rig = rig
         self.files: dict[str, bytes] = {}
         """All that was acknowledged."""

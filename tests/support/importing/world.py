@@ -13,7 +13,7 @@ import pytest
 from botocore.awsrequest import AWSResponse
 from urllib3 import HTTPResponse
 
-from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY, Inside
+from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY, SimS3
 from tools.cli.data.import_command import Import, Wanted
 from tools.importing import places
 from tools.importing.places import Place
@@ -29,7 +29,7 @@ class Store:
     """A store with its own S3 port, and the `Place` through which `atoll import` uses it."""
 
     def __init__(self, place: Place) -> None:
-        self.port = Inside()
+        self.port = SimS3()
         self.place = place
         self.ask = self.place.ask
         self.meddle: Meddle = lambda method, path: None

@@ -40,7 +40,7 @@ CLIENT_KEY = {
 }
 
 
-class Cluster(ClusterWorld):
+class GatewayCluster(ClusterWorld):
     """All requests go to one peer, the gateway, because a change of an account takes seconds to reach the others."""
 
     def __init__(self, atoll: Atoll, peers: int) -> None:

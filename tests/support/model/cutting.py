@@ -11,7 +11,7 @@ import pytest
 
 from peer.client.network.connections import AttemptError, Connections, Fate
 from peer.errors import Unavailable
-from tests.support.model.cluster import Cluster
+from tests.support.model.cluster import GatewayCluster
 from tools.importing.places import Place
 
 How = Literal["killed", "offline"]
@@ -19,7 +19,7 @@ How = Literal["killed", "offline"]
 
 
 @contextmanager
-def cut(cluster: Cluster, after: str, how: How, *, counts_reads: bool = False) -> Iterator[None]:
+def cut(cluster: GatewayCluster, after: str, how: How, *, counts_reads: bool = False) -> Iterator[None]:
     left, send, ask = int(after), Connections.send, Place._ask
     turn = threading.RLock()  # so that no request is still at work when the command has ended
 

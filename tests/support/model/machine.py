@@ -20,7 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_sta
 
 from tests.support.cli.runner import Atoll
 from tests.support.model import laws
-from tests.support.model.cluster import Cluster
+from tests.support.model.cluster import GatewayCluster
 from tests.support.model.reference import OPERATORS, Reference, Sender, User
 from tests.support.model.run import GUEST, NotNow, Run
 from tests.support.model.slow_target import set_rules
@@ -46,7 +46,7 @@ SWITCHED_ON_BY = {
 class Model:
     """Runs stories, each from a copy of the same disks: ann and cat have the bucket `one`, and ben has `two`."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: GatewayCluster) -> None:
         self.cluster = cluster
         self.taken: Counter[str] = Counter()
         self.story: list[str] = []
@@ -99,7 +99,9 @@ class Model:
             deadline=None,
             suppress_health_check=list(HealthCheck),
         )
-        run_state_machine_as_test(seed(number)(lambda: Machine(self, features, failures)), settings=options)
+        run_state_machine_as_test(
+            seed(number)(lambda: StateMachine(self, features, failures)), settings=options
+        )
         if failures:
             story, failure = self._shrink(self.story, failures[0])
             raise AssertionError("\n".join([f"seed {number}: {failure}", "", *story])) from failure
@@ -119,7 +121,7 @@ class Model:
         return story, failure
 
 
-class Machine(RuleBasedStateMachine):
+class StateMachine(RuleBasedStateMachine):
     """A run has only a few features (swarm testing): draws from all steps would rarely bring three related ones together."""
 
     DRAW = st.binary(min_size=8, max_size=8)
@@ -175,5 +177,5 @@ class Machine(RuleBasedStateMachine):
 
 @contextmanager
 def model_in(home: Path, peers: int = 1) -> Iterator[Model]:
-    with pytest.MonkeyPatch.context() as patch, Cluster(Atoll(home, patch), peers) as cluster:
+    with pytest.MonkeyPatch.context() as patch, GatewayCluster(Atoll(home, patch), peers) as cluster:
         yield Model(cluster)

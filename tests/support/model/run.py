@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from tests.support.cli.runner import Ran
 from tests.support.cluster.world import Answer
-from tests.support.model.cluster import Cluster
+from tests.support.model.cluster import GatewayCluster
 from tests.support.model.reference import (
     OPERATORS,
     Bucket,
@@ -55,7 +55,7 @@ def judge(answer: Answer | Ran, expected: bool | None = True) -> bool:
 
 
 class Run:
-    def __init__(self, cluster: Cluster, ref: Reference) -> None:
+    def __init__(self, cluster: GatewayCluster, ref: Reference) -> None:
         self.cluster, self.ref = cluster, ref
         self.api, self.s3, self.cli = cluster.api, cluster.s3, cluster.cli
         self.contents: dict[int, Content] = {}

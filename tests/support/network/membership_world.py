@@ -28,7 +28,7 @@ FAST = Config(
 DEADLINE_S = 90.0
 
 
-class Town:
+class Gossipers:
     """The members in this process, and the exchanges between them."""
 
     def __init__(self) -> None:
@@ -73,9 +73,9 @@ class Town:
         await membership.stop(leave=False)
 
 
-def run(story: Callable[[Town], Awaitable[None]]) -> None:
+def run(story: Callable[[Gossipers], Awaitable[None]]) -> None:
     async def main() -> None:
-        town = Town()
+        town = Gossipers()
         try:
             await story(town)
         finally:
@@ -96,7 +96,7 @@ def state(membership: Membership, number: int) -> str:
     return "unknown" if view is None else view.state
 
 
-async def three(town: Town) -> list[Membership]:
+async def three(town: Gossipers) -> list[Membership]:
     """Three members, of which two have joined the first, and which all know each other."""
     first = await town.add(1)
     others = [await town.add(2), await town.add(3)]

@@ -32,7 +32,7 @@ def member(n: int) -> str:
     return f"{n:016x}"
 
 
-class Peer:
+class EchoPeer:
     """A peer that answers ["echo", x] with [x], and leaves ["hold", x] for the test to answer."""
 
     def __init__(
@@ -85,7 +85,7 @@ class Peer:
     async def start(self) -> None:
         await self.listener.start(*self.address)
 
-    def knows(self, *others: Peer) -> None:
+    def knows(self, *others: EchoPeer) -> None:
         """Add the addresses of other peers to this peer's address book."""
         for other in others:
             self.book[other.id] = other.address
@@ -158,7 +158,7 @@ class Peer:
         assert isinstance(result, list)
         return result
 
-    def is_linked(self, other: Peer) -> bool:
+    def is_linked(self, other: EchoPeer) -> bool:
         """Whether there is a working link to this peer."""
         route = self.peers._routes.get(other.id)
         return route is not None and route.link is not None and not route.link.dead
@@ -173,7 +173,7 @@ class Peer:
 
 
 @contextlib.asynccontextmanager
-async def peers(*made: Peer) -> AsyncIterator[None]:
+async def peers(*made: EchoPeer) -> AsyncIterator[None]:
     """Start these peers. After the block, close them and check that no task, thread or buffer is left."""
     try:
         for peer in made:
@@ -190,8 +190,8 @@ async def peers(*made: Peer) -> AsyncIterator[None]:
 
 
 @contextlib.asynccontextmanager
-async def pair() -> AsyncIterator[tuple[Peer, Peer]]:
+async def pair() -> AsyncIterator[tuple[EchoPeer, EchoPeer]]:
     """Two `peers` with the default options."""
-    a, b = Peer(1), Peer(2)
+    a, b = EchoPeer(1), EchoPeer(2)
     async with peers(a, b):
         yield a, b

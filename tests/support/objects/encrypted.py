@@ -10,7 +10,7 @@ from peer.objects.heads import Head
 from peer.objects.store import Objects
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 CHUNK = 64 * 1024
 OLD, NEW = bytes(range(32)), bytes(range(32, 64))
@@ -22,7 +22,7 @@ SHORT = SECRET * 9
 class Encrypted:
     """Three peers that share a master key, and two encrypted buckets."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.world = world
         self.stores = stores
         self.all = [self.gateway(number, OLD) for number in range(len(stores))]
@@ -66,7 +66,7 @@ class Encrypted:
 
 
 def simulate(scenario: Callable[[Encrypted], Coroutine[Any, Any, None]], *, switched_on: bool = True) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Encrypted(world, stores)
         await it.a.keys.set_policy(switched_on)
         await it.a.buckets.create("bucket", 2)

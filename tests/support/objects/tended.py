@@ -11,15 +11,15 @@ from peer.objects.store import Objects
 from peer.replication.keys import OBJECT, Space
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE, Store
-from tests.support.replication.world import POWER, World
+from tests.support.replication.world import POWER, SimPeers
 
 DAY_S = 10.0
 
 
-class Cluster:
+class UpkeepPeers:
     """Three gateways with an upkeep worker each, and a bucket."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.world = world
         self.stores = stores
         self.all = [Objects(store.peer.replica, store.chunks, store.pool) for store in stores]

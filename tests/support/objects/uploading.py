@@ -11,7 +11,7 @@ from peer.objects.multipart.parts import Part
 from peer.objects.store import Objects
 from tests.support.objects.world import Body, whole
 from tests.support.replication.chunks import Store
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 BUCKET, KEY = "bucket", b"a/key"
 CHUNK = 64 * 1024
@@ -21,7 +21,7 @@ CONTENT = random.Random(9).randbytes(8 * CHUNK)
 class Uploading:
     """Three peers, a bucket, and one open upload."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.world = world
         self.stores = stores
         self.all = [Objects(one.peer.replica, one.chunks, one.pool) for one in stores]

@@ -12,7 +12,7 @@ from peer.objects.versions.history import History
 from peer.replication.keys import unescaped
 from tests.support.objects.world import Body, objects_of
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 from tests.support.waiting import until
 
 KEY = b"a/key"
@@ -63,11 +63,11 @@ class Versioned:
         await until(lambda: not any(objects._writes.tidying for objects in self.all))
 
 
-Scenario = Callable[[World, Versioned], Awaitable[None]]
+Scenario = Callable[[SimPeers, Versioned], Awaitable[None]]
 
 
 def simulate(scenario: Scenario, versioning: int = ENABLED) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         versioned = Versioned(stores)
         await versioned.begin(versioning)
         await scenario(world, versioned)

@@ -30,7 +30,7 @@ from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK, Re
 from peer.rpc.bulksocket import LEND, LONGEST_S
 from peer.storage.records import TRAILER_BYTES, Extent, has_sum, lay_out, unpack_trailer
 from tests.support.replication.pools import OverwritingPool
-from tests.support.replication.world import POWER, Peer, Scenario, World, simulate
+from tests.support.replication.world import POWER, Peer, Scenario, SimPeers, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimRows
 from tools.lab.sim.objects.bulk import Transfer
@@ -436,7 +436,7 @@ def owners_first(stores: tuple[Store, ...], name: bytes) -> list[Store]:
 def simulate_stores(scenario: Scenario, peers: int = 3, *, founded: bool = True, disks: int = 1) -> None:
     """Run `scenario(world, *stores)`. Then check that all buffers are back and every extent is named or released."""
 
-    async def run(world: World, *members: Peer) -> None:
+    async def run(world: SimPeers, *members: Peer) -> None:
         stores = [Store(peer) for peer in members]
         await scenario(world, *stores)
         world.join_up()

@@ -15,7 +15,7 @@ from ring.changes import with_code
 from ring.code import Code
 from ring.hashing import partition_of
 from tests.support.replication.chunks import Store, name_of, simulate_stores
-from tests.support.replication.world import POWER, Scenario, World
+from tests.support.replication.world import POWER, Scenario, SimPeers
 
 LEAST = 1024
 DATA = random.Random(1).randbytes(50_001)
@@ -41,7 +41,7 @@ def by_seat(stores: Sequence[Store], name: bytes = NAME) -> list[Store]:
 def simulate_coded(scenario: Scenario, code: str = "4+2", peers: int = 7, disks: int = 1) -> None:
     """As `simulate_stores`, under a code. The stores come in the order of `by_seat`."""
 
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         await set_code(stores, code)
         await scenario(world, *by_seat(stores))
 
@@ -70,7 +70,7 @@ async def discard(store: Store, k: int, index: int, name: bytes = NAME) -> None:
     assert await done
 
 
-def believe_dead(world: World, *dead: Store) -> None:
+def believe_dead(world: SimPeers, *dead: Store) -> None:
     """Cut these peers off, and let the others know."""
     for store in dead:
         world.isolate(store.peer)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from peer.jobs.workers import Workers
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import Holding, Transition
-from tests.support.replication.world import Peer, World
+from tests.support.replication.world import Peer, SimPeers
 
 AFTER_S = 20.0
 
@@ -15,7 +15,7 @@ AFTER_S = 20.0
 class Healed:
     """Peers with the workers that change the ring. All of them consider the members in `dead` dead."""
 
-    def __init__(self, world: World, after_s: float = AFTER_S) -> None:
+    def __init__(self, world: SimPeers, after_s: float = AFTER_S) -> None:
         self.world = world
         self.dead: set[str] = set()
         self.after_s = after_s

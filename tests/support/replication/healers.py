@@ -9,7 +9,7 @@ from tests.support.replication.chunks import (
     Store,
 )
 from tests.support.replication.datasets import dataset_of
-from tests.support.replication.world import SPACE, World
+from tests.support.replication.world import SPACE, SimPeers
 
 
 def handing_off(store: Store) -> Handoff:
@@ -27,7 +27,7 @@ def handing_off(store: Store) -> Handoff:
 class Healers:
     """The hint workers of all stores, with a network and gossip that the test controls."""
 
-    def __init__(self, world: World, *stores: Store) -> None:
+    def __init__(self, world: SimPeers, *stores: Store) -> None:
         self.world = world
         self.stores = stores
         self.workers = {store: handing_off(store) for store in stores}

@@ -6,13 +6,13 @@ from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.purge import Purge
 from peer.replication.healing.antientropy import AntiEntropy
-from tests.support.replication.world import Peer, World
+from tests.support.replication.world import Peer, SimPeers
 
 AGE_S = 2.0
 
 
 def purging(
-    world: World,
+    world: SimPeers,
     *peers: Peer,
     age_s: float = AGE_S,
     early_s: float = AGE_S,

@@ -1,7 +1,7 @@
 """Replicas on virtual time, for scenarios that a test controls step by step.
 
 The random simulator draws its faults. Here a test decides which message is lost or late and whose disk is full, and looks at
-what every owner stored. `simulate` runs a scenario with a `World` of peers that have founded a ring and hold no data yet.
+what every owner stored. `simulate` runs a scenario with a `SimPeers` of peers that have founded a ring and hold no data yet.
 `replication_owner` has a single acceptor, and `replication_chunks` adds chunk stores.
 """
 
@@ -103,7 +103,7 @@ def rot(disk: SimDisk, table: str, key: bytes) -> None:
 class Peer:
     """One machine; `replica` is the process on it. The disk outlives the process."""
 
-    def __init__(self, world: World, index: int) -> None:
+    def __init__(self, world: SimPeers, index: int) -> None:
         self.world = world
         self.member = member(index)
         self.id = self.member.id
@@ -232,7 +232,7 @@ class Meddling:
         return (self.sender is None or self.sender.id == sender) and (self.to is None or self.to.id == target)
 
 
-class World:
+class SimPeers:
     """The peers of a scenario, the network between them, and the means to disturb it."""
 
     def __init__(self, peers: int) -> None:
@@ -338,10 +338,10 @@ class World:
 Scenario = Callable[..., Coroutine[Any, Any, None]]
 
 
-def simulate(scenario: Scenario, peers: int = 3, *, founded: bool = True, disks: int = 1) -> World:
+def simulate(scenario: Scenario, peers: int = 3, *, founded: bool = True, disks: int = 1) -> SimPeers:
     """Run `scenario(world, *world.peers)` to its end, and fail if a task has failed. Each `disks` peers in a row share a
     zone."""
-    world = World(peers)
+    world = SimPeers(peers)
     for at, peer in enumerate(world.peers):
         peer.member = replace(peer.member, zone=f"zone-{at // disks + 1}")
 

@@ -46,7 +46,7 @@ class Bucket:
         )
 
 
-class Cluster:
+class MemoryCluster:
     """Also the client that a command gets."""
 
     def __init__(self, clock):

@@ -21,7 +21,7 @@ from peer.backup.target.serials import Serial
 from peer.backup.target.store import Address
 from peer.base.times import DAY_US, SECOND_US
 from tests.support.cli.runner import _streams
-from tests.support.restore.cluster import Area, Bucket, Cluster
+from tests.support.restore.cluster import Area, Bucket, MemoryCluster
 from tests.support.restore.reference import BUCKET, Diary
 from tools.cli.backup import commands  # noqa: F401  (before anything is replaced)
 from tools.cli.root import run
@@ -125,10 +125,10 @@ class Ran:
     asked: list[str]
 
 
-class World:
+class RestoreSim:
     def __init__(self, versioned, is_folder):
         self.clock, self.diary, self._versioned = Clock(), Diary(), versioned
-        self.cluster = Cluster(self.clock)
+        self.cluster = MemoryCluster(self.clock)
         self.disks = {name: Disk(self.clock, is_folder) for name in ("/a", "/b")}
         self.do("mb")
 
@@ -211,7 +211,7 @@ class World:
 
     def burn(self):
         """Commands now reach a new, empty cluster."""
-        self.cluster = Cluster(self.clock)
+        self.cluster = MemoryCluster(self.clock)
         for disk in self.disks.values():
             disk.is_away = True
 
@@ -262,7 +262,7 @@ def _in_turn(jobs, work, **_):
 
 @contextmanager
 def commands_in_memory(places=("/a", "/b")):
-    """While this lasts, `World.atoll` works. `--from KIT` names these targets."""
+    """While this lasts, `RestoreSim.atoll` works. `--from KIT` names these targets."""
     kit = Kit(KIT, backups={place[1:]: KitTarget(f"nas:{place}") for place in places})
     loop = asyncio.new_event_loop()
     replaced = {

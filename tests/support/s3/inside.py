@@ -29,7 +29,7 @@ from peer.s3.routes import KINDS
 from peer.s3.server import S3Server
 from tests.support.accounts.world import accounts_of
 from tests.support.replication.chunks import Store
-from tests.support.replication.world import World, ring_of
+from tests.support.replication.world import SimPeers, ring_of
 
 ACCESS_KEY, SECRET_KEY = "AKIAINSIDE", "inside-secret"
 HOST = "127.0.0.1:7400"
@@ -87,12 +87,12 @@ class Wire(asyncio.Transport):
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None: ...
 
 
-class Inside:
+class SimS3:
     """A cluster, with the S3 port of its first peer. Its event loop runs only during calls of its methods."""
 
     def __init__(self, domain: str = "", peers: int = 1) -> None:
         self._domain = domain
-        self.world = World(peers)
+        self.world = SimPeers(peers)
         self.loop = self.world.loop
         self.loop.run_in_executor = _at_once  # type: ignore[assignment,method-assign]
         self.run(self._start())

@@ -10,7 +10,7 @@ from typing import NamedTuple, Self
 from urllib.parse import quote
 
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
-from tests.support.s3.inside import ACCESS_KEY, Answer, Inside, signing_key
+from tests.support.s3.inside import ACCESS_KEY, Answer, SimS3, signing_key
 
 
 class Request(NamedTuple):
@@ -33,7 +33,7 @@ class Request(NamedTuple):
 # --- one valid request for each operation
 
 UPLOAD, PART_ETAG, OWNER, POLICY, PROOF = "{upload}", "{etag}", "{owner}", "{policy}", "{signature}"
-"""Placeholders in valid requests, for values that are known only when a `Place` exists. `Place.real` replaces them."""
+"""Placeholders in valid requests, for values that are known only when a `S3Port` exists. `S3Port.real` replaces them."""
 BODIES = {
     "accelerate": "<AccelerateConfiguration><Status>Suspended</Status></AccelerateConfiguration>",
     "logging": "<BucketLoggingStatus></BucketLoggingStatus>",
@@ -151,11 +151,11 @@ def valid(operation: Operation) -> Request:
     return Request(method, path, query, headers, body.encode())
 
 
-class Place:
+class S3Port:
     """An S3 port with two buckets, in which the valid request of every operation finds what it needs."""
 
     def __init__(self) -> None:
-        self.port = port = Inside()
+        self.port = port = SimS3()
         for bucket in ("empty", "box"):
             port.run(port.objects.buckets.create(bucket, 4))
         port.run(port.allow_target("hook"))

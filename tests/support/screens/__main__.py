@@ -26,7 +26,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, violations
 from tests.support.screens.content import Content, fill
 from tests.support.screens.scenes import SCENES, Scene
-from tests.support.screens.taking import Stage
+from tests.support.screens.taking import SignedInBrowser
 from tests.support.waiting import wait_until
 from tools.dev.layout import Layout, live_pid, peer_environment
 
@@ -93,7 +93,7 @@ def shoot(
     wrong = []
     with browsers() as browser:
         for width, height in SIZES:
-            stage = Stage(browser, world.api_url(), content, width, height)
+            stage = SignedInBrowser(browser, world.api_url(), content, width, height)
             for scene in scenes:
                 name = f"{scene.name}-{width}"
                 click.echo(name, err=True)

@@ -19,7 +19,7 @@ from tests.support.console.browser import browsers, until
 from tests.support.screens.__main__ import VICTIM, dev_cluster, kill
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
-from tests.support.screens.taking import Stage, shrink
+from tests.support.screens.taking import SignedInBrowser, shrink
 from tools.lab.sim.background import Background
 
 SIZE = (1440, 1020)
@@ -68,7 +68,7 @@ def main(file: Path, port: int, seconds: int) -> None:
             time.sleep(seconds)
             kill(world, VICTIM)
             with browsers() as browser:
-                stage = Stage(browser, world.api_url(), content, *SIZE)
+                stage = SignedInBrowser(browser, world.api_url(), content, *SIZE)
                 with stage.opened(scene) as page:
                     until(page, "peer-2 is dead")
                     page.screenshot(path=file, animations="disabled")

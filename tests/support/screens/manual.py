@@ -11,7 +11,7 @@ from tests.support.console.browser import browsers, until
 from tests.support.screens.__main__ import dev_cluster
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
-from tests.support.screens.taking import Stage, settle, shrink
+from tests.support.screens.taking import SignedInBrowser, settle, shrink
 
 SHOWN = {"drive-album": "Whoever has the link", "drive-share": "Old versions", "storage": "1 upload"}
 """Scene -> the words that appear last on it."""
@@ -29,7 +29,7 @@ def main(target: Path, port: int) -> None:
         dev_cluster(Path(directory), port) as world,
         browsers() as browser,
     ):
-        stage = Stage(browser, world.api_url(), fill(world), *SIZE)
+        stage = SignedInBrowser(browser, world.api_url(), fill(world), *SIZE)
         for name, last in SHOWN.items():
             file = target / f"page-{name}.png"
             with stage.opened(scenes[name]) as page:

@@ -20,7 +20,7 @@ SMALLER = (("pngquant", "--force", "--ext", ".png", "256"), ("optipng", "-quiet"
 """Commands that make a PNG less than half as large. Both are packages of Debian."""
 
 
-class Stage:
+class SignedInBrowser:
     """A browser with windows of one size, in which the users of the screens have signed in."""
 
     def __init__(self, browser: Browser, url: str, content: Content, width: int, height: int) -> None:

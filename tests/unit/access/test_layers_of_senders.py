@@ -30,7 +30,7 @@ from tests.support.accounts.gate_scene import (
     RED,
     S3,
     Api,
-    Scene,
+    SimGate,
     in_scene,
     key_with,
     request,
@@ -177,7 +177,7 @@ def test_backup_removes_no_version_and_changes_no_setting() -> None:
 
 
 @in_scene
-async def test_a_layer_never_widens_a_right(scene: Scene) -> None:
+async def test_a_layer_never_widens_a_right(scene: SimGate) -> None:
     """LAYERS-1, for random senders, layers, bucket policies and requests. `explain` agrees with `permit`."""
     dice, narrowed, kept = random.Random(30), 0, 0
     conditions: list[dict[str, Any]] = [
@@ -228,7 +228,7 @@ async def test_a_layer_never_widens_a_right(scene: Scene) -> None:
 
 
 @in_scene
-async def test_what_is_missing_or_empty_allows_nothing(scene: Scene) -> None:
+async def test_what_is_missing_or_empty_allows_nothing(scene: SimGate) -> None:
     whole = Named("readwrite", BUILT_IN["readwrite"])
     for policies in ((), (whole, Named("gone", "")), (whole, Named("newer", text_of(ALL | {"Since": 1})))):
         who = replace(ANN, limits=(Layer("user", policies),))
@@ -239,7 +239,7 @@ async def test_what_is_missing_or_empty_allows_nothing(scene: Scene) -> None:
 
 
 @in_scene
-async def test_a_limited_sender_can_be_locked_out_of_the_policy(scene: Scene) -> None:
+async def test_a_limited_sender_can_be_locked_out_of_the_policy(scene: SimGate) -> None:
     """GATE-3"""
     await scene.govern(rule("Deny"))
     senders = (ANN, under(ALL), replace(ANN, temporary=True))
@@ -247,7 +247,7 @@ async def test_a_limited_sender_can_be_locked_out_of_the_policy(scene: Scene) ->
 
 
 @in_scene
-async def test_only_a_public_acl_in_a_put_needs_an_allow(scene: Scene) -> None:
+async def test_only_a_public_acl_in_a_put_needs_an_allow(scene: SimGate) -> None:
     who, also = under(text=BUILT_IN["writeonly"]), (Action.PutObjectAcl, Action.PutObjectTagging)
     for acl, answer in (("private", OK), ("bucket-owner-full-control", OK), ("public-read", NO)):
         assert await scene.s3(who, Action.PutObject, b"a", told={"s3:x-amz-acl": acl}, also=also) == answer
@@ -255,7 +255,7 @@ async def test_only_a_public_acl_in_a_put_needs_an_allow(scene: Scene) -> None:
 
 
 @in_scene
-async def test_a_sender_opens_only_what_it_has(scene: Scene) -> None:
+async def test_a_sender_opens_only_what_it_has(scene: SimGate) -> None:
     """LAYERS-2"""
 
     async def opens(who: Principal, action: str = "", on: str = "", acl: str = "") -> bool:
@@ -290,7 +290,7 @@ async def test_a_sender_opens_only_what_it_has(scene: Scene) -> None:
 
 
 @in_scene
-async def test_lists_show_the_names_that_the_policies_reach(scene: Scene) -> None:
+async def test_lists_show_the_names_that_the_policies_reach(scene: SimGate) -> None:
     async def shown(who: Principal, by: Api) -> str:
         permit = await scene.permit(who, Action.ListAllMyBuckets, bucket="", by=by)
         return " ".join([*filter(permit.shows, ("box", "second")), *["totals"] * permit.shows_totals])
@@ -309,7 +309,7 @@ async def test_lists_show_the_names_that_the_policies_reach(scene: Scene) -> Non
 
 
 @in_scene
-async def test_an_explanation_names_what_decides(scene: Scene) -> None:
+async def test_an_explanation_names_what_decides(scene: SimGate) -> None:
     staff = Named("docs", text_of(ALL, says("Deny", on="box/secret/*") | {"Sid": "Secrets"}), "group staff")
     who = under(says("Allow", "Get*"), who=replace(ANN, limits=(Layer("user", (staff,)),)), of="key")
     tagged = under(ALL, says("Deny", StringEquals={"s3:ExistingObjectTag/colour": "red"}))
@@ -340,7 +340,7 @@ async def test_an_explanation_names_what_decides(scene: Scene) -> None:
 
 
 @in_scene
-async def test_the_guest_of_a_link_learns_no_policy(scene: Scene) -> None:
+async def test_the_guest_of_a_link_learns_no_policy(scene: SimGate) -> None:
     guest = replace(under(says("Deny"), who=key_with(read=True)), access_key="")
     with pytest.raises(Denied, match=r"^whoever has made this link may not read this$"):
         await scene.permit(guest, Action.GetObject, b"d/a")

@@ -33,7 +33,7 @@ from tests.support.accounts.gate_scene import (
     S3,
     TEAM,
     Api,
-    Scene,
+    SimGate,
     in_scene,
     key_with,
     outcome,
@@ -74,7 +74,7 @@ MAY = {
 
 
 @in_scene
-async def test_roles_and_grants_allow_what_the_table_says(scene: Scene) -> None:
+async def test_roles_and_grants_allow_what_the_table_says(scene: SimGate) -> None:
     """Actions that it leaves out are about settings: to read one needs the whole bucket, to change one no grants."""
     listed = {name: who for names, who in MAY.items() for name in names.split()}
     for action in Action:
@@ -87,7 +87,7 @@ async def test_roles_and_grants_allow_what_the_table_says(scene: Scene) -> None:
 
 
 @in_scene
-async def test_a_refusal_says_what_the_key_lacks(scene: Scene) -> None:
+async def test_a_refusal_says_what_the_key_lacks(scene: SimGate) -> None:
     for action, lacks in {
         Action.GetObject: "read 'a' in",
         Action.HeadBucket: "read",
@@ -104,7 +104,7 @@ async def test_a_refusal_says_what_the_key_lacks(scene: Scene) -> None:
 
 
 @in_scene
-async def test_a_grant_covers_only_its_prefix(scene: Scene) -> None:
+async def test_a_grant_covers_only_its_prefix(scene: SimGate) -> None:
     key = key_with(read=True, write=True, unlock=True)
     for action in (Action.GetObject, Action.PutObject, Action.PutObjectAcl, Action.LiftLegalHold):
         assert await scene.answer(key, action, b"other") == NO
@@ -121,7 +121,7 @@ async def test_a_grant_covers_only_its_prefix(scene: Scene) -> None:
 
 
 @in_scene
-async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: Scene) -> None:
+async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: SimGate) -> None:
     """GATE-1."""
     find = scene.objects.buckets.find
     await scene.gate.look("box", fresh=False)
@@ -137,7 +137,7 @@ async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: S
 
 
 @in_scene
-async def test_an_owners_plain_request_is_not_judged(scene: Scene) -> None:
+async def test_an_owners_plain_request_is_not_judged(scene: SimGate) -> None:
     await scene.gate.look("box", fresh=False)
     with patch("peer.access.gate.Judge", None):
         first = await scene.permit(ANN, Action.GetObject, b"red")
@@ -149,7 +149,7 @@ async def test_an_owners_plain_request_is_not_judged(scene: Scene) -> None:
 
 
 @in_scene
-async def test_operators_find_the_buckets_of_others_but_not_their_objects(scene: Scene) -> None:
+async def test_operators_find_the_buckets_of_others_but_not_their_objects(scene: SimGate) -> None:
     async def finds(who: Principal, action: Action) -> None:
         await (await scene.permit(who, action)).objects.buckets.find("box")
 
@@ -180,7 +180,7 @@ async def test_operators_find_the_buckets_of_others_but_not_their_objects(scene:
 
 
 @in_scene
-async def test_a_deny_binds_its_principals_on_both_ports(scene: Scene) -> None:
+async def test_a_deny_binds_its_principals_on_both_ports(scene: SimGate) -> None:
     for who, denied in (("ann", [ANN]), ("team", [ANN, BOB]), ("!ann", [BOB]), ("rivals", [])):
         await scene.govern(rule("Deny", "GetObject", who, "box/red"), rule("Allow"))
         for one in (ANN, BOB):
@@ -202,7 +202,7 @@ async def test_a_deny_binds_its_principals_on_both_ports(scene: Scene) -> None:
 
 
 @in_scene
-async def test_policies_know_actions_by_the_names_of_s3(scene: Scene) -> None:
+async def test_policies_know_actions_by_the_names_of_s3(scene: SimGate) -> None:
     named = [
         (action, "null", action.name.replace("Object", "ObjectVersion"))
         for action in Action
@@ -230,7 +230,7 @@ async def test_policies_know_actions_by_the_names_of_s3(scene: Scene) -> None:
 
 
 @in_scene
-async def test_nobody_is_locked_out_and_nobody_else_gets_the_policy(scene: Scene) -> None:
+async def test_nobody_is_locked_out_and_nobody_else_gets_the_policy(scene: SimGate) -> None:
     """GATE-3."""
     changes = (Action.PutBucketPolicy, Action.DeleteBucketPolicy)
     await scene.govern(rule("Deny"))
@@ -254,7 +254,7 @@ async def test_nobody_is_locked_out_and_nobody_else_gets_the_policy(scene: Scene
 
 
 @in_scene
-async def test_an_allow_admits_others_only_at_the_s3_port(scene: Scene) -> None:
+async def test_an_allow_admits_others_only_at_the_s3_port(scene: SimGate) -> None:
     await scene.govern(rule("Allow", "GetObject", "rivals"), rule("Allow", "ListBucket", on="box"))
     assert await scene.s3(EVE, Action.GetObject, b"red") == await scene.s3(STRANGER, Action.ListBucket) == OK
     assert (
@@ -274,7 +274,7 @@ async def test_an_allow_admits_others_only_at_the_s3_port(scene: Scene) -> None:
 
 
 @in_scene
-async def test_conditions_see_what_a_request_does(scene: Scene) -> None:
+async def test_conditions_see_what_a_request_does(scene: SimGate) -> None:
     """ACCESS-3. Each case: a condition key, the value that it must have, and the request."""
     get, put, listing = Action.GetObject, Action.PutObject, Action.ListBucket
     cases: list[tuple[str, str | None, Action, dict[str, Any]]] = [
@@ -304,7 +304,7 @@ async def test_conditions_see_what_a_request_does(scene: Scene) -> None:
 
 
 @in_scene
-async def test_a_further_action_is_judged_by_its_own_key_and_head(scene: Scene) -> None:
+async def test_a_further_action_is_judged_by_its_own_key_and_head(scene: SimGate) -> None:
     red = {"StringEquals": {"s3:ExistingObjectTag/colour": "red"}}
     await scene.govern(rule("Deny", "GetObject", **red))
     with as_system():
@@ -320,7 +320,7 @@ async def test_a_further_action_is_judged_by_its_own_key_and_head(scene: Scene) 
 
 
 @in_scene
-async def test_a_header_counts_only_for_the_actions_that_obey_it(scene: Scene) -> None:
+async def test_a_header_counts_only_for_the_actions_that_obey_it(scene: SimGate) -> None:
     """ACCESS-3."""
     every = {Action.GetObject, Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl}
     for key, obeyed in {
@@ -335,7 +335,7 @@ async def test_a_header_counts_only_for_the_actions_that_obey_it(scene: Scene) -
 
 
 @in_scene
-async def test_the_api_is_denied_only_what_every_equal_s3_request_would_be(scene: Scene) -> None:
+async def test_the_api_is_denied_only_what_every_equal_s3_request_would_be(scene: SimGate) -> None:
     """ACCESS-4."""
     encryption = "s3:x-amz-server-side-encryption"
     for key, value, wanted in (
@@ -359,7 +359,7 @@ async def test_the_api_is_denied_only_what_every_equal_s3_request_would_be(scene
 
 
 @in_scene
-async def test_tags_and_parts_are_judged_by_what_is_stored(scene: Scene) -> None:
+async def test_tags_and_parts_are_judged_by_what_is_stored(scene: SimGate) -> None:
     put = Action.PutObject
     await scene.govern(rule("Deny", "PutObjectTagging"))
     assert (await scene.answer(ANN, put, b"a", tags=RED), await scene.answer(ANN, put, b"a", tags={})) == (
@@ -395,7 +395,7 @@ async def test_tags_and_parts_are_judged_by_what_is_stored(scene: Scene) -> None
 
 
 @in_scene
-async def test_the_acl_of_a_bucket_lets_others_list_and_add(scene: Scene) -> None:
+async def test_the_acl_of_a_bucket_lets_others_list_and_add(scene: SimGate) -> None:
     reads = {"ListBucket", "ListBucketVersions", "ListBucketMultipartUploads", "HeadBucket"}
     writes = {"PutObject", "DeleteObject", "AbortMultipartUpload", "ListMultipartUploadParts"}
     for rights, of_eve, of_stranger in (
@@ -414,7 +414,7 @@ async def test_the_acl_of_a_bucket_lets_others_list_and_add(scene: Scene) -> Non
 
 
 @in_scene
-async def test_an_acl_reaches_nothing_that_others_have_stored(scene: Scene) -> None:
+async def test_an_acl_reaches_nothing_that_others_have_stored(scene: SimGate) -> None:
     """ACCESS-2."""
     put, wanted = Action.PutObject, Conditions(frozenset("*"))
     await scene.govern(rule("Allow", "PutObject", on="box/free"), acl="public-read-write")
@@ -441,7 +441,7 @@ async def test_an_acl_reaches_nothing_that_others_have_stored(scene: Scene) -> N
 
 
 @in_scene
-async def test_only_those_who_may_list_learn_that_a_key_is_missing(scene: Scene) -> None:
+async def test_only_those_who_may_list_learn_that_a_key_is_missing(scene: SimGate) -> None:
     """ACCESS-1."""
     get = Action.GetObject
     await scene.put(b"public", acl="public-read")
@@ -467,7 +467,7 @@ async def test_only_those_who_may_list_learn_that_a_key_is_missing(scene: Scene)
 
 
 @in_scene
-async def test_outdated_rights_neither_refuse_nor_allow(scene: Scene) -> None:
+async def test_outdated_rights_neither_refuse_nor_allow(scene: SimGate) -> None:
     async def reads(by: Api) -> None:
         await (await scene.permit(ANN, Action.GetObject, b"red", by=by)).objects.find("box", b"red")
 
@@ -489,7 +489,7 @@ async def test_outdated_rights_neither_refuse_nor_allow(scene: Scene) -> None:
 
 
 @in_scene
-async def test_all_permits_of_a_request_hold_under_the_same_rights(scene: Scene) -> None:
+async def test_all_permits_of_a_request_hold_under_the_same_rights(scene: SimGate) -> None:
     async def copies(heard: bool, *rules: dict[str, Any]) -> None:
         source = await scene.permit(ANN, Action.GetObject, b"red")
         await scene.permit(ANN, Action.GetObject, b"plain")
@@ -510,7 +510,7 @@ async def test_all_permits_of_a_request_hold_under_the_same_rights(scene: Scene)
 
 
 @in_scene
-async def test_a_request_loses_a_bucket_that_is_given_away(scene: Scene) -> None:
+async def test_a_request_loses_a_bucket_that_is_given_away(scene: SimGate) -> None:
     await scene.gate.look("box", fresh=False)
     permit = await scene.permit(ANN, Action.GetObject, b"red")
     with as_system():
@@ -524,7 +524,7 @@ async def test_a_request_loses_a_bucket_that_is_given_away(scene: Scene) -> None
 
 
 @in_scene
-async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> None:
+async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: SimGate) -> None:
     def started() -> notice.Widened:
         return notice.Widened(scene.peer.replica, scene.objects)
 
@@ -557,7 +557,7 @@ async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> Non
 
 
 @in_scene
-async def test_a_new_peer_names_no_denies(scene: Scene) -> None:
+async def test_a_new_peer_names_no_denies(scene: SimGate) -> None:
     await scene.govern(rule("Deny"))
     for boot in (1, 2):
         scene.peer.replica.identity.boot = boot

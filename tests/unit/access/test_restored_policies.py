@@ -11,7 +11,7 @@ from peer.bucketsettings.policies import BucketPolicy
 from peer.bucketsettings.table import POLICY
 from peer.errors import AtollError, NotFound
 from ring.levels import TLS_VERSION_LEVEL
-from tests.support.backup.catalog_world import Cluster, States, in_cluster
+from tests.support.backup.catalog_world import CatalogPeer, States, in_cluster
 
 
 def test_no_bucket_is_restored_until_all_peers_obey_its_policy(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -20,12 +20,12 @@ def test_no_bucket_is_restored_until_all_peers_obey_its_policy(monkeypatch: pyte
         json.dumps({"Statement": deny | {"Condition": {"NumericLessThan": {"s3:TlsVersion": 1.3}}}})
     )
 
-    async def save(it: Cluster) -> States:
+    async def save(it: CatalogPeer) -> States:
         await it.objects.buckets.create("box")
         await it.set("box", POLICY, policy)
         return await it.states()
 
-    async def restore(it: Cluster) -> None:
+    async def restore(it: CatalogPeer) -> None:
         with monkeypatch.context() as patch:
             patch.setattr(
                 type(it.replica), "epoch", replace(it.replica.epoch, format_level=TLS_VERSION_LEVEL - 1)

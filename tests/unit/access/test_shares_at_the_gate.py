@@ -27,7 +27,7 @@ from tests.support.accounts.gate_scene import (
     OK,
     S3,
     TEAM,
-    Scene,
+    SimGate,
     in_scene,
     request,
     rule,
@@ -38,7 +38,7 @@ GET, PUT, DELETE = Action.GetObject, Action.PutObject, Action.DeleteObject
 FOLDER = Share(b"d/", True, True, ANN)
 
 
-async def share(scene: Scene, *shares: Share) -> None:
+async def share(scene: SimGate, *shares: Share) -> None:
     """Give eve these shares in the present `box`, which keeps versions."""
     with as_system():
         box = await scene.elsewhere.buckets.set_versioning("box", ENABLED)
@@ -55,12 +55,12 @@ def limited(who: Principal, *allowed: str, **more: Any) -> Principal:
     return replace(who, limits=(Layer("user", (Named("p", text),)),))
 
 
-async def put(scene: Scene, key: bytes, **more: Any) -> Head:
+async def put(scene: SimGate, key: bytes, **more: Any) -> Head:
     permit = await scene.permit(EVE, PUT, key, **more)
     return await permit.objects.put("box", key, Body(b"x"), size=1, content_type="")
 
 
-async def listed(scene: Scene, prefix: bytes, delimiter: bytes = b"") -> list[bytes]:
+async def listed(scene: SimGate, prefix: bytes, delimiter: bytes = b"") -> list[bytes]:
     """The names and cursors that a listing tells eve."""
     permit = await scene.permit(EVE, Action.ListBucket, prefix=prefix, delimiter=delimiter)
     told: list[bytes] = []
@@ -81,7 +81,7 @@ async def listed(scene: Scene, prefix: bytes, delimiter: bytes = b"") -> list[by
 
 
 @in_scene
-async def test_a_share_gives_no_more_than_its_maker_may_do(scene: Scene) -> None:
+async def test_a_share_gives_no_more_than_its_maker_may_do(scene: SimGate) -> None:
     """Goal: PEOPLE-2, for the maker's policies, its grants, and a Deny that names only the maker."""
     for maker in (limited(ANN, "s3:GetObject"), replace(ANN, grants=(Grant("box", "", True, False),))):
         await share(scene, FOLDER._replace(maker=maker))
@@ -94,7 +94,7 @@ async def test_a_share_gives_no_more_than_its_maker_may_do(scene: Scene) -> None
 
 
 @in_scene
-async def test_a_share_only_adds(scene: Scene) -> None:
+async def test_a_share_only_adds(scene: SimGate) -> None:
     """Goal: PEOPLE-3. A Deny and the recipient's own limits bind; what the bucket's policy allows stays on the S3 port."""
     await share(scene, FOLDER)
     for sender in (limited(EVE, "s3:GetObject"), replace(EVE, grants=(Grant("box", "d/", True, False),))):
@@ -107,7 +107,7 @@ async def test_a_share_only_adds(scene: Scene) -> None:
 
 
 @in_scene
-async def test_an_editor_neither_locks_nor_publishes(scene: Scene) -> None:
+async def test_an_editor_neither_locks_nor_publishes(scene: SimGate) -> None:
     """Goal: PEOPLE-4, for the headers of a put."""
     await share(scene, FOLDER)
     for part, acl, expected in (
@@ -118,7 +118,7 @@ async def test_an_editor_neither_locks_nor_publishes(scene: Scene) -> None:
 
 
 @in_scene
-async def test_only_the_current_version_is_read_by_its_id(scene: Scene) -> None:
+async def test_only_the_current_version_is_read_by_its_id(scene: SimGate) -> None:
     """Goal: PEOPLE-4. Clients name the version that they have just seen."""
     await share(scene, FOLDER)
     old, new = await put(scene, b"d/a"), await put(scene, b"d/a")
@@ -127,7 +127,7 @@ async def test_only_the_current_version_is_read_by_its_id(scene: Scene) -> None:
 
 
 @in_scene
-async def test_an_outdated_record_lets_no_editor_replace_a_null_version(scene: Scene) -> None:
+async def test_an_outdated_record_lets_no_editor_replace_a_null_version(scene: SimGate) -> None:
     """Goal: PEOPLE-4 holds at a peer that has not heard that versioning was suspended."""
     await share(scene, FOLDER._replace(key=b""))
     with as_system():
@@ -139,7 +139,7 @@ async def test_an_outdated_record_lets_no_editor_replace_a_null_version(scene: S
 
 
 @in_scene
-async def test_an_outdated_record_opens_no_new_bucket_of_the_name(scene: Scene) -> None:
+async def test_an_outdated_record_opens_no_new_bucket_of_the_name(scene: SimGate) -> None:
     """Goal: PEOPLE-5 holds at a peer that has not heard that the bucket was deleted and created again."""
     with as_system():
         for key in (b"red", b"plain"):
@@ -153,7 +153,7 @@ async def test_an_outdated_record_opens_no_new_bucket_of_the_name(scene: Scene) 
 
 
 @in_scene
-async def test_listings_and_cursors_stay_within_a_share(scene: Scene) -> None:
+async def test_listings_and_cursors_stay_within_a_share(scene: SimGate) -> None:
     """Goal: PEOPLE-5, also if pages run out of time among deleted keys, and for a shared file whose name begins others."""
     await share(scene, FOLDER, Share(b"f", False, False, ANN))
     for key in (b"d", b"d.", b"d/a", b"d/b/c", b"d/gone", b"d0", b"e", b"f", b"f\0", b"f/a", b"fa"):
@@ -170,7 +170,7 @@ async def test_listings_and_cursors_stay_within_a_share(scene: Scene) -> None:
 
 
 @in_scene
-async def test_what_an_editor_stores_counts_for_the_maker(scene: Scene) -> None:
+async def test_what_an_editor_stores_counts_for_the_maker(scene: SimGate) -> None:
     """Goal: PEOPLE-6: for that of the innermost share, unless the bucket's policy admits the sender anyway."""
     await share(scene, FOLDER, FOLDER._replace(key=b"", maker=BOB))
     assert [((await put(scene, key)).more or {})[USER] for key in (b"d/a", b"a")] == [b"ann", b"bob"]

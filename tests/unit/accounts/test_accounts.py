@@ -26,14 +26,14 @@ from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.notifications.targets import SPACE as TARGETS
 from peer.notifications.targets import Target
 from tests.support.accounts.world import PASSWORD, accounts_of, outcomes
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 
 def test_of_concurrent_registrations_of_one_name_or_email_only_one_succeeds() -> None:
     """Goal: if three peers register one name at once, spelt with other capitals or accents, one user gets it. The same holds
     for an e-mail address. The registrations that fail leave nothing behind."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         all_three = [accounts_of(peer) for peer in peers]
         names = ("René", "RENE\u0301", "rené")
         won, lost = await outcomes(
@@ -74,7 +74,7 @@ def test_the_name_of_an_unfinished_registration_is_free_after_a_day() -> None:
     """USER-3: a peer dies after it wrote a user's record and before it activated the user. The name stays reserved for a
     day. Then another user can take it, and the first one can no longer be activated."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         first = await here.users.create(NewUser("ann", "ann@example.org"), activate=False)
         assert (await error_of(there.users.create(NewUser("Ann")))).code == "NameTaken"
@@ -93,7 +93,7 @@ def test_an_email_address_has_one_owner_despite_concurrent_changes(way: str) -> 
     """Goal (NAME-1, NAME-2): an e-mail address has one owner, although a user's change to it overlaps at any moment with
     another change of the new or the former address."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         here, there, third = (accounts_of(peer) for peer in peers)
 
         async def after(delay_s: float, email: str) -> None:
@@ -125,7 +125,7 @@ def test_an_email_address_reserved_by_a_stalled_change_is_freed_and_that_change_
     """USER-3: a peer reserves an e-mail address and dies before it writes the address into the user's record. Ten minutes
     later another user can take the address. If the first change was only slow, it then fails."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         ann, bob = [await here.users.create(NewUser(name, f"{name}@example.org")) for name in ("ann", "bob")]
         claimed, going_on = asyncio.Event(), asyncio.Event()
@@ -154,7 +154,7 @@ def test_a_concurrent_password_change_does_not_revive_a_signed_out_session() -> 
     """Goal (SESSION-1): a session ended by "sign out everywhere" stays ended, although a peer that has not heard of it yet
     changes the password and tries to keep that session."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         user = await here.users.create(NewUser("gil", password=PASSWORD))
         ended = await there.sessions.begin(user)
@@ -173,7 +173,7 @@ def test_a_new_password_ends_sessions_that_begin_meanwhile() -> None:
     """Goal (USER-2): a session that begins with the old password during a change of password is refused on all peers
     afterwards. Of two changes at once one succeeds and the other raises Conflict."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there, third = accounts_of(a), accounts_of(b), accounts_of(c)
         await here.users.create(NewUser("bob", password=PASSWORD))
         checked = await there.users.find("bob")
@@ -199,7 +199,7 @@ def test_a_sign_in_link_works_once_expires_and_does_not_replace_the_second_facto
     """Goal (PROOF-1): a sign-in link opened through three peers at once begins one session. A link is void after LINK_S
     or a new password, and does not replace the second factor. A disabled user gets no link."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         all_three = [accounts_of(peer) for peer in peers]
         here = all_three[0]
         user = await here.users.create(NewUser("ann", password=PASSWORD))
@@ -230,7 +230,7 @@ def test_every_peer_refuses_a_revoked_key_once_its_cache_has_expired(way: str) -
     """Goal: a key in constant use is refused by every peer TRUSTED_S after the key was revoked, its user disabled or
     deleted, or its tenant disabled. While the key is valid and in use, it stays in every peer's cache."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         every = [accounts_of(peer) for peer in (a, b, c)]
         user = await every[0].users.create(NewUser("carol"))
         issued = await every[0].keys.create(user.id, "laptop")
@@ -269,7 +269,7 @@ def test_an_isolated_peer_accepts_a_cached_key_for_a_while_and_then_answers_503(
     """Goal: a peer that is cut off accepts a key for TRUSTED_S more. Then it answers 503 and not 403, as it cannot know
     whether the key is still valid."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         user = await here.users.create(NewUser("dave"))
         issued = await here.keys.create(user.id)
@@ -286,7 +286,7 @@ def test_an_isolated_peer_accepts_a_cached_key_for_a_while_and_then_answers_503(
 def test_an_isolated_peer_accepts_only_passes_for_cluster_views() -> None:
     """Goal (PASS-3): a peer that reaches no other one accepts a pass for cluster views for PASS_S, and no other pass."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         begun = await there.sessions.begin(await there.users.create(NewUser("eve", role=OPERATOR)))
         who = await there.credentials.check(f"Bearer {begun.token}")
@@ -308,7 +308,7 @@ def test_an_expired_pass_is_accepted_only_for_renewal_while_its_session_lasts() 
     """Goal (PASS-1): another peer accepts an expired pass for renewal while its session lasts, so that a browser page
     goes on after a sleep. Other requests refuse the expired pass."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         begun = await here.sessions.begin(await here.users.create(NewUser("eve")))
         old = here.passes.issue(await here.credentials.check(f"Bearer {begun.token}"))
@@ -326,7 +326,7 @@ def test_a_key_with_grants_is_limited_to_them_and_wrong_credentials_are_refused(
     """Goal: a key with grants may only read or write the buckets and prefixes granted to it, and has no operator's
     rights. A key without grants has its user's rights. Wrong credentials get 403, and missing ones 401."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         user = await here.users.create(NewUser("eve", role=OPERATOR))
         grants = [Grant("photos", "2026/", True, False), Grant("inbox", "", False, True)]
@@ -357,7 +357,7 @@ async def _needs_operator(who: object) -> None:
 def test_a_session_ends_at_its_idle_limit_or_its_maximum_age() -> None:
     """Goal: a session ends after `session_idle_s` without use, and after `session_most_s` even if it is used."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = (accounts_of(peer, session_idle_s=60.0, session_most_s=200.0) for peer in (a, b))
         user = await here.users.create(NewUser("frank"))
         used, left = await here.sessions.begin(user), await here.sessions.begin(user)
@@ -377,7 +377,7 @@ def test_the_page_on_formats_lists_the_fields_of_every_record_in_order() -> None
     page = (tests.ROOT / "docs" / "internals" / "formats.md").read_text()
     told = dict(re.findall(r"^\| (\d+) \|[^|]*\| `([^`]*, more)`", page, re.MULTILINE))
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         tables: dict[str, Any] = vars(accounts_of(a).tables)
         stored = {
             str(int.from_bytes(table.space.bucket, "big")): ", ".join(table.kind._fields)
@@ -401,7 +401,7 @@ def test_common_and_short_passwords_are_refused(password: str) -> None:
 def test_a_key_in_use_follows_the_role_of_its_user() -> None:
     """Goal: what a peer has cached about a key's holder ends when the user's record changes."""
 
-    async def scenario(world: World, a: Peer, b: Peer, _: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, _: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         user = await here.users.create(NewUser("ann"))
         issued = await here.keys.create(user.id)

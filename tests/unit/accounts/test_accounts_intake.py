@@ -13,13 +13,13 @@ from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
 from ring.levels import SHARES_LEVEL
 from tests.support.accounts.world import accounts_of, outcomes
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 INBOX = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"in/", True)
 
 
 def test_the_size_holds_through_all_peers_and_the_room_of_a_dead_one_lapses() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer) for peer in peers]
         link = await every[0].links.create(ROOT_USER, INBOX, receive=100)
         assert row_of_token(every[0].links.token_of(link), SECRET_BYTES) is None, (
@@ -52,7 +52,7 @@ def test_the_size_holds_through_all_peers_and_the_room_of_a_dead_one_lapses() ->
 
 
 def test_requests_that_send_the_same_file_do_not_go_on_in_one_room() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         accounts, env = accounts_of(peers[0]), peers[0].replica.env
         link = await accounts.links.create(ROOT_USER, INBOX, receive=100)
         first, again = (Reservation(env, accounts.tables.links, link, 100, b"same") for _ in range(2))
@@ -68,7 +68,7 @@ def test_requests_that_send_the_same_file_do_not_go_on_in_one_room() -> None:
 
 
 def test_a_link_receives_only_from_the_level_of_shares_on() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await world.found(level=SHARES_LEVEL - 1)
         assert (await error_of(accounts_of(peers[0]).links.create(ROOT_USER, INBOX, receive=1))).status == 501
 

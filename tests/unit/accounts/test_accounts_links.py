@@ -15,7 +15,7 @@ from peer.objects.heads import Bucket
 from ring.changes import upgraded
 from ring.levels import SEEKS_LEVEL
 from tests.support.accounts.world import PASSWORD, accounts_of, outcomes
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 SHARED = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"2026/a.jpg")
 
@@ -24,7 +24,7 @@ def test_concurrent_downloads_do_not_exceed_the_limit_of_a_link() -> None:
     """Goal (GUEST-2): of twelve downloads that begin through three peers at once, exactly as many succeed as the link
     allows."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer) for peer in peers]
         link = await every[0].links.create(ROOT_USER, SHARED, most=5)
         won, lost = await outcomes(
@@ -42,7 +42,7 @@ def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> Non
     another bucket, are found through every peer at once."""
     other = SHARED._replace(bucket=Bucket(b"o" * 8, "other", 1, 64, 1))
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await world.found(level=SEEKS_LEVEL - 1)
         here, there, third = (accounts_of(peer).links for peer in peers)
 
@@ -68,7 +68,7 @@ def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> Non
 def test_shares_with_one_recipient_in_one_bucket_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("peer.accounts.shares.INTO_MOST", 1)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         shares = accounts_of(a).shares
         create = partial(shares.create, ROOT_USER, SHARED, Recipient(b"r" * 8), False, 0, UNNARROWED)
         first = await create()
@@ -83,7 +83,7 @@ def test_a_download_that_is_continued_counts_once() -> None:
     """Goal (GUEST-3): a download continued with Range is not counted again if version and network are the same and at most
     CONTINUED_S have passed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a).links, accounts_of(b).links
         link = await here.create(ROOT_USER, SHARED, most=2)
         await here.count(link, "192.0.2.1", b"v1", continued=False)
@@ -108,7 +108,7 @@ def test_a_download_that_is_continued_counts_once() -> None:
 def test_downloads_of_a_link_without_a_limit_are_summed_over_all_peers() -> None:
     """Goal (GUEST-4): the link's owner sees the downloads of all peers, summed up, after a few seconds."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a).links, accounts_of(b).links
         link = await here.create(ROOT_USER, SHARED)
         for links, continued in ((here, False), (here, True), (there, False), (here, False)):
@@ -124,7 +124,7 @@ def test_a_used_up_link_allows_head_only_for_a_download_that_can_continue() -> N
     """Goal: once a link is used up, only the client that may continue its download passes the check that HEAD makes. Others
     get LinkUsedUp."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         links = accounts_of(a).links
         link = await links.create(ROOT_USER, SHARED, most=1)
         await links.check(link, "192.0.2.1", b"v1")
@@ -141,7 +141,7 @@ def test_a_link_that_has_ended_opens_nothing_through_any_peer(way: str) -> None:
     """Goal (GUEST-1): a link in constant use opens nothing through any peer TRUSTED_S after it expired or was revoked, or
     its user was disabled or deleted."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer) for peer in peers]
         user = await every[0].users.create(NewUser("ann"))
         until_us = peers[0].env.wall_us() + 3_000_000 if way == "expired" else 0
@@ -179,7 +179,7 @@ def test_a_link_with_a_password_needs_the_right_one_and_throttles_guesses() -> N
     """Goal: a link with a password opens through every peer with the right one alone, and too many wrong tries block a
     network. The link's record does not contain its token."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a).links, accounts_of(b).links
         link = await here.create(ROOT_USER, SHARED, password=PASSWORD)
         token = here.token_of(link)

@@ -14,7 +14,7 @@ from peer.errors import AtollError, NotFound
 from peer.objects.buckets import Buckets
 from peer.objects.callers import acting_for
 from tests.support.accounts.world import accounts_of
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 
 
 @pytest.mark.parametrize("way", ["created", "moved"])
@@ -23,7 +23,7 @@ def test_no_user_is_left_in_a_tenant_that_is_deleted_concurrently(way: str) -> N
     the user is not in it."""
     outcomes = set()
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         for number in range(40):
             tenant = await here.tenants.create(f"team{number}")
@@ -56,7 +56,7 @@ def test_a_tenant_whose_creation_succeeded_survives_a_concurrent_sweep() -> None
     or the tenant remains."""
     outcomes = set()
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
 
         async def sweep(after_s: float) -> None:
@@ -80,7 +80,7 @@ def test_no_bucket_is_left_in_a_tenant_that_is_deleted_concurrently() -> None:
     or there is no bucket."""
     outcomes = set()
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there, buckets = accounts_of(a), accounts_of(b), Buckets(b.replica)
         for number in range(40):
             ann = await here.users.create(NewUser(f"ann{number}"))
@@ -106,7 +106,7 @@ def test_no_bucket_is_left_in_a_tenant_that_is_deleted_concurrently() -> None:
 def test_deleting_a_user_deletes_the_own_tenant_unless_it_has_buckets_or_users() -> None:
     """Goal: deleting a user deletes the user's own tenant, unless that has a bucket or another user."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         accounts, buckets = accounts_of(a), Buckets(a.replica)
         ann, bob, eve = [await accounts.users.create(NewUser(name)) for name in ("ann", "bob", "eve")]
         await buckets.create("anns")
@@ -132,7 +132,7 @@ def test_deleting_a_user_succeeds_if_its_tenant_is_deleted_at_the_same_moment(
 ) -> None:
     """Goal: another request deletes the user's own tenant just after it was read. The user's deletion still succeeds."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         ann, read = await here.users.create(NewUser("ann")), here.tenants.get
 

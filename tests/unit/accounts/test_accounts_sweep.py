@@ -17,12 +17,12 @@ from peer.objects.buckets import Buckets
 from peer.objects.callers import Caller
 from peer.objects.heads import Bucket
 from tests.support.accounts.world import accounts_of
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 
 DAY_S = 86_400
 
 
-class Cluster:
+class SweepPeers:
     """Three peers, each with its accounts and its sweep."""
 
     def __init__(self, *peers: Peer) -> None:
@@ -62,8 +62,8 @@ async def left(accounts: Accounts) -> dict[str, int]:
 
 
 def test_a_share_ends_with_its_maker_its_recipient_or_its_group() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         here, there, _ = cluster.all
         target = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"a/", True)
         ann, amy, bob = [await here.users.create(NewUser(name)) for name in ("ann", "amy", "bob")]
@@ -95,8 +95,8 @@ def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
     """Goal: the sweep deletes a key KEY_SHOWN_S after it expired, a session once it was unused for too long, and an audit
     entry after KEPT_S. It deletes nothing earlier, and nothing else."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         one = cluster.all[0]
         for number in range(5):
             user = await one.users.create(NewUser(f"user{number}", f"{number}@example.org"))
@@ -122,8 +122,8 @@ def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
 def test_a_leap_of_the_clock_deletes_nothing() -> None:
     """Goal: CLOCK-2."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         one = cluster.all[0]
         user = await one.users.create(NewUser("ann", "ann@example.org"))
         await one.keys.create(user.id, until_us=peers[0].env.wall_us() + DAY_S * 1_000_000)
@@ -137,8 +137,8 @@ def test_a_leap_of_the_clock_deletes_nothing() -> None:
 
 
 def test_policies_and_groups_are_deleted_once_their_tenant_is_gone() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         one = cluster.all[0]
         gone, team = [await one.tenants.create(name) for name in ("gone", "team")]
         for tenant in (gone.id, team.id, OPERATORS_TENANT.id):
@@ -158,8 +158,8 @@ def test_policies_and_groups_are_deleted_once_their_tenant_is_gone() -> None:
 def test_a_user_who_was_never_activated_is_deleted_with_the_tenant() -> None:
     """Goal: a user who was never activated is deleted after a day, together with the user's tenant."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         one = cluster.all[0]
         await one.users.create(NewUser("ann", "ann@example.org"))
         whole = await left(one)
@@ -177,8 +177,8 @@ def test_what_a_crash_left_of_a_user_is_removed() -> None:
     """Goal (SWEEP-2): a peer died after it deleted a user's record and before it deleted the user's keys, sessions, names
     and tenant. The sweep deletes these within a day, but keeps a tenant that has a bucket."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         one = cluster.all[0]
         await one.users.create(NewUser("ann", "ann@example.org"))
         whole = await left(one)
@@ -201,8 +201,8 @@ def test_a_tenant_that_never_got_its_name_is_removed() -> None:
     """Goal: a peer died after it wrote a tenant's record and before it reserved the name, so operators cannot find the
     tenant to delete it. The sweep deletes it, and keeps other tenants."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        cluster = SweepPeers(*peers)
         one, dying = cluster.all[:2]
         made = await one.tenants.create("made")
         whole = await left(one)

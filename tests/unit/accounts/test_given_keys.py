@@ -17,7 +17,7 @@ from peer.accounts.sweep import KEY_SHOWN_S, rules
 from peer.accounts.users import NewUser
 from peer.objects.buckets import Buckets
 from tests.support.accounts.world import accounts_of, outcomes
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 SECRET = "a secret: long enough"
 AWS = "AKIAIOSFODNN7EXAMPLE"  # has the form of an id that a peer makes
@@ -25,7 +25,7 @@ AWS = "AKIAIOSFODNN7EXAMPLE"  # has the form of an id that a peer makes
 
 @pytest.mark.parametrize("name", ["loki", AWS])
 def test_a_given_key_works_changes_and_never_comes_back_once_it_is_revoked(name: str) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         ann, bob = await here.users.create(NewUser("ann")), await here.users.create(NewUser("bob"))
         first = Given(name, ann.id, SECRET, "logs", rights=([Grant("logs", "", True, False)], None))
@@ -56,7 +56,7 @@ def test_a_given_key_works_changes_and_never_comes_back_once_it_is_revoked(name:
 
 
 def test_a_given_key_is_not_the_root_key_nor_one_that_was_made_nor_a_deleted_user_s() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         ann, bob = await here.users.create(NewUser("ann")), await here.users.create(NewUser("bob"))
         living, revoked = [(await here.keys.create(ann.id)).key.id for _ in range(2)]
@@ -76,7 +76,7 @@ def test_a_given_key_is_not_the_root_key_nor_one_that_was_made_nor_a_deleted_use
 
 @pytest.mark.parametrize("delay_ms", [0, 1, 2, 4, 8])
 def test_of_two_users_one_gets_a_key_and_a_revocation_wins_over_a_change(delay_ms: int) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         users = [await here.users.create(NewUser(name)) for name in ("ann", "bob")]
         (won,), (lost,) = await outcomes(
@@ -99,7 +99,7 @@ def test_of_two_users_one_gets_a_key_and_a_revocation_wins_over_a_change(delay_m
 
 
 def test_an_expired_given_key_is_neither_swept_nor_renewed_and_lasts_no_longer_than_its_giver() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         ann = await here.users.create(NewUser("ann"))
         wanted = Given("loki", ann.id, SECRET, lifetime_s=60)
@@ -124,7 +124,7 @@ def test_revoked_keys_leave_room_and_level_3_has_neither_keys_nor_notes(
 ) -> None:
     monkeypatch.setattr(keys, "MOST", 1)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         ann = await here.users.create(NewUser("ann"))
         await here.keys.give(Given("one", ann.id, SECRET))
@@ -160,7 +160,7 @@ def test_an_entry_is_due_once_for_the_cluster_and_never_from_an_older_file() -> 
         {"bucket": "1", "key": "new secret", "more": "1"},
     )
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a).applied, accounts_of(b).applied
         assert await here.note("old", old) == list(old)
         await here.note("old", {"bucket": "1"}, done=True)

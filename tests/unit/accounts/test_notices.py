@@ -15,7 +15,7 @@ from peer.accounts.users import NewUser
 from peer.api.sharing.news import _marks
 from peer.objects.callers import OPERATORS
 from tests.support.accounts.world import PASSWORD, Letterbox, accounts_of
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 
 BOB, HOME = NewUser("bob", "bob@example.org"), Origin("192.0.2.0/24")
 
@@ -32,7 +32,7 @@ def test_no_number_of_shares_files_senders_or_peers_gets_past_the_limits(
     """Goal: MAIL-1."""
     monkeypatch.setattr(notices, "WEEK_S", 300)
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         every = [accounts_of(peer, box) for peer in peers]
         bob = await every[0].users.create(BOB)
@@ -57,7 +57,7 @@ def test_no_number_of_shares_files_senders_or_peers_gets_past_the_limits(
 def test_a_group_gets_no_more_than_its_sender_may_cause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notices, "MAX_SENT", 4)
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         accounts = accounts_of(peers[0], box)
         group = await accounts.groups.set(OPERATORS, "kids", ())
@@ -72,7 +72,7 @@ def test_a_group_gets_no_more_than_its_sender_may_cause(monkeypatch: pytest.Monk
 
 
 def test_only_the_confirmed_address_of_an_active_user_is_mailed() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         accounts = accounts_of(peers[0], box, registration="open")
         bob = await accounts.registration.register(" Bob\N{NO-BREAK SPACE}", BOB.email, PASSWORD, HOME)
@@ -100,7 +100,7 @@ def test_notices_that_hang_do_not_hold_up_a_new_password(monkeypatch: pytest.Mon
             await asyncio.sleep(600 * ("shared" in mail.subject))
             await super().send(to, mail)
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Slow()
         accounts = accounts_of(peers[0], box)
         bob = await accounts.users.create(BOB)

@@ -36,7 +36,7 @@ from peer.objects.buckets import Buckets
 from peer.objects.callers import OPERATORS
 from tests.support.accounts.world import accounts_of
 from tests.support.backup import catalog_world
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 
 async def team(accounts: Accounts) -> SimpleNamespace:
@@ -66,7 +66,7 @@ KEYS = Layer("key", (Named("c", "C"), Named(OWN, "TEXT")))
 
 
 def test_keys_sessions_and_links_have_their_layers_and_follow_every_change() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         it = await team(here)
         who = await sender(there, it.key)
@@ -102,7 +102,7 @@ def test_keys_sessions_and_links_have_their_layers_and_follow_every_change() -> 
 
 
 def test_what_is_in_use_stays_and_a_name_that_is_missing_has_no_text() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         it = await team(here)
         for name, where in (("a", "user 'ann'"), ("b", "group 'staff'"), ("c", f"access key {it.key}")):
@@ -124,7 +124,7 @@ def test_what_is_in_use_stays_and_a_name_that_is_missing_has_no_text() -> None:
 
 
 def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         it = await team(here)
         who = await sender(here, it.key)
@@ -174,7 +174,7 @@ async def family(peer: Peer) -> SimpleNamespace:
 def test_what_a_key_with_policies_has_made_ends_with_it(
     end: str, removed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         it = await family(a)
         other = (await here.keys.create(it.ann.id)).key
@@ -208,7 +208,7 @@ def test_what_a_key_with_policies_has_made_ends_with_it(
 
 
 def test_what_a_key_with_policies_has_made_has_its_present_limits() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         it = await family(a)
 
@@ -234,7 +234,7 @@ def test_what_a_key_with_policies_has_made_has_its_present_limits() -> None:
 
 
 def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         it = await team(here)
         for name in ("", " a", "a,b", "a/b", OWN, "a\n", "ü" * 65, "\ud800"):
@@ -267,7 +267,7 @@ def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.Monke
 
 
 def test_a_deleted_tenant_leaves_no_policies_and_groups() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         here = accounts_of(peers[0])
 
         async def rows() -> list[Any]:
@@ -284,21 +284,21 @@ def test_a_deleted_tenant_leaves_no_policies_and_groups() -> None:
 
 
 def test_a_restored_key_has_the_same_layers() -> None:
-    async def old(it: catalog_world.Cluster) -> Any:
+    async def old(it: catalog_world.CatalogPeer) -> Any:
         made = await team(it.accounts)
         limits = narrowing(await sender(it.accounts, made.key), made.id)
         child = await it.accounts.keys.create(made.ann.id, narrowing=limits)
         await it.accounts.policies.set(OPERATORS, "ours", "OLD")
         return (made.key, child.key.id), await it.states(), await it.states(plain=True)
 
-    async def new(it: catalog_world.Cluster) -> None:
+    async def new(it: catalog_world.CatalogPeer) -> None:
         await it.accounts.policies.set(OPERATORS, "ours", "NEW")
         (left,) = [one for one in await it.restore(states) if one.outcome == "left"]
         assert "another policy 'ours'" in left.why
         for key in keys:
             assert (await sender(it.accounts, key)).limits == (USERS, KEYS)
 
-    async def from_plain(it: catalog_world.Cluster) -> None:
+    async def from_plain(it: catalog_world.CatalogPeer) -> None:
         await it.restore(plain)
         assert await it.accounts.policies.limits(await it.accounts.users.find("ann")) == (USERS,)
 

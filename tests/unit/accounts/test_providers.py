@@ -30,7 +30,7 @@ from peer.oidc.remote import AGAIN_S, KEPT_S, STALE_S, Down, Remote
 from peer.oidc.service import Oidc
 from tests.support.accounts.provider import AUDIENCE, CLIENT, Provider
 from tests.support.accounts.world import Plain
-from tests.support.backup.catalog_world import HERE, NEW, OLD, Cluster, in_cluster
+from tests.support.backup.catalog_world import HERE, NEW, OLD, CatalogPeer, in_cluster
 from tools.cli.admin.providers import rule_in, rule_text
 
 OWN = Rights(None, USER, ())
@@ -54,7 +54,7 @@ def issuer() -> Iterator[Provider]:
         yield provider
 
 
-async def trust(it: Cluster, issuer: Provider, *rules: Rule) -> Oidc:
+async def trust(it: CatalogPeer, issuer: Provider, *rules: Rule) -> Oidc:
     record = providers.Provider(
         "ci", issuer.issuer, CLIENT, audiences=(AUDIENCE,), label="CI", local=True, table=rules
     )
@@ -79,7 +79,7 @@ def test_a_network_has_a_limit_of_steps_that_sign_nobody_in(issuer: Provider) ->
     office, home = Origin("192.0.2.0/24", ""), Origin("198.51.100.0/24", "")
     issuer.secret, issuer.wrong = "", {"iat": None, "exp": 1 << 35}
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await trust(it, issuer, Rule(subject="*"))
         every = [
             Accounts(peer.replica, it.accounts.sealer, Plain(), AccountOptions(sign_in_tries=1))
@@ -141,7 +141,7 @@ def test_a_rule_is_typed_as_it_is_shown() -> None:
 def test_web_identities_are_mapped_and_get_round_no_rule_of_people(issuer: Provider) -> None:
     """Goal: OIDC-1 and OIDC-2."""
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         team = await it.accounts.tenants.create("team")
         rules = [
             Rule("boss", "", OPERATORS, "", OPERATOR),
@@ -169,7 +169,7 @@ def test_web_identities_are_mapped_and_get_round_no_rule_of_people(issuer: Provi
 
 
 def test_keys_are_cached_follow_a_rotation_and_are_not_asked_for_at_each_forgery(issuer: Provider) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         oidc = await trust(it, issuer, Rule(subject="*", tenant=OPERATORS))
         old = token(issuer)
         assert set(await asyncio.gather(*(code_for(oidc, old) for _ in range(9)))) == {""}
@@ -196,7 +196,7 @@ def test_keys_are_cached_follow_a_rotation_and_are_not_asked_for_at_each_forgery
 
 
 def test_a_token_whose_groups_were_left_out_gets_no_key(issuer: Provider) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         rules = Rule(subject="*", tenant=OPERATORS), Rule("guests", tenant=OPERATORS, policies=("denies",))
         oidc = await trust(it, issuer, *rules)
         assert await code_for(oidc, token(issuer, _claim_names={"groups": "src1"})) == "TooManyGroups"
@@ -208,7 +208,7 @@ def test_a_token_whose_groups_were_left_out_gets_no_key(issuer: Provider) -> Non
 def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
     """Goal (PROVIDER-2): also credentials in steady use, at another peer, and those from before the setting."""
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         here, there = it.accounts, Accounts(it.world.peers[1].replica, it.accounts.sealer, Plain())
         record = providers.Provider("id", "i", label="ID")
         await here.providers.put(record)
@@ -260,7 +260,7 @@ def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
 
 
 def test_a_lapse_waits_for_the_level_at_which_all_peers_obey_it() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         it.replica.epochs.current = replace(it.replica.epoch, format_level=providers.LAPSE_LEVEL - 1)
         with pytest.raises(AtollError, match="ring upgrade"):
             await it.accounts.providers.put(providers.Provider("id", "i", more={providers.LAPSE: 60}))
@@ -285,7 +285,7 @@ def test_a_rule_at_a_public_issuer_names_an_owner_unless_it_is_stored_already() 
 
 
 def test_first_sign_ins_at_once_make_one_account() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         people = People(it.accounts)
         users = await asyncio.gather(*(people.admit("i", "s", [name], OWN) for name in ("a", "a", "a", "b")))
         assert (
@@ -299,7 +299,7 @@ def test_first_sign_ins_at_once_make_one_account() -> None:
 
 @pytest.mark.parametrize("plain", [False, True])
 def test_a_backup_has_providers_and_whose_accounts_are_whose(plain: bool) -> None:
-    async def before(it: Cluster) -> Any:
+    async def before(it: CatalogPeer) -> Any:
         sealed, rules = (
             it.accounts.providers.seal("id", "hush"),
             (Rule("a"), Rule("b", tenant=OPERATORS, policies=("p",))),
@@ -310,7 +310,7 @@ def test_a_backup_has_providers_and_whose_accounts_are_whose(plain: bool) -> Non
 
     record, user, states = in_cluster(OLD, before)
 
-    async def after(it: Cluster) -> None:
+    async def after(it: CatalogPeer) -> None:
         await People(it.accounts).admit("i", "s", ["ann"], Rights(OPERATORS, OPERATOR, ()))
         await it.restore(states)
         (found,) = await it.accounts.providers.all()

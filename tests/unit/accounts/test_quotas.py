@@ -23,7 +23,7 @@ from peer.replication.messages import USAGE
 from tests.support.accounts.usage_world import Gateway, simulate_gateways
 from tests.support.accounts.world import accounts_of
 from tests.support.objects.world import Body
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 MIB = 1 << 20
 
@@ -49,7 +49,7 @@ class Limited(Gateway):
 def simulate(scenario: Callable[..., Awaitable[None]], limits: Limits = UNLIMITED) -> None:
     """Run `scenario(world, *gateways)` as the root key, in a bucket with these limits."""
 
-    async def run(world: World, *gateways: Gateway) -> None:
+    async def run(world: SimPeers, *gateways: Gateway) -> None:
         CALLER.set(ROOT)
         limited = [Limited(one.store) for one in gateways]
         for one in limited:
@@ -78,7 +78,7 @@ def test_objects_fit_up_to_the_exact_limit_and_one_byte_more_is_refused() -> Non
     """Goal: objects fit up to the exact limit, and one byte more is refused with advice. Deletions always work and make room
     at once."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         await a.put(b"a", b"x" * 600)
         await b.put(b"b", b"x" * 400)
         refused = await error_of(c.put(b"c", b"x"))
@@ -97,7 +97,7 @@ def test_concurrent_puts_near_the_limit_never_exceed_it() -> None:
     """Goal (QUOTA-1): with 100 bytes left, three gateways begin puts of 90 bytes at once. At most one succeeds, and the
     limit is never exceeded."""
 
-    async def scenario(world: World, *gateways: Limited) -> None:
+    async def scenario(world: SimPeers, *gateways: Limited) -> None:
         await gateways[0].put(b"there", b"x" * 900)
         for turn in range(5):
             await asyncio.sleep(2 * SETTLE_S)
@@ -115,7 +115,7 @@ def test_concurrent_puts_near_the_limit_never_exceed_it() -> None:
 def test_concurrent_puts_fill_a_bucket_exactly_to_its_limit(limits: Limits) -> None:
     """Goal: concurrent puts through all gateways fill a bucket exactly up to its limit."""
 
-    async def scenario(world: World, *gateways: Limited) -> None:
+    async def scenario(world: SimPeers, *gateways: Limited) -> None:
         told: list[str] = []
 
         async def client(number: int) -> None:
@@ -147,7 +147,7 @@ def test_streamed_bodies_parts_and_copies_count_towards_the_limit() -> None:
     """Goal: a body of unknown length is refused at the limit and leaves nothing. Parts count when they are sent, and
     completing an upload or moving an object needs no more room."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         assert (await error_of(a.put(b"k", b"x" * 2 * MIB, size=None))).code == "QuotaExceeded"
         parts = b.objects.multipart
         upload = await parts.begin("bucket", b"k", content_type="")
@@ -171,7 +171,7 @@ def test_reservations_count_while_a_gateway_is_silent_and_are_freed_when_it_dies
     """Goal (QUOTA-3): the reservations of a dead gateway are freed. A silent gateway counts as if it had reserved a block,
     so that others refuse too early rather than too late."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         stuck = asyncio.Event()
 
         class Slow(Body):
@@ -200,7 +200,7 @@ def test_tenants_and_users_have_limits_of_their_own() -> None:
     """Goal: a tenant's limit covers all its buckets, a user's limit all that this user has stored. A new limit is in force
     on all gateways within seconds."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         users = a.accounts.users
         ann = await users.create(NewUser("ann"))
         bob = await users.create(NewUser("bob", tenant=ann.tenant, fields={"limits": Limits(bytes=100)}))
@@ -229,7 +229,7 @@ def test_tenants_and_users_have_limits_of_their_own() -> None:
 def test_a_rename_needs_room_only_in_a_bucket_that_it_enters_or_out_of_one_with_locks() -> None:
     """Goal (RENAME-3, RENAME-5): bucket, tenant and the renaming user are full. The file stays that of its user."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         ann = await a.accounts.users.create(NewUser("ann", fields={"limits": Limits(bytes=100)}))
         bob = await a.accounts.users.create(
             NewUser("bob", tenant=ann.tenant, fields={"limits": Limits(bytes=1)})
@@ -266,7 +266,7 @@ def test_a_rename_needs_room_only_in_a_bucket_that_it_enters_or_out_of_one_with_
 def test_new_limits_are_obeyed_at_once() -> None:
     """Goal: gateways that have the bucket cached obey a new, raised or removed limit at once."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         for one in (a, b, c):
             await one.put(b"known", b"")
         await a.limit(Limits(bytes=100))
@@ -283,7 +283,7 @@ def test_new_limits_are_obeyed_at_once() -> None:
 def test_far_from_the_limit_a_gateway_rarely_asks_the_others() -> None:
     """Goal: far from the limit a gateway asks the others at most twice for fifty puts, as it reserves room in blocks."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         before = a.usage.asked
         for number in range(50):
             await a.put(b"%d" % number, b"x" * 1000)
@@ -297,7 +297,7 @@ def test_far_from_the_limit_a_gateway_rarely_asks_the_others() -> None:
 def test_a_block_does_not_outlast_its_limit(change: str) -> None:
     """Goal: room that a gateway has reserved earlier admits nothing into a bucket that is full by now."""
 
-    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         await a.put(b"first", b"x" * 100)
         if change != "lowered":
             writer = a if change == "lifted" else b

@@ -25,7 +25,7 @@ from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import OPERATORS, Caller
 from tests.support.accounts.world import PASSWORD, Letterbox, accounts_of, code_in, outcomes
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 from tests.support.waiting import until
 
 HOME, AWAY = Origin("192.0.2.0/24", "test"), Origin("198.51.100.0/24", "test")
@@ -71,7 +71,7 @@ def test_a_mailed_code_works_once_across_all_peers() -> None:
     """Goal (PROOF-1): a mailed code given to three peers at once begins one session. It expires after five wrong tries and
     when the password changes."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         every = [accounts_of(peer, box) for peer in peers]
         user = await every[0].users.create(ANN)
@@ -104,7 +104,7 @@ def test_app_codes_and_recovery_codes_work_once_across_all_peers() -> None:
     """Goal: each code of an app and each recovery code is accepted once, on all peers together. After the last factor is
     removed the password is enough."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         every = [accounts_of(peer, box) for peer in peers]
         user = await every[0].users.create(ANN)
@@ -134,7 +134,7 @@ def test_app_codes_and_recovery_codes_work_once_across_all_peers() -> None:
 def test_signing_out_twice_is_no_error() -> None:
     """Goal: signing out succeeds also if the session has just ended through another peer."""
 
-    async def scenario(world: World, here: Peer, there: Peer, _: Peer) -> None:
+    async def scenario(world: SimPeers, here: Peer, there: Peer, _: Peer) -> None:
         first, second = accounts_of(here), accounts_of(there)
         user = await first.users.create(ANN)
         begun = await first.signin.login("ann", PASSWORD, HOME)
@@ -153,7 +153,7 @@ def test_a_session_that_races_with_a_new_password_or_disabling_is_void(what: str
     """Goal (SIGNIN-2): sessions that begin while a change of password or a disabled account ends all sessions are refused
     afterwards."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer) for peer in peers]
         user = await every[0].users.create(ANN)
         principal = Principal(Caller(user.tenant, user.id), "ann", operator=False)
@@ -179,7 +179,7 @@ def test_exactly_the_allowed_number_of_guesses_is_checked_across_all_peers() -> 
     checked, also for an account that does not exist. The user can sign in from another network, and from this one after an
     hour."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer, sign_in_tries=6) for peer in peers]
         await every[0].users.create(ANN)
         for name in ("ann", "nobody"):
@@ -208,7 +208,7 @@ def test_a_throttled_user_can_sign_in_after_the_wait_that_the_error_names(
 ) -> None:
     """Goal: the minutes in the error TooManyTries are rounded up."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         accounts = accounts_of(peers[0], sign_in_tries=1)
         await accounts.users.create(ANN)
         await error_of(accounts.signin.login("ann", "wrong", HOME))
@@ -229,7 +229,7 @@ def test_a_throttled_user_can_sign_in_after_the_wait_that_the_error_names(
 def test_a_mailed_code_lasts_as_long_as_its_mail_says(purpose: str, in_time: bool) -> None:
     """Goal: each kind of mailed code works shortly before the time that its mail names, and not shortly after it."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         accounts = accounts_of(peers[0], box, registration=CONFIRM)
         user = await accounts.users.create(ANN)
@@ -270,7 +270,7 @@ def test_a_mailed_code_lasts_as_long_as_its_mail_says(purpose: str, in_time: boo
 def test_no_code_is_mailed_for_an_account_that_can_no_longer_be_confirmed() -> None:
     """Goal (USER-3): after NEW_FOR_S, registering again is refused until the name is free, as a code would not work."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         registration = accounts_of(peers[0], box, registration=CONFIRM).registration
         register = partial(registration.register, "ann", "ann@example.org", PASSWORD, HOME)
@@ -290,7 +290,7 @@ def test_guesses_from_many_networks_do_not_lock_the_user_out() -> None:
     """Goal (THROTTLE-3): while many networks guess at an account, its user signs in from a known network with the password
     alone, and from others with a mailed code, too. So a right guess is not enough to sign in."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         every = [accounts_of(peer, box, sign_in_tries=3) for peer in peers]
         await every[0].users.create(ANN)
@@ -309,7 +309,7 @@ def test_an_address_belongs_to_the_user_who_confirms_it_first() -> None:
     """Goal (REGISTER-1): the answer to a registration does not show whether the e-mail address has an account; only a mail
     to its owner does. If two users name one address, the one who confirms it gets it."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         here, there = (accounts_of(peer, box, registration=CONFIRM) for peer in peers[:2])
         eve = await here.registration.register("eve", "ann@example.org", PASSWORD, AWAY)
@@ -338,7 +338,7 @@ def test_an_open_registration_does_not_tell_who_has_an_address() -> None:
     code adds the address to the account, unless the password was changed since. Without a mail server no address can be
     added."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         here, there = (accounts_of(peer, box, registration=OPEN) for peer in peers[:2])
         mute = accounts_of(peers[2], registration=OPEN)
@@ -371,7 +371,7 @@ def test_a_registration_that_is_sent_again_makes_one_account() -> None:
     """Goal: a registration that is repeated through other peers makes one account. Another request for the same name gets
     NameTaken."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer, registration=OPEN) for peer in peers]
         for number in range(10):
             name, tries = f"ann{number}", []
@@ -395,7 +395,7 @@ def test_a_registration_that_is_sent_again_makes_one_account() -> None:
 def test_the_error_for_a_code_says_whether_it_is_wrong_used_or_incomplete() -> None:
     """Goal: the error for a code says whether it is wrong, used or incomplete."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         accounts = accounts_of(peers[0], box)
         user = await accounts.users.create(ANN)
@@ -425,7 +425,7 @@ def test_the_error_for_a_code_says_whether_it_is_wrong_used_or_incomplete() -> N
 def test_the_error_for_a_bad_credential_tells_revoked_and_unknown_ones_apart() -> None:
     """Goal: the error for a revoked key names that key. Only the error for an unknown key says where the root key is."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         accounts = accounts_of(peers[0])
         user = await accounts.users.create(ANN)
         issued = await accounts.keys.create(user.id)
@@ -448,7 +448,7 @@ def test_a_mailed_code_resets_the_password_once_and_ends_all_sessions() -> None:
     """Goal: a mailed code sets a new password once, whichever peers get it, and ends all sessions. For an unknown name no
     mail is sent."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         every = [accounts_of(peer, box) for peer in peers]
         user = await every[0].users.create(ANN)
@@ -473,7 +473,7 @@ def test_the_audit_log_has_sign_ins_and_failures_but_no_unknown_names() -> None:
     """Goal: the audit log has all sign-ins and failures in order. It does not contain an unknown name, which may be a
     mistyped password."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         await here.users.create(ANN)
         for name, password in (("ann", "wrong"), ("my password", "ann"), ("ann", PASSWORD)):
@@ -498,7 +498,7 @@ def test_failures_from_one_network_cannot_fill_the_audit_log() -> None:
     """Goal (AUDIT-2): beyond MAX_FAILURES failures from one network no more are logged, apart from an entry that says so.
     Successes and failures from other networks still are."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         audit = accounts_of(a).audit
         for _ in range(MAX_FAILURES + 5):
             await audit.note("session.begin", "(nobody)", network=AWAY.network, result="InvalidCredentials")
@@ -526,7 +526,7 @@ def test_registering_again_after_a_crash_creates_the_missing_tenant() -> None:
     """Goal (USER-1): a peer dies after it stored a user and before it created the tenant. When the user registers again, the
     account gets its own tenant and not that of the operators."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         box = Letterbox()
         dying, there = (accounts_of(peer, box, registration=CONFIRM) for peer in peers[:2])
         dying.tenants.create_for = lambda _: asyncio.Event().wait()  # type: ignore[method-assign,assignment,return-value]

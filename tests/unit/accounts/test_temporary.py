@@ -19,7 +19,7 @@ from peer.accounts.temporary import Issued, ParentKey
 from peer.accounts.users import NewUser
 from peer.errors import AtollError
 from tests.support.accounts.world import accounts_of
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 POLICY = '{"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}'
 LIFE_S = 60
@@ -45,7 +45,7 @@ def set_ring(*peers: Peer, **fields: Any) -> None:
 
 @pytest.mark.parametrize("end", ["revoked", "secret", "disabled", "deleted", "time"])
 def test_a_temporary_key_in_use_ends_with_its_parent_or_its_time(end: str) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         ann = await here.users.create(NewUser("ann"))
         await here.keys.give(Given("loki", ann.id, SECRET))
@@ -68,7 +68,7 @@ def test_a_temporary_key_in_use_ends_with_its_parent_or_its_time(end: str) -> No
 
 
 def test_a_temporary_key_expires_with_its_parent_at_the_latest() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         ann = await here.users.create(NewUser("ann"))
         key = (await here.keys.create(ann.id, until_us=a.env.wall_us() + 8_000_000)).key
@@ -78,7 +78,7 @@ def test_a_temporary_key_expires_with_its_parent_at_the_latest() -> None:
 
 
 def test_a_temporary_key_has_the_present_policies_of_its_parent_and_waits_for_no_message() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
         ann = await here.users.create(NewUser("ann"))
         issued = await issue(here, (await here.keys.create(ann.id)).key.id, POLICY)
@@ -99,7 +99,7 @@ def test_a_temporary_key_has_the_present_policies_of_its_parent_and_waits_for_no
 
 @pytest.mark.parametrize("after", [("admin", "another"), ("", "random")])
 def test_a_key_from_the_root_key_is_no_operator_and_ends_with_it(after: tuple[str, str]) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         set_ring(a, root_access_key="admin", root_secret_key=SECRET)
         here = accounts_of(a)
         issued = await issue(here, "admin")
@@ -111,7 +111,7 @@ def test_a_key_from_the_root_key_is_no_operator_and_ends_with_it(after: tuple[st
 
 
 def test_no_key_is_issued_below_level_6_and_none_is_valid_in_another_cluster() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         set_ring(a, b, root_access_key="admin", root_secret_key=SECRET)
         issued = await issue(accounts_of(a), "admin")
         set_ring(b, cluster_id="b8" * 16, format_level=5)
@@ -122,7 +122,7 @@ def test_no_key_is_issued_below_level_6_and_none_is_valid_in_another_cluster() -
 
 
 def test_every_changed_character_of_a_token_is_noticed() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         set_ring(a, root_access_key="admin", root_secret_key=SECRET)
         here = accounts_of(a)
         issued = await issue(here, "admin", POLICY)
@@ -139,7 +139,7 @@ def test_every_changed_character_of_a_token_is_noticed() -> None:
 def test_the_cache_is_bounded_and_what_it_drops_still_works(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(temporary, "KEPT_BYTES", 4 * temporary.ENTRY_BYTES)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         set_ring(a, root_access_key="admin", root_secret_key=SECRET)
         here = accounts_of(a)
         many = [await issue(here, "admin") for _ in range(10)]
@@ -161,7 +161,7 @@ OF_IDENTITY = (
 
 
 def test_tokens_of_the_first_format_open() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         keys, access_key = accounts_of(a).temporary, "ATMP" + "A" * 24
         assert keys.open(access_key, OF_KEY)[2:7] == (
             "secret",

@@ -18,7 +18,7 @@ from tests.support.accounts.usage_world import Gateway, simulate_gateways
 from tests.support.effort import examples
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 USER = Caller(OPERATORS, b"user 001")
 KEYS = (b"a", b"a\0b", b"c")
@@ -118,7 +118,7 @@ def test_sums_equal_a_recount_after_any_sequence_of_changes(
     """Goal (SUM-1, SUM-2, USAGE-1): after any sequence of changes through several gateways, also concurrent ones, each
     owner's sums agree with its rows. Without versioning the total also agrees with the listings."""
 
-    async def scenario(world: World, *gateways: Gateway) -> None:
+    async def scenario(world: SimPeers, *gateways: Gateway) -> None:
         client = Client(gateways)
         if at_once:
             await asyncio.gather(*(client.do(step) for step in steps))
@@ -140,7 +140,7 @@ def test_users_are_charged_for_what_they_store() -> None:
     """Goal: objects count for the user who stored them. Objects stored with the root key count for no user, and their heads
     keep format 1."""
 
-    async def scenario(world: World, a: Gateway, b: Gateway, c: Gateway) -> None:
+    async def scenario(world: SimPeers, a: Gateway, b: Gateway, c: Gateway) -> None:
         for one in (a, b, c):
             await one.count()
         client = Client((a, b, c))
@@ -162,7 +162,7 @@ def test_each_partition_is_counted_once() -> None:
     """Goal (USAGE-1, USAGE-2): if an owner is silent or lacks rows, another owner's sums count for its partitions. If all
     owners lack rows, the answer is marked as incomplete."""
 
-    async def scenario(world: World, a: Gateway, b: Gateway, c: Gateway) -> None:
+    async def scenario(world: SimPeers, a: Gateway, b: Gateway, c: Gateway) -> None:
         bucket = await a.objects.buckets.find("bucket")
         for number in range(20):
             await a.put(b"%d" % number, b"x" * 100)
@@ -185,7 +185,7 @@ def test_each_partition_is_counted_once() -> None:
 def test_a_total_is_not_called_complete_if_an_owner_that_lacks_rows_has_counted() -> None:
     """Goal: the owners choose who counts by what the asking peer knew before, which may be outdated."""
 
-    async def scenario(world: World, a: Gateway, b: Gateway, c: Gateway) -> None:
+    async def scenario(world: SimPeers, a: Gateway, b: Gateway, c: Gateway) -> None:
         bucket = await a.objects.buckets.find("bucket")
         for number in range(20):
             await a.put(b"%d" % number, b"x" * 100)
@@ -206,7 +206,7 @@ def test_a_total_is_not_called_complete_if_an_owner_that_lacks_rows_has_counted(
 def test_an_upload_completed_during_the_first_count_is_counted_once() -> None:
     """Goal (SUM-2): a row that is committed while the rows are being counted counts once."""
 
-    async def scenario(world: World, a: Gateway, b: Gateway, c: Gateway) -> None:
+    async def scenario(world: SimPeers, a: Gateway, b: Gateway, c: Gateway) -> None:
         upload = await a.objects.multipart.begin("bucket", b"k", content_type="")
         part = await a.objects.multipart.put_part("bucket", b"k", upload, 1, Body(LARGE), size=len(LARGE))
         counting = [asyncio.ensure_future(one.count()) for one in (a, b, c)]

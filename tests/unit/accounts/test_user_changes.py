@@ -18,7 +18,7 @@ from peer.api.accounts.users import change_user
 from peer.client.methods.people import UserInfo
 from peer.errors import Conflict
 from tests.support.accounts.world import accounts_of
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 from tools.cli.apply.changes import Comparison
 from tools.cli.apply.wishes import read_spec
 
@@ -31,7 +31,7 @@ async def patch(peer: Peer, accounts: Accounts, **fields: Any) -> Any:
 
 
 def test_a_user_is_disabled_before_it_gains_rights(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         accounts = accounts_of(a)
         await accounts.users.create(NewUser("ann", fields={"policies": ["readonly"]}))
         written, change = list[User](), accounts.users.change
@@ -51,7 +51,7 @@ def test_a_user_is_disabled_before_it_gains_rights(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_limit_that_the_next_sign_in_lifts_gets_a_warning() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         accounts = accounts_of(a)
         ann = await accounts.users.create(NewUser("ann"))
         assert not (await patch(a, accounts, role="viewer")).warning

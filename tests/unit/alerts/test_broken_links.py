@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from peer.alerts.service import WATCHER_TIMEOUT_POLLS
 from peer.status import cluster
-from tests.support.alerts.site import DUE_S, TIMES, Fault, Site, play
+from tests.support.alerts.site import DUE_S, TIMES, AlertPeers, Fault, play
 from tests.support.effort import examples, only
 
 PACKETS = ("tcp", "connecting", "large")
@@ -28,14 +28,14 @@ def quick_verdicts():
         yield
 
 
-async def break_links(site: Site, links: list[tuple[int, int, str]]) -> None:
+async def break_links(site: AlertPeers, links: list[tuple[int, int, str]]) -> None:
     """Each link is given by the ranks of its ends' ids. It breaks once only the first peer polls."""
     await asyncio.sleep(TIMES.alert_after_s + 4 * TIMES.poll_interval_s)
     ids, noticed_s = list(site.peers), site.first.now() + NOTICE_S
     site.faults = [Fault(ids[source], ids[target], packets, noticed_s) for source, target, packets in links]
 
 
-def open_faults(site: Site) -> set[str]:
+def open_faults(site: AlertPeers) -> set[str]:
     known: set[str] = set()
     for message in site.messages:
         known = known.union(message.begun).difference(message.over)
@@ -52,7 +52,7 @@ def open_faults(site: Site) -> set[str]:
 def test_a_watcher_with_a_broken_network_causes_one_alert_in_time_and_one_all_clear(
     packets: str, count: int, reaches_receiver: bool
 ) -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         site.refused = set() if reaches_receiver else {site.first}
         await break_links(site, [(0, other, packets) for other in range(1, count)])
         # If only the watcher's own probes fail, the others poll once they miss its polls.
@@ -70,7 +70,7 @@ def test_a_watcher_with_a_broken_network_causes_one_alert_in_time_and_one_all_cl
 def test_a_peer_does_not_leave_the_polls_to_predecessors_behind_cut_links() -> None:
     """Goal (ALERT-8): it would poll only minutes later."""
 
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         site.refused = set(site.peers.values()) - {site.last}
         last = TIMES.max_pollers
         await break_links(site, [(other, last, "tcp") for other in range(last)])
@@ -91,7 +91,7 @@ def test_a_degraded_cluster_alerts_if_any_peer_reaches_the_receiver(
     links = data.draw(st.lists(st.tuples(ends, st.sampled_from(PACKETS)), min_size=1, max_size=6))
     refused = data.draw(st.sets(st.integers(0, count - 1), max_size=count - 1))
 
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         site.small_part = small_part
         site.refused = {peer for rank, peer in enumerate(site.peers.values()) if rank in refused}
         await break_links(site, [(*ends, packets) for ends, packets in links])

@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from peer.alerts.message import compose_message
 from peer.status.local import damage_log
 from peer.status.local.damage_log import DamageLog
-from tests.support.alerts.cluster import BACKUP, NOW_US, Cluster
+from tests.support.alerts.cluster import BACKUP, NOW_US, FakeReports
 
 DAY_S, NOW_S = 86_400, NOW_US // 10**6
 
 
-def on_peer(cluster: Cluster, name: str, **more: Any) -> None:
+def on_peer(cluster: FakeReports, name: str, **more: Any) -> None:
     """Add to the report of one peer."""
     general = cluster._report
     cluster._report = lambda id: general(id) | (more if id == cluster.member(name).id else {})
@@ -34,7 +34,7 @@ def certificate(days: float, **more: Any) -> dict[str, Any]:
     [(certificate(15), False), (certificate(13), True), (certificate(80, problem="it has no key"), True)],
 )
 def test_a_certificate_is_told_two_weeks_ahead_once_for_its_machine(tls: dict, is_told: bool) -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     for name in ("m2-1", "m2-2"):
         on_peer(cluster, name, tls=tls)
     message = cluster.message()
@@ -58,7 +58,7 @@ def test_a_certificate_is_told_two_weeks_ahead_once_for_its_machine(tls: dict, i
     ],
 )
 def test_an_ailing_disk_is_told_with_what_to_do(report: dict, code: str, title: str) -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     on_peer(cluster, "m2-2", **report)
     message = cluster.message()
     assert (message.begun, message.title) == ([f"{code} m2-2"], f"Working, but {title}")
@@ -66,7 +66,7 @@ def test_an_ailing_disk_is_told_with_what_to_do(report: dict, code: str, title: 
 
 
 def test_a_warning_is_not_resolved_by_the_death_of_its_peer_but_by_its_removal() -> None:
-    cluster, told = Cluster(1, 1, 1), {"disk_slow m3-1", "disk_unreliable m3-1", "tls_certificate m3"}
+    cluster, told = FakeReports(1, 1, 1), {"disk_slow m3-1", "disk_unreliable m3-1", "tls_certificate m3"}
     cluster.kill("m3")
     assert cluster.message({*told, "disk_unreliable m4-1"}).over == ["disk_unreliable m4-1"]
     cluster.dead.clear()
@@ -74,7 +74,7 @@ def test_a_warning_is_not_resolved_by_the_death_of_its_peer_but_by_its_removal()
 
 
 def test_a_renewal_is_told_although_a_disk_of_that_machine_is_down() -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     cluster.fail("m2-1")
     assert cluster.message({"tls_certificate m2"}).over == ["tls_certificate m2"]
 
@@ -103,9 +103,9 @@ def test_findings_of_damage_outlast_a_restart() -> None:
     assert DamageLog(env, notes).found_s == [NOW_S]
 
 
-def growing(days_left: int) -> Cluster:
+def growing(days_left: int) -> FakeReports:
     """Disks that are half full, after three weeks of even growth."""
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.fill(0.5)
     cluster.more["storage"]["room_bytes"] = cluster.epoch.members[0].weight
     a_day = cluster.told()["room"]["bytes"] // days_left
@@ -129,7 +129,7 @@ def test_short_room_does_not_end_while_data_moves() -> None:
 
 
 def test_the_disk_of_a_backup_is_told_before_it_is_full_and_does_not_flap() -> None:
-    cluster, told = Cluster(1, 1, 1), set[str]()
+    cluster, told = FakeReports(1, 1, 1), set[str]()
     for part, is_told in ((0.84, False), (0.86, True), (0.84, True), (0.7, False)):
         cluster.more["backups"] = [BACKUP | {"used_part": part}]
         assert (told := cluster.faults(told)) == ({"backup_filling usb"} if is_told else set()), part
@@ -143,7 +143,7 @@ def test_the_disk_of_a_backup_is_told_before_it_is_full_and_does_not_flap() -> N
     ],
 )
 def test_a_backup_that_will_stop_is_told_and_its_stop_resolves_nothing(report, fault, title) -> None:
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.more["backups"] = [BACKUP | report]
     message = cluster.message()
     assert (message.begun, message.title) == ([fault], f"Working, but the backup usb {title}")
@@ -154,13 +154,13 @@ def test_a_backup_that_will_stop_is_told_and_its_stop_resolves_nothing(report, f
 
 def test_keys_that_have_expired_at_a_store_are_told_with_the_command_for_new_ones() -> None:
     """Goal: S3 does not show when keys expire, so this is the earliest moment."""
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.more["backups"] = [BACKUP | {"problem": "no", "cause": "keys", "failing_since_us": 1}]
     assert "--to-credentials-file" in str(cluster.message()) and cluster.faults() == {"backup_failing usb"}
 
 
 def test_a_reminder_says_what_is_still_wrong_and_begins_nothing() -> None:
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.kill("m3")
     message = compose_message(cluster.told(), cluster.view.snapshot(), [], [], sorted(cluster.faults()))
     assert message.title == f"Reminder: {cluster.message().title}" and not message.begun

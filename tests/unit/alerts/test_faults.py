@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from peer.alerts.faults import current_faults
-from tests.support.alerts.cluster import BACKUP, NOW_US, Cluster
+from tests.support.alerts.cluster import BACKUP, NOW_US, FakeReports
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
 
 
 def test_a_failed_disk_is_told_in_the_words_of_status_with_its_remedy() -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     assert cluster.faults() == set()
     cluster.fail("m2-1")
     assert cluster.faults() == {"degraded", "down m2-1", "disk m2"}
@@ -29,7 +29,7 @@ def test_a_failed_disk_is_told_in_the_words_of_status_with_its_remedy() -> None:
 
 
 def test_a_backup_that_waits_for_a_disk_is_no_further_to_do() -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     cluster.fail("m2-1")
     cluster.more["backups"] = [BACKUP | {"problem": "x", "cause": "peers", "failing_since_us": 1}]
     assert "backup_failing usb" in cluster.faults()
@@ -38,14 +38,14 @@ def test_a_backup_that_waits_for_a_disk_is_no_further_to_do() -> None:
 
 
 def test_a_held_backup_is_not_said_to_repair_itself() -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     cluster.behind, cluster.more["backups"] = {"m2-1"}, [BACKUP | {"held": True}]
     todo, *_ = cluster.told()["summary"]["advice"]
     assert "--confirm" in todo
 
 
 def test_a_second_death_is_news_in_a_degraded_cluster() -> None:
-    cluster = Cluster(2, 2, 2)
+    cluster = FakeReports(2, 2, 2)
     cluster.dead.add("m2-1")
     told = cluster.faults()
     cluster.dead.add("m2-2")
@@ -65,7 +65,7 @@ def test_a_second_death_is_news_in_a_degraded_cluster() -> None:
     ],
 )
 def test_a_backup_is_told_with_its_remedy_and_without_keys(changed: dict[str, Any], code: str) -> None:
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.more["backups"] = [BACKUP | {"name": "a", "same_disk": True}, BACKUP | changed]
     message, (_, warning) = cluster.message(), cluster.told()["warnings"]
     assert message.begun == [f"{code} usb"]
@@ -76,7 +76,7 @@ def test_a_backup_is_told_with_its_remedy_and_without_keys(changed: dict[str, An
 
 
 def test_a_restore_is_told_once_it_stops_and_without_its_buckets() -> None:
-    cluster, restore = Cluster(1, 1, 1), {"closed": 1, "names": ["secret"], "percent": 40, "runs": True}
+    cluster, restore = FakeReports(1, 1, 1), {"closed": 1, "names": ["secret"], "percent": 40, "runs": True}
     cluster.more["restore"] = restore
     assert cluster.told()["summary"]["told"] == "A restore is 40 % done, with 1 bucket closed."
     assert not cluster.message().begun
@@ -86,7 +86,7 @@ def test_a_restore_is_told_once_it_stops_and_without_its_buckets() -> None:
 
 
 def test_lost_objects_are_told_again_when_they_are_ten_times_as_many() -> None:
-    cluster, told = Cluster(1, 1, 1), set[str]()
+    cluster, told = FakeReports(1, 1, 1), set[str]()
     for objects, news in ((1, True), (9, False), (10, True), (5000, True)):
         cluster.more["losses"] = {"objects": objects, "first": {"bucket": "photos", "key": "secret.jpg"}}
         message, told = cluster.message(told), cluster.faults(told)
@@ -95,7 +95,7 @@ def test_lost_objects_are_told_again_when_they_are_ten_times_as_many() -> None:
 
 
 def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> None:
-    cluster, told = Cluster(1, 1, 1), set[str]()
+    cluster, told = FakeReports(1, 1, 1), set[str]()
     for part, faults in (
         (0.84, set()), (0.86, {"filling"}), (0.84, {"filling"}), (0.96, {"filling", "nearly_full"}),
         (0.94, {"filling", "nearly_full"}), (0.5, set()),
@@ -111,14 +111,14 @@ def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> Non
 
 
 def test_a_disk_that_other_files_have_filled_is_nearly_full() -> None:
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.used_bytes = 0
     cluster.more = {"disk_bytes": 10**12, "storage": {"free_bytes": 4 * 10**10, "room_bytes": 3 * 10**10}}
     assert "nearly_full" in cluster.faults()
 
 
 def test_what_cannot_be_known_is_not_over() -> None:
-    cluster, told = Cluster(1, 1, 1), {"filling", "disk m3", "backup_late usb", "objects_damaged 1"}
+    cluster, told = FakeReports(1, 1, 1), {"filling", "disk m3", "backup_late usb", "objects_damaged 1"}
     cluster.kill("m3")
     assert cluster.message(told).over == ["backup_late usb", "objects_damaged 1"]
     cluster.kill("m2")
@@ -126,7 +126,7 @@ def test_what_cannot_be_known_is_not_over() -> None:
 
 
 def test_a_read_only_disk_is_not_mended_by_the_death_of_its_peer() -> None:
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.kill("m3")
     assert cluster.message({"degraded", "disk_read_only"}).over == []
     cluster.dead.clear()
@@ -135,7 +135,7 @@ def test_a_read_only_disk_is_not_mended_by_the_death_of_its_peer() -> None:
 
 @pytest.mark.parametrize("stop", [{"problem": "no room", "failing_since_us": 1}, {"held": True}])
 def test_a_late_backup_that_stops_is_still_late(stop: dict[str, Any]) -> None:
-    cluster, late = Cluster(1, 1, 1), BACKUP | {"complete_us": NOW_US - 10**10}
+    cluster, late = FakeReports(1, 1, 1), BACKUP | {"complete_us": NOW_US - 10**10}
     cluster.more["backups"] = [late]
     told = cluster.faults()
     cluster.more["backups"] = [late | stop]
@@ -146,7 +146,7 @@ def test_a_late_backup_that_stops_is_still_late(stop: dict[str, Any]) -> None:
 
 
 def test_a_backup_that_fails_without_a_majority_is_no_second_event() -> None:
-    cluster = Cluster(1, 1, 1)
+    cluster = FakeReports(1, 1, 1)
     cluster.kill("m2")
     cluster.kill("m3")
     told = cluster.faults()
@@ -155,11 +155,13 @@ def test_a_backup_that_fails_without_a_majority_is_no_second_event() -> None:
 
 
 def test_a_dead_peer_that_was_removed_is_not_said_to_be_back() -> None:
-    assert Cluster(1, 1, 1).message(["down m1-1", "down m4-1"]).lines[1] == "m4-1 is no longer in the ring."
+    assert (
+        FakeReports(1, 1, 1).message(["down m1-1", "down m4-1"]).lines[1] == "m4-1 is no longer in the ring."
+    )
 
 
 def test_a_fault_of_a_later_version_can_end() -> None:
-    assert Cluster(1, 1, 1).message(["fan_broken m1"]).lines[0] == "Resolved: fan_broken m1."
+    assert FakeReports(1, 1, 1).message(["fan_broken m1"]).lines[0] == "Resolved: fan_broken m1."
 
 
 def test_a_machine_that_could_not_restart_is_told_once_and_stays_so_while_it_is_down() -> None:
@@ -186,7 +188,7 @@ def test_a_machine_that_could_not_restart_is_told_once_and_stays_so_while_it_is_
 
 
 def test_a_comparison_that_fills_a_gap_neither_begins_nor_ends_an_alert() -> None:
-    cluster, late = Cluster(1, 1, 1), BACKUP | {"complete_us": NOW_US - 10**10}
+    cluster, late = FakeReports(1, 1, 1), BACKUP | {"complete_us": NOW_US - 10**10}
     cluster.more["backups"] = [late]
     told = cluster.faults()
     cluster.more["backups"] = [late | {"comparing": {"why": "gap", "advanced_us": NOW_US}}]

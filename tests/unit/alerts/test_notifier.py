@@ -33,7 +33,7 @@ class Peer:
     sending: tuple[int, Notification | None] | None = None
 
 
-class World:
+class Notifiers:
     """Peers that name one receiver. A message arrives when it is sent, and its answer takes `answer_s`."""
 
     def __init__(self, *peers: Peer, answer_s: int = 0, step_s: int = 1) -> None:
@@ -101,7 +101,7 @@ steps = st.lists(
 )
 
 
-def play(world: World, script: list) -> dict[int, Collection[str]]:
+def play(world: Notifiers, script: list) -> dict[int, Collection[str]]:
     """Return the faults of each second. A peer ends only if another lives that knows what it has sent."""
     history: dict[int, Collection[str]] = {}
     for act, index, seconds in script:
@@ -128,7 +128,7 @@ def play(world: World, script: list) -> dict[int, Collection[str]]:
 def test_each_message_is_news_that_has_lasted_and_the_last_one_is_true(
     some: list[Peer], answer_s: int, script: list
 ) -> None:
-    world = World(*some, answer_s=answer_s)
+    world = Notifiers(*some, answer_s=answer_s)
     history, known = play(world, script), set()
     for at_s, news in world.got:
         assert set(news.record.faults) == known.union(news.begun).difference(news.resolved)
@@ -151,7 +151,7 @@ def test_each_message_is_news_that_has_lasted_and_the_last_one_is_true(
 @given(st.lists(st.tuples(st.integers(1, 200), st.integers(1, 200)), min_size=1, max_size=2))
 def test_peers_that_flap_cause_no_flood(periods: list[tuple[int, int]]) -> None:
     """Each is down and up for 5 s to 17 min, for five hours."""
-    world = World(Peer("z"), step_s=LOOK_S)
+    world = Notifiers(Peer("z"), step_s=LOOK_S)
     world.seen = lambda _: [
         f"down {number}"
         for number, (down, up) in enumerate(periods)
@@ -162,7 +162,7 @@ def test_peers_that_flap_cause_no_flood(periods: list[tuple[int, int]]) -> None:
 
 
 def test_a_fault_of_less_than_a_minute_is_not_told_and_a_longer_one_once_with_its_end() -> None:
-    world = World()
+    world = Notifiers()
     for _ in range(5):
         world.run(HOLD_S - LOOK_S, DOWN)
         world.run(2 * LOOK_S, ())
@@ -176,7 +176,7 @@ def test_a_fault_of_less_than_a_minute_is_not_told_and_a_longer_one_once_with_it
 
 
 def test_after_a_quiet_time_an_end_is_told_after_a_minute_again() -> None:
-    world = World(Peer("a"), step_s=LOOK_S)
+    world = Notifiers(Peer("a"), step_s=LOOK_S)
     for resolve_after_s in (*TIMES.resolve_after_s, TIMES.resolve_after_s[-1], None):
         world.run(0 if resolve_after_s else TIMES.flap_reset_s)
         world.run(SOON_S, DOWN)
@@ -186,7 +186,7 @@ def test_after_a_quiet_time_an_end_is_told_after_a_minute_again() -> None:
 
 
 def test_the_next_peer_tells_if_the_first_dies_before_and_repeats_once_if_it_dies_while_sending() -> None:
-    world = World(answer_s=10)
+    world = Notifiers(answer_s=10)
     world.run(HOLD_S - LOOK_S, DOWN)
     world.peers[0].notifier = None
     while not world.got:
@@ -198,7 +198,7 @@ def test_the_next_peer_tells_if_the_first_dies_before_and_repeats_once_if_it_die
 
 
 def test_a_restart_of_all_repeats_nothing_and_tells_the_end() -> None:
-    world = World()
+    world = Notifiers()
     for faults in (DOWN, DOWN, ()):
         for peer in world.peers:
             world.start(peer)
@@ -207,7 +207,7 @@ def test_a_restart_of_all_repeats_nothing_and_tells_the_end() -> None:
 
 
 def test_a_peer_that_keeps_restarting_holds_up_no_other() -> None:
-    world = World()
+    world = Notifiers()
     for _ in range(4):
         world.start(world.peers[0])
         world.run(20, DOWN)
@@ -215,7 +215,7 @@ def test_a_peer_that_keeps_restarting_holds_up_no_other() -> None:
 
 
 def test_a_peer_that_was_frozen_does_not_count_that_time() -> None:
-    world = World(Peer("a"))
+    world = Notifiers(Peer("a"))
     world.run(SOON_S)
     world.run(LOOK_S, DOWN)
     world.peers[0].frozen = True
@@ -226,7 +226,7 @@ def test_a_peer_that_was_frozen_does_not_count_that_time() -> None:
 
 
 def test_a_receiver_that_was_down_gets_one_message_with_the_present_state() -> None:
-    world = World(step_s=LOOK_S)
+    world = Notifiers(step_s=LOOK_S)
     world.up = False
     world.run(HOUR_S, ["filling"])
     world.run(HOUR_S, DOWN)
@@ -237,7 +237,7 @@ def test_a_receiver_that_was_down_gets_one_message_with_the_present_state() -> N
 
 
 def test_a_receiver_that_takes_messages_but_never_answers_gets_four_an_hour() -> None:
-    world = World(step_s=LOOK_S, answer_s=25)
+    world = Notifiers(step_s=LOOK_S, answer_s=25)
     world.answers = False
     world.run(HOUR_S, DOWN)
     before = len(world.got)
@@ -246,14 +246,14 @@ def test_a_receiver_that_takes_messages_but_never_answers_gets_four_an_hour() ->
 
 
 def test_another_peer_sends_if_the_first_cannot_reach_the_receiver() -> None:
-    world = World(Peer("a", reaches=False), Peer("b"))
+    world = Notifiers(Peer("a", reaches=False), Peer("b"))
     world.run(SOON_S + TIMES.retry.first_s + 2 * LOOK_S, DOWN)
     assert world.said == [DOWN]
 
 
 @given(st.booleans(), st.sampled_from([0, DAY_S, -DAY_S]))
 def test_each_side_of_a_partition_tells_once_and_the_end_is_told_once(reaches: bool, skew_s: int) -> None:
-    world = World(Peer("a", side=1, reaches=reaches, skew_s=skew_s), Peer("b"), Peer("c"), step_s=LOOK_S)
+    world = Notifiers(Peer("a", side=1, reaches=reaches, skew_s=skew_s), Peer("b"), Peer("c"), step_s=LOOK_S)
     world.seen = lambda peer: world.faults and (["unavailable"] if peer.side else DOWN)
     world.run(600, DOWN)
     world.peers[0].side = 0

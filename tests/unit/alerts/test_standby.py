@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from peer.status import cluster
-from tests.support.alerts.site import DUE_S, SLOW, TIMES, Peer, Site, play
+from tests.support.alerts.site import DUE_S, SLOW, TIMES, AlertPeer, AlertPeers, play
 
 
 @pytest.fixture(autouse=True)
@@ -19,7 +19,7 @@ def quick_verdicts(monkeypatch) -> None:
 
 @pytest.mark.parametrize("hooks", ["aaaa", "abab"])
 def test_one_peer_looks_for_each_receiver_and_a_fault_is_told_in_time(hooks: str) -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         first = set(list(site.peers)[: len(set(hooks))])
         assert await site.lookers() == first
         site.full.add(site.last.member(site.last.me).name)
@@ -35,7 +35,7 @@ def test_a_verdict_that_takes_long_puts_the_next_look_off_but_not_the_alert(monk
     clock = count(step=2.0)
     monkeypatch.setattr(cluster, "time", SimpleNamespace(monotonic=lambda: next(clock)))
 
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         site.full.add(site.last.member(site.last.me).name)
         await asyncio.sleep(TIMES.alert_after_s + 3 * cluster.MAX_PAUSE_S)
         assert site.told == [("a", True)]
@@ -45,7 +45,7 @@ def test_a_verdict_that_takes_long_puts_the_next_look_off_but_not_the_alert(monk
 
 
 def test_a_harmless_change_costs_one_look() -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         await site.lookers()
         site.polls.clear()
         site.last.alerts.request_poll()
@@ -56,7 +56,7 @@ def test_a_harmless_change_costs_one_look() -> None:
 
 
 def test_the_death_of_the_peer_that_looks_is_told_in_time() -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         await site.lookers()
         site.first.task.cancel()
         site.dead.add(site.first.member(site.first.me).name)
@@ -69,7 +69,7 @@ def test_the_death_of_the_peer_that_looks_is_told_in_time() -> None:
 
 
 def test_the_turn_passes_on_if_the_peer_that_looks_cannot_send() -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         await site.lookers()
         site.refused.add(site.first)
         site.full.add(site.last.member(site.last.me).name)
@@ -80,7 +80,7 @@ def test_the_turn_passes_on_if_the_peer_that_looks_cannot_send() -> None:
 
 
 def test_the_peers_rest_again_after_a_fault_that_could_not_be_told() -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         site.refused.update(site.peers.values())
         site.full.add(site.last.member(site.last.me).name)
         await asyncio.sleep(2 * DUE_S)
@@ -92,7 +92,7 @@ def test_the_peers_rest_again_after_a_fault_that_could_not_be_told() -> None:
 
 @pytest.mark.parametrize("fate", ["sends", "dies", "is refused", "gets another receiver"])
 def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         assert await site.lookers() == {site.first.me}
         first = list(site.peers.values())[: TIMES.max_pollers]
         site.full.add(site.last.member(site.last.me).name)
@@ -104,7 +104,7 @@ def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
             for peer in first:
                 peer.task.cancel()
                 site.boots[peer.me] += 1
-                site.peers[peer.me] = Peer(site, peer.me, "b")
+                site.peers[peer.me] = AlertPeer(site, peer.me, "b")
         site.refused.update(first if fate == "is refused" else ())
         site.polls.clear()
         await asyncio.sleep(TIMES.spare_poll_interval_s + 3 * DUE_S if fate == "is refused" else DUE_S)
@@ -115,7 +115,7 @@ def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
 
 
 def test_the_peer_that_looks_reminds_and_the_others_learn_of_it_and_rest_again() -> None:
-    async def scenario(site: Site) -> None:
+    async def scenario(site: AlertPeers) -> None:
         site.more["m2-1"] = SLOW
         await asyncio.sleep(TIMES.remind_after_s + 3 * DUE_S)
         assert [title.startswith("Reminder: ") for title in site.titles] == [False, True]

@@ -32,7 +32,7 @@ class Run(SimpleNamespace):
     """One call of `BackupInstance.sync`. It lasts until `end` is set."""
 
 
-class World:
+class BacklogSim:
     """A leader's backlog and one worker. It is their replica and their target as well."""
 
     tag, me, name = 1, "peer", "photos"
@@ -71,7 +71,7 @@ class World:
     def batched(self, lane: int) -> int:
         return 0
 
-    def area(self, name: str) -> World:
+    def area(self, name: str) -> BacklogSim:
         return self
 
     async def page(self, key: bytes, noted: dict[bytes, bytes], start: bytes) -> Page:
@@ -98,9 +98,9 @@ class World:
         return run
 
 
-def simulated(story: Callable[[World], Awaitable[None]]) -> Callable[[], None]:
+def simulated(story: Callable[[BacklogSim], Awaitable[None]]) -> Callable[[], None]:
     async def main() -> None:
-        world = World()
+        world = BacklogSim()
         try:
             await story(world)
         finally:
@@ -110,7 +110,7 @@ def simulated(story: Callable[[World], Awaitable[None]]) -> Callable[[], None]:
 
 
 @simulated
-async def test_an_order_and_its_outcome_arrive_complete(world: World) -> None:
+async def test_an_order_and_its_outcome_arrive_complete(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1, {b"row": ceiling(20)})
     world.backlog.add(KEY._replace(distrusted=("damaged",)), None, 1, {b"row": ceiling(10)})
     world.backlog.add(KEY, None, 1, {b"other row": ceiling(30)})
@@ -121,7 +121,9 @@ async def test_an_order_and_its_outcome_arrive_complete(world: World) -> None:
 
 
 @simulated
-async def test_changes_overtake_the_keys_of_a_comparison_also_if_it_has_queued_them(world: World) -> None:
+async def test_changes_overtake_the_keys_of_a_comparison_also_if_it_has_queued_them(
+    world: BacklogSim,
+) -> None:
     for number in range(500):
         world.backlog.add(Order("photos", b"%d" % number), None, 1, watcher=lambda _: None)
     for key in (b"499", b"new"):
@@ -129,13 +131,13 @@ async def test_changes_overtake_the_keys_of_a_comparison_also_if_it_has_queued_t
     assert {row for _ in range(3) for row in (await world.begun()).noted} == {b"499", b"new"}
 
 
-async def refuse(world: World, run: Run | None = None) -> None:
+async def refuse(world: BacklogSim, run: Run | None = None) -> None:
     (run or await world.begun()).end.set_exception(TargetError("too many parts", "refused"))
     await asyncio.sleep(0.9)
 
 
 @simulated
-async def test_an_upload_that_is_refused_twice_waits_until_its_key_is_added_again(world: World) -> None:
+async def test_an_upload_that_is_refused_twice_waits_until_its_key_is_added_again(world: BacklogSim) -> None:
     outcomes: list[bool | None] = []
     world.backlog.add(KEY, None, 1, watcher=outcomes.append)
     await refuse(world)
@@ -154,7 +156,7 @@ async def test_an_upload_that_is_refused_twice_waits_until_its_key_is_added_agai
 
 
 @simulated
-async def test_a_check_ends_the_pause_after_a_first_refusal(world: World) -> None:
+async def test_a_check_ends_the_pause_after_a_first_refusal(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     for _ in range(8):  # these make the pause minutes long
         (await world.runs.get()).end.set_exception(TargetError("the first part is too large"))
@@ -165,7 +167,7 @@ async def test_a_check_ends_the_pause_after_a_first_refusal(world: World) -> Non
 
 
 @simulated
-async def test_a_key_that_changes_during_a_refused_upload_is_tried_again(world: World) -> None:
+async def test_a_key_that_changes_during_a_refused_upload_is_tried_again(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     await refuse(world)
     second = await world.begun()
@@ -175,14 +177,14 @@ async def test_a_key_that_changes_during_a_refused_upload_is_tried_again(world: 
 
 
 @simulated
-async def test_a_change_from_the_future_has_no_known_time(world: World) -> None:
+async def test_a_change_from_the_future_has_no_known_time(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1, {b"row": ceiling(1 << 62)})
     await world.finish()
     assert world.copied == [(0, None)]
 
 
 @simulated
-async def test_changes_during_a_run_hold_their_earliest_round_until_the_next(world: World) -> None:
+async def test_changes_during_a_run_hold_their_earliest_round_until_the_next(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1, {b"row": ceiling(10)})
     first = await world.begun()
     world.backlog.add(KEY, None, 2, {b"row": ceiling(20)})
@@ -194,14 +196,14 @@ async def test_changes_during_a_run_hold_their_earliest_round_until_the_next(wor
 
 
 @simulated
-async def test_a_comparison_of_an_earlier_round_waits_for_a_job_of_a_later_one(world: World) -> None:
+async def test_a_comparison_of_an_earlier_round_waits_for_a_job_of_a_later_one(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 5)
     world.backlog.add(KEY, None, 2)
     assert world.backlog.first_open_round() == 2
 
 
 @simulated
-async def test_a_repair_is_not_answered_by_a_run_that_trusted_the_damaged_file(world: World) -> None:
+async def test_a_repair_is_not_answered_by_a_run_that_trusted_the_damaged_file(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     first, answers = await world.begun(), list[bool | None]()
     world.backlog.add(KEY._replace(distrusted=("damaged",)), None, 1, watcher=answers.append)
@@ -211,7 +213,7 @@ async def test_a_repair_is_not_answered_by_a_run_that_trusted_the_damaged_file(w
 
 
 @simulated
-async def test_a_round_waits_for_all_rows_of_a_key(world: World) -> None:
+async def test_a_round_waits_for_all_rows_of_a_key(world: BacklogSim) -> None:
     noted = {b"%d" % number: ceiling(1) for number in range(backlog.MAX_NOTED_ROWS + 1)}
     world.backlog.add(KEY, None, 1, noted)
     first = await world.finish()
@@ -220,21 +222,21 @@ async def test_a_round_waits_for_all_rows_of_a_key(world: World) -> None:
 
 
 @simulated
-async def test_a_key_that_kept_changing_is_synced_again_for_the_next_round(world: World) -> None:
+async def test_a_key_that_kept_changing_is_synced_again_for_the_next_round(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     await world.finish(settled=False)
     assert world.backlog.first_open_round() == 2
 
 
 @simulated
-async def test_a_file_that_may_still_arrive_is_distrusted_by_the_next_run(world: World) -> None:
+async def test_a_file_that_may_still_arrive_is_distrusted_by_the_next_run(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     (await world.begun()).end.set_exception(PutOutcomeUnknown(TargetError("no answer", "slow"), "late"))
     assert (await world.begun()).distrusted == ("late",)
 
 
 @simulated
-async def test_orders_that_a_failing_target_has_kept_from_beginning_are_run_later(world: World) -> None:
+async def test_orders_that_a_failing_target_has_kept_from_beginning_are_run_later(world: BacklogSim) -> None:
     keys = 2 * DEFAULT.lanes[0][1]
     for number in range(keys):
         world.backlog.add(KEY._replace(key=b"%d" % number), None, 1)
@@ -244,7 +246,7 @@ async def test_orders_that_a_failing_target_has_kept_from_beginning_are_run_late
 
 
 @simulated
-async def test_a_key_that_is_too_large_for_its_lane_is_copied_in_another(world: World) -> None:
+async def test_a_key_that_is_too_large_for_its_lane_is_copied_in_another(world: BacklogSim) -> None:
     world.size = 1 << 40
     world.backlog.add(KEY, None, 1)
     await world.begun()
@@ -252,7 +254,7 @@ async def test_a_key_that_is_too_large_for_its_lane_is_copied_in_another(world: 
 
 
 @simulated
-async def test_a_comparison_is_told_of_a_key_that_keeps_failing(world: World) -> None:
+async def test_a_comparison_is_told_of_a_key_that_keeps_failing(world: BacklogSim) -> None:
     answers = list[bool | None]()
     world.backlog.add(KEY, None, 1, watcher=answers.append)
     for _ in range(3):
@@ -262,7 +264,7 @@ async def test_a_comparison_is_told_of_a_key_that_keeps_failing(world: World) ->
 
 
 @simulated
-async def test_a_paused_worker_finishes_no_round(world: World) -> None:
+async def test_a_paused_worker_finishes_no_round(world: BacklogSim) -> None:
     world.worker.paused = True
     world.backlog.add(KEY, None, 1)
     await asyncio.sleep(5)
@@ -270,7 +272,7 @@ async def test_a_paused_worker_finishes_no_round(world: World) -> None:
 
 
 @simulated
-async def test_a_job_outlasts_a_silent_worker(world: World) -> None:
+async def test_a_job_outlasts_a_silent_worker(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     first = await world.begun()
     world.is_silent = True
@@ -282,7 +284,7 @@ async def test_a_job_outlasts_a_silent_worker(world: World) -> None:
 
 
 @simulated
-async def test_a_dropped_target_is_written_no_more_and_its_job_stays(world: World) -> None:
+async def test_a_dropped_target_is_written_no_more_and_its_job_stays(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     first = await world.begun()
     world.worker.drop(world)
@@ -291,7 +293,7 @@ async def test_a_dropped_target_is_written_no_more_and_its_job_stays(world: Worl
 
 
 @simulated
-async def test_a_leader_that_has_stopped_retries_nothing(world: World) -> None:
+async def test_a_leader_that_has_stopped_retries_nothing(world: BacklogSim) -> None:
     world.backlog.add(KEY, None, 1)
     (await world.begun()).end.set_exception(TargetError("refused"))
     await asyncio.sleep(0.1)

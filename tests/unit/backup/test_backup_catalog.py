@@ -28,7 +28,7 @@ from peer.objects.callers import Caller
 from peer.objects.heads import Bucket
 from peer.replication import keys
 from tests.support.accounts.world import PASSWORD
-from tests.support.backup.catalog_world import HERE, NEW, OLD, Cluster, code_of, fill, in_cluster, lost
+from tests.support.backup.catalog_world import HERE, NEW, OLD, CatalogPeer, code_of, fill, in_cluster, lost
 
 
 def system_spaces() -> set[int]:
@@ -92,7 +92,7 @@ def test_names_reveal_no_address_and_a_plain_backup_no_secret() -> None:
 def test_a_share_with_people_comes_back_and_its_recipient_finds_it(kind: str) -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.restore(getattr(old, kind))
         photos, _ = await it.objects.rights.judging("photos", fresh=True)
         found = await it.accounts.shares.into(Caller(old.ben.tenant, old.ben.id), photos)
@@ -102,7 +102,7 @@ def test_a_share_with_people_comes_back_and_its_recipient_finds_it(kind: str) ->
 
 
 def test_use_changes_no_state_but_for_steps_of_a_limit() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         known, links = await fill(it), it.accounts.links
         target = LinkTarget(await it.buckets.find("photos"), b"a")
         free, limited = [await links.create(known.ann.id, target, most=most) for most in (0, 100)]
@@ -124,7 +124,7 @@ def test_use_changes_no_state_but_for_steps_of_a_limit() -> None:
 
 
 def test_the_rows_of_a_change_name_the_keys_that_changed_and_their_time() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         def rows() -> dict[bytes, Any]:
             return dict(it.rows()[0]["rows"])
 
@@ -154,7 +154,7 @@ def test_the_rows_of_a_change_name_the_keys_that_changed_and_their_time() -> Non
 
 
 def test_a_link_ends_with_its_bucket_and_only_wanted_buckets_are_carried() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await fill(it)
         area = it.catalog().areas[ACCOUNTS]
         link, _ = [key async for key, _ in area.scan(b"4/")]
@@ -171,7 +171,7 @@ def test_a_link_ends_with_its_bucket_and_only_wanted_buckets_are_carried() -> No
 
 
 def test_a_row_is_read_at_or_above_its_noted_ballot() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         user = await it.accounts.users.create(NewUser("ann"))
         row, noted = it.accounts.tables.users.row(user.id), it.world.ballot(5_000_000)
         named = key_of_row(row)
@@ -183,7 +183,7 @@ def test_a_row_is_read_at_or_above_its_noted_ballot() -> None:
 
 
 def test_settings_and_fields_of_a_later_version_are_carried() -> None:
-    async def old(it: Cluster) -> Any:
+    async def old(it: CatalogPeer) -> Any:
         bucket, _ = await it.buckets.create("box", 1)
         await it.buckets.set_more(bucket, "later", {b"a": b"\xff"}, obeyed=False)
         await it.objects.settings.set("box", "later", b"\0\xff")
@@ -192,7 +192,7 @@ def test_settings_and_fields_of_a_later_version_are_carried() -> None:
         await it.accounts.users.change(user.id, lambda now: now._replace(more={"later": [b"\1"]}))
         return await it.states()
 
-    async def new(it: Cluster) -> None:
+    async def new(it: CatalogPeer) -> None:
         await it.restore(states)
         bucket, rights = await it.objects.rights.judging("box", fresh=True)
         assert (bucket.more or {})["later"] == {b"a": b"\xff"} and rights == {"later": "text"}

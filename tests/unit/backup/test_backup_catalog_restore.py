@@ -29,7 +29,7 @@ from tests.support.backup.catalog_world import (
     NOTE,
     OLD,
     THIRD,
-    Cluster,
+    CatalogPeer,
     code_of,
     fill,
     in_cluster,
@@ -37,13 +37,13 @@ from tests.support.backup.catalog_world import (
 )
 
 
-async def sign_in(it: Cluster, code: str) -> None:
+async def sign_in(it: CatalogPeer, code: str) -> None:
     with pytest.raises(SecondFactorRequired) as asked:
         await it.accounts.signin.login("ANN@example.org", PASSWORD, HERE)
     await it.accounts.signin.code(asked.value.challenge, code, HERE)
 
 
-async def principals_are_this_clusters(it: Cluster) -> bool:
+async def principals_are_this_clusters(it: CatalogPeer) -> bool:
     ben, (_, rights) = lost().ben, await it.objects.rights.judging("photos", fresh=True)
     id = f"{owner_of(it.replica.epoch.cluster_id, ben.tenant)}/{ben.id.hex()}"
     return bool(json.loads(rights[PRINCIPALS])["arn:aws:iam::ben:user/ben"] == id)
@@ -56,7 +56,7 @@ def one_bucket(name: str) -> dict[str, Any]:
 def test_everything_works_as_before_also_after_a_second_loss() -> None:
     old = lost()
 
-    async def second(it: Cluster) -> Any:
+    async def second(it: CatalogPeer) -> Any:
         accounts = it.accounts
         outcomes = await it.restore(old.states)
         assert {(one.outcome, one.why) for one in outcomes} <= {("restored", ""), ("there", "")}
@@ -87,7 +87,7 @@ def test_everything_works_as_before_also_after_a_second_loss() -> None:
         assert unseal_bytes(accounts.sealer, note.backup_id, note.sealed).salt.hex() == NOTE["salt"]
         return await it.states()
 
-    async def third(it: Cluster) -> None:
+    async def third(it: CatalogPeer) -> None:
         await it.restore(states)
         assert await it.states() == states and await principals_are_this_clusters(it)
         with pytest.raises(Denied, match="used before"):
@@ -103,7 +103,7 @@ def test_everything_works_as_before_also_after_a_second_loss() -> None:
 def test_a_restore_that_dies_at_any_write_is_finished_by_the_next(every: int) -> None:
     old = lost()
 
-    async def scenario(it: Cluster, at: int) -> bool:
+    async def scenario(it: CatalogPeer, at: int) -> bool:
         await it.accounts.users.create(NewUser("admin", password="another one", role=OPERATOR))
         change, left = it.replica.registers.change, at
 
@@ -140,7 +140,7 @@ def test_a_restore_that_dies_at_any_write_is_finished_by_the_next(every: int) ->
 def test_the_first_operator_gives_way_and_keeps_its_password() -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.accounts.users.create(
             NewUser("Admin", "boss@example.org", password="another one", role=OPERATOR)
         )
@@ -160,7 +160,7 @@ def test_the_first_operator_gives_way_and_keeps_its_password() -> None:
 def test_a_refusal_of_everything_changes_nothing(what: str) -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         if what == "unfinished":
             await it.step("begin", **NOTE | {"at_us": 5})
         if what in ("bucket", "unfinished"):
@@ -184,7 +184,7 @@ def test_a_refusal_of_everything_changes_nothing(what: str) -> None:
 def test_a_dry_run_changes_nothing_and_an_ended_restore_revives_nothing() -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         before = it.rows()
         assert {(one.outcome, one.why) for one in await it.restore(old.states, dry=True)} == {("missing", "")}
         assert it.rows() == before
@@ -205,7 +205,7 @@ def test_only_what_was_refused_can_come_after_the_end_and_only_once() -> None:
     """Goal: CATALOG-1."""
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         async def outcomes() -> list[str]:
             return [one.outcome for one in (await it.restore(old.states))[:-1] if one.outcome != "there"]
 
@@ -226,7 +226,7 @@ def test_only_what_was_refused_can_come_after_the_end_and_only_once() -> None:
 def test_users_of_a_plain_backup_need_a_password_first() -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         outcomes = await it.restore(old.plain)
         assert sum("cannot sign in until they get a password" in one.why for one in outcomes) == 4
         for password in (PASSWORD, ""):
@@ -246,7 +246,7 @@ def test_users_of_a_plain_backup_need_a_password_first() -> None:
 def test_before_its_objects_a_bucket_only_protects_them() -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.step("begin", **NOTE)
         await it.step("account", {key: state for key, state in old.states[ACCOUNTS].items() if key < "3"})
         await it.step("bucket", old.states[BUCKETS])
@@ -265,7 +265,7 @@ def test_a_restore_of_another_time_does_not_open_a_bucket_that_a_restore_of_ever
     """Goal: BACKUP-7."""
     bucket = one_bucket("paused")
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.step("begin", **NOTE)
         await it.step("bucket", bucket, everything=True, close=True, **NOTE)
         for note, expected in ((NOTE | {"at_us": 1}, ("left", True)), (NOTE, ("restored", False))):
@@ -276,7 +276,7 @@ def test_a_restore_of_another_time_does_not_open_a_bucket_that_a_restore_of_ever
 
 
 def test_one_bucket_into_the_running_cluster() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         async def restore(name: str, **note: Any) -> Any:
             (outcome,) = await it.step("bucket", {name: states[name]}, **note)
             await it.step("bucket-done", {name: states[name]}, **note)
@@ -313,7 +313,7 @@ def test_one_bucket_into_the_running_cluster() -> None:
 def test_a_bucket_whose_tenant_is_gone_goes_to_the_operators_and_is_private() -> None:
     photos = one_bucket("photos")
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.buckets.create("photos", 1)
         with pytest.raises(Conflict, match="another tenant"):
             await it.step("bucket", photos)
@@ -330,7 +330,7 @@ def test_a_bucket_whose_tenant_is_gone_goes_to_the_operators_and_is_private() ->
 
 @pytest.mark.parametrize("everything", [False, True])
 def test_one_plain_bucket_is_encrypted_where_all_new_ones_are(everything: bool) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.objects.keys.set_policy(True)
         (outcome,) = await it.step("bucket", one_bucket("paused"), everything=everything)
         assert (
@@ -343,7 +343,7 @@ def test_one_plain_bucket_is_encrypted_where_all_new_ones_are(everything: bool) 
 def test_a_malformed_state_is_refused_and_stores_nothing() -> None:
     old = lost()
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.step("begin", **NOTE)
         await asyncio.sleep(1)
         before, key = it.rows(), f"1/user-{old.ann.id.hex()}"
@@ -394,7 +394,7 @@ def test_a_malformed_state_is_refused_and_stores_nothing() -> None:
 def test_states_as_they_were_first_released_are_restored_and_written_alike() -> None:
     kept = json.loads((Path(__file__).parents[2] / "data/backup-catalog-1.json").read_text())
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.restore(kept["states"])
         assert await it.states() == kept["states"]
         await sign_in(it, code_of(it, kept["app"]))
@@ -409,7 +409,7 @@ def test_states_as_they_were_first_released_are_restored_and_written_alike() -> 
 def test_a_cluster_with_two_operators_is_not_empty() -> None:
     """Goal: CATALOG-1."""
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         for name in ("first", "second"):
             await it.accounts.users.create(NewUser(name, role=OPERATOR))
         with pytest.raises(Conflict, match="has the user"):
@@ -419,7 +419,7 @@ def test_a_cluster_with_two_operators_is_not_empty() -> None:
 
 
 def test_of_two_restores_that_begin_at_once_one_is_refused() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         begins = (it.step("begin", **NOTE | {"at_us": at_us}) for at_us in (1, 2))
         results = await asyncio.gather(*begins, return_exceptions=True)
         assert sum(isinstance(one, Conflict) for one in results) == 1
@@ -431,7 +431,7 @@ def test_a_restore_does_not_end_while_a_bucket_is_closed() -> None:
     """Goal: BACKUP-3."""
     bucket = one_bucket("paused")
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.step("begin", **NOTE)
         await it.step("bucket", bucket, everything=True, close=True, **NOTE)
         with pytest.raises(Conflict, match="still closed"):
@@ -446,7 +446,7 @@ def test_once_the_accounts_are_done_no_removed_one_comes_back() -> None:
     accounts = dict(sorted(old.states[ACCOUNTS].items()))
     several = {key: state for key, state in accounts.items() if len(state.get("rows", ())) > 1}
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.step("begin", **NOTE)
         for turn in "123":
             await it.step("account", {key: state for key, state in accounts.items() if key[0] == turn})

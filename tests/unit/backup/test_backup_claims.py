@@ -20,7 +20,7 @@ PEERS = sorted(ids(members(3)))
 GROUPS = [PEERS, *([one for one in PEERS if one != absent] for absent in PEERS), PEERS[:1]]
 
 
-class World:
+class FakeDriver:
     """Does what the driver does. A change is named by its time; each step takes a second."""
 
     def __init__(self) -> None:
@@ -147,7 +147,7 @@ STEPS = st.one_of(
 def test_every_claim_is_true_and_a_new_one_follows_when_faults_end(
     complete: bool, schedule: list[tuple]
 ) -> None:
-    world = World()
+    world = FakeDriver()
     if complete:
         world.act("put", PEERS)
         world.calm()
@@ -160,7 +160,7 @@ def test_every_claim_is_true_and_a_new_one_follows_when_faults_end(
 
 @given(st.sampled_from(LOSSES), st.integers(0, 2))
 def test_a_loss_at_any_step_of_a_claim_ends_it(loss: events.Event, finished: int) -> None:
-    world = World()
+    world = FakeDriver()
     world.calm()
     for step in (("put", PEERS), ("wait",), ("round",), ("copy",), ("copy",), ("copy",), ("offer",)):
         world.act(*step)
@@ -178,7 +178,7 @@ def test_a_loss_at_any_step_of_a_claim_ends_it(loss: events.Event, finished: int
 
 def test_the_first_claim_after_a_withdrawal_is_written_and_stored_at_once() -> None:
     """Goal (CLAIM-4): also if the last one was written just now."""
-    world = World()
+    world = FakeDriver()
     world.calm()
     world.tell(events.FileLost())
     world.act("round")
@@ -188,7 +188,7 @@ def test_the_first_claim_after_a_withdrawal_is_written_and_stored_at_once() -> N
 
 @given(st.lists(st.sampled_from(PEERS), max_size=5))
 def test_peers_that_restart_one_at_a_time_cost_no_comparison(restarts: list[str]) -> None:
-    world = World()
+    world = FakeDriver()
     world.calm()
     for peer in restarts:
         for step in (("put", PEERS), ("restart", peer), ("round",), ("wait",), ("round",)):
@@ -197,7 +197,7 @@ def test_peers_that_restart_one_at_a_time_cost_no_comparison(restarts: list[str]
 
 
 def test_a_key_that_never_arrives_holds_the_claim_in_bounded_memory() -> None:
-    world = World()
+    world = FakeDriver()
     world.calm()
     before = world.claims.complete_us
     world.act("put", PEERS)
@@ -209,7 +209,7 @@ def test_a_key_that_never_arrives_holds_the_claim_in_bounded_memory() -> None:
 
 def test_a_claim_from_before_the_clock_went_back_ends_no_wait() -> None:
     """Goal: CLAIM-5, also after the clock has passed that claim again."""
-    world = World()
+    world = FakeDriver()
     world.calm()
     claims = world.claims
     claimed = claims.at_target_us(world.now)
@@ -221,7 +221,7 @@ def test_a_claim_from_before_the_clock_went_back_ends_no_wait() -> None:
 
 
 def test_a_new_leader_does_not_revive_a_withdrawn_claim_that_it_has_heard() -> None:
-    world = World()
+    world = FakeDriver()
     world.calm()
     heard = world.claims.complete_us
     world.act("lose", events.FileLost())
@@ -230,7 +230,7 @@ def test_a_new_leader_does_not_revive_a_withdrawn_claim_that_it_has_heard() -> N
 
 
 def test_a_target_that_was_gone_is_compared_before_the_next_claim() -> None:
-    world = World()
+    world = FakeDriver()
     world.act("put", PEERS)
     world.calm()
     world.act("lose", events.TargetGone())
@@ -240,7 +240,7 @@ def test_a_target_that_was_gone_is_compared_before_the_next_claim() -> None:
 
 def test_a_new_journal_does_not_stand_in_for_an_absent_one() -> None:
     """Goal (CLAIM-1, JOURNAL-2): only the absent peer still knows of the change."""
-    world = World()
+    world = FakeDriver()
     world.calm()
     before = world.claims.complete_us
     for step in (("put", PEERS[:2]), ("restart", PEERS[0]), ("round", PEERS[::2]), ("claim",)):
@@ -250,7 +250,7 @@ def test_a_new_journal_does_not_stand_in_for_an_absent_one() -> None:
 
 def test_a_comparison_waits_until_new_journals_miss_no_late_acknowledgement() -> None:
     """Goal: JOURNAL-2."""
-    world = World()
+    world = FakeDriver()
     world.act("round")
     assert not world.jobs
     world.act("wait")
@@ -259,7 +259,7 @@ def test_a_comparison_waits_until_new_journals_miss_no_late_acknowledgement() ->
 
 
 def test_rounds_without_a_majority_neither_count_nor_cost_a_comparison() -> None:
-    world = World()
+    world = FakeDriver()
     world.calm()
     before = world.claims.complete_us
     for _ in range(2):

@@ -10,7 +10,7 @@ from peer.backup.configurator import BackupConfigurator, BackupToSet, TargetKeys
 from peer.backup.records import BackupTable
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.marks import Marks, create_backup
-from tests.support.backup.catalog_world import OLD, Cluster, in_cluster
+from tests.support.backup.catalog_world import OLD, CatalogPeer, in_cluster
 from tools.lab.sim.backup.target import MemoryStore
 
 ADD = BackupToSet("https://target.invalid/copy", TargetKeys("access", "secret"), plain=True)
@@ -19,7 +19,7 @@ ADD = BackupToSet("https://target.invalid/copy", TargetKeys("access", "secret"),
 def test_only_a_confirmation_changes_the_generation_that_may_write(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (BACKUP-3): nothing else ends a hold, begins one, or lets an earlier generation write again."""
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         store, cluster = MemoryStore(it.replica.env.wall_us), it.replica.epoch.cluster_id
         monkeypatch.setattr("peer.backup.configurator.guarded_store", lambda *_, **__: store)
         monkeypatch.setattr("peer.backup.configurator.require_allowed_address", AsyncMock())

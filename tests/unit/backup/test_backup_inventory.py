@@ -34,7 +34,7 @@ from tests.support.effort import examples
 KEYS = (b"a", b"b/c", b"x" * 900)
 
 
-class World(CopierWorld):
+class InventorySim(CopierWorld):
     """It keeps a day."""
 
     def __init__(self, store: Store | None = None) -> None:
@@ -127,7 +127,7 @@ STEPS = st.lists(
 @example([(step, b"a") for step in ("put", "take", "remove", "wait", "prune")])
 def test_no_pruning_is_taken_for_a_loss(steps: list[tuple[str, bytes]]) -> None:
     async def main() -> None:
-        await (world := World()).play(steps)
+        await (world := InventorySim()).play(steps)
         assert await world.losses() == []
         await world.take()
         assert (await world.losses(), world.findings) == ([], [])
@@ -142,7 +142,7 @@ def test_a_restore_lacks_exactly_what_is_named(steps: Any, chance: Any, bounds: 
     """At each time that is kept, also after further inventories, and if the inventory is read in shares."""
 
     async def main() -> None:
-        await (world := World()).play(steps)
+        await (world := InventorySim()).play(steps)
         await world.take()
         pruned_us = (await Marks.read(world.store)).pruned_us
         files = [
@@ -167,7 +167,7 @@ def test_the_loss_of_a_deleted_key_is_told_once_and_remembered_while_it_matters(
     """Goal: INVENTORY-3."""
 
     async def main() -> None:
-        await (world := World()).play([("put", key), ("take", key)])
+        await (world := InventorySim()).play([("put", key), ("take", key)])
         then_us, folder = world.now_us, folder_of(world.name, key)
         world.lose(key)
         await world.take()
@@ -191,7 +191,7 @@ def test_the_loss_of_a_deleted_key_is_told_once_and_remembered_while_it_matters(
 
 def test_a_key_that_is_copied_again_is_no_loss() -> None:
     async def main() -> None:
-        await (world := World()).play([("put", b"a"), ("take", b"a")])
+        await (world := InventorySim()).play([("put", b"a"), ("take", b"a")])
         world.lose(b"a")
         await world.sync(b"a")
         await world.take()
@@ -204,7 +204,7 @@ def test_a_comparison_that_ends_after_its_pruning_hides_no_loss() -> None:
     """Goal: INVENTORY-4."""
 
     async def main() -> None:
-        await (world := World()).play(
+        await (world := InventorySim()).play(
             [("put", b"a"), ("put", b"b"), ("put", b"b"), ("take", b""), ("wait", b"")]
         )
         world.lose(b"a")
@@ -216,7 +216,9 @@ def test_a_comparison_that_ends_after_its_pruning_hides_no_loss() -> None:
 
 def test_a_pruned_removal_is_no_loss_if_a_later_record_bears_an_earlier_time() -> None:
     async def main() -> None:
-        await (world := World()).play([(step, b"a") for step in ("put", "remove", "wait", "take", "prune")])
+        await (world := InventorySim()).play(
+            [(step, b"a") for step in ("put", "remove", "wait", "take", "prune")]
+        )
         world.ahead_us = -400 * DAY_US
         await world.copy(b"a")
         assert await world.losses() == []
@@ -227,7 +229,7 @@ def test_a_pruned_removal_is_no_loss_if_a_later_record_bears_an_earlier_time() -
 def test_a_folder_that_is_pruned_between_two_pages_raises_no_alarm() -> None:
     async def main() -> None:
         steps = [("marker", b"a")] * 3 + [("put", b"b"), ("remove", b"b"), ("wait", b"")]
-        await (world := World()).play(steps)
+        await (world := InventorySim()).play(steps)
         listing = world.memory.list
 
         async def pruned_between(prefix: str, retry: object = None) -> AsyncIterator[list[Entry]]:
@@ -256,7 +258,7 @@ DAMAGES = {
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_the_inventory_before_stands_in_for_a_damaged_one(damage: str) -> None:
     async def main() -> None:
-        await (world := World()).play([("put", b"a"), ("take", b""), ("take", b"")])
+        await (world := InventorySim()).play([("put", b"a"), ("take", b""), ("take", b"")])
         files, (first, name) = world.memory.files, world.names(INVENTORIES)
         files[name] = files[name]._replace(data=DAMAGES[damage](files[name].data))
         world.lose(b"a")
@@ -270,7 +272,7 @@ def test_the_inventory_before_stands_in_for_a_damaged_one(damage: str) -> None:
 
 def test_an_inventory_of_a_later_format_asks_for_an_upgrade() -> None:
     async def main() -> None:
-        await (world := World()).play([("take", b"")])
+        await (world := InventorySim()).play([("take", b"")])
         await world.store.put(world.names(INVENTORIES)[0], gzip.compress(b'{"format": 2}\n'))
         with pytest.raises(Invalid, match="upgrade"):
             await world.losses()
@@ -280,7 +282,7 @@ def test_an_inventory_of_a_later_format_asks_for_an_upgrade() -> None:
 
 def test_an_interrupted_inventory_leaves_nothing_and_a_full_or_held_target_keeps_its_last() -> None:
     async def main() -> None:
-        await (world := World()).play([("put", b"a"), ("take", b"")])
+        await (world := InventorySim()).play([("put", b"a"), ("take", b"")])
         before = dict(world.memory.files)
         with (
             patch.object(comparison_listing, "lines_of", side_effect=TargetError("gone")),
@@ -298,7 +300,7 @@ def test_an_interrupted_inventory_leaves_nothing_and_a_full_or_held_target_keeps
 
 def test_a_folder_has_an_inventory_of_odd_keys_that_tells_only_parts_of_names(tmp_path: Path) -> None:
     async def main() -> None:
-        world = World(open_store(Address(folder=str(tmp_path)), None))
+        world = InventorySim(open_store(Address(folder=str(tmp_path)), None))
         await world.store.probe()
         await world.play([*(("put", key) for key in ODD_KEYS), ("take", b"")])
         (file,) = (tmp_path / INVENTORIES).iterdir()
@@ -314,7 +316,7 @@ def test_a_folder_has_an_inventory_of_odd_keys_that_tells_only_parts_of_names(tm
 
 def peak_bytes(count: int, spool: Path) -> int:
     """Of an inventory that is held against one of so many keys."""
-    world = World()
+    world = InventorySim()
     world.target.copier = world.copier_with(SALT, spool)
     listing = world.memory.list
 
@@ -349,12 +351,12 @@ def test_memory_does_not_grow_with_the_keys(tmp_path: Path) -> None:
         assert peak_bytes(12_000, tmp_path) - peak_bytes(3000, tmp_path) < 9000 * 20
 
 
-async def say_pruned(world: World, until_us: int) -> None:
+async def say_pruned(world: InventorySim, until_us: int) -> None:
     """As a version without inventories does, which leaves them stale."""
     await world.store.put(f".atoll/pruned/{time_to_name(until_us)}", b"")
 
 
-def records(world: World) -> list[str]:
+def records(world: InventorySim) -> list[str]:
     return sorted(name for name in world.memory.files if "_record_" in name)
 
 
@@ -362,7 +364,7 @@ def test_what_is_pruned_during_a_check_is_no_loss() -> None:
     """Goal: INVENTORY-1."""
 
     async def main() -> None:
-        await (world := World()).play([(step, b"a") for step in ("put", "put", "wait", "take")])
+        await (world := InventorySim()).play([(step, b"a") for step in ("put", "put", "wait", "take")])
         await (check := InventoryCheck(world.store)).open()
         assert await world.prune() == 2
         assert not [found async for found in check.run() if isinstance(found, Loss)]
@@ -372,7 +374,7 @@ def test_what_is_pruned_during_a_check_is_no_loss() -> None:
 
 def test_a_lost_record_is_no_loss_if_the_one_before_it_says_the_same() -> None:
     async def main() -> None:
-        await (world := World()).play([("put", b"a")])
+        await (world := InventorySim()).play([("put", b"a")])
         await world.sync(b"a", distrusted=records(world))
         await world.take()
         _, second = records(world)
@@ -387,7 +389,7 @@ def test_a_stale_inventory_still_shows_a_loss_that_pruning_cannot_explain(proof:
     """Goal: INVENTORY-2."""
 
     async def main() -> None:
-        await (world := World()).play([("put", b"a"), ("put", b"a")])
+        await (world := InventorySim()).play([("put", b"a"), ("put", b"a")])
         world.ahead_us = -DAY_US if proof == "it is too new" else 0
         await world.take()
         if proof == "an older record is left":
@@ -406,7 +408,7 @@ def test_no_inventory_is_left_with_a_time_that_the_target_has_not_reached() -> N
     """It would not be known to be stale."""
 
     async def main() -> None:
-        await (world := World()).found()
+        await (world := InventorySim()).found()
         world.ahead_us = DAY_US
         await world.take()
         assert (await list_inventories(world.store))[0].time_us == world.now_us
@@ -419,7 +421,7 @@ def test_no_inventory_is_left_with_a_time_that_the_target_has_not_reached() -> N
 
 def test_the_inventory_after_a_stale_one_vouches_only_from_its_own_time_on() -> None:
     async def main() -> None:
-        await (world := World()).play([("put", b"a"), ("take", b"")])
+        await (world := InventorySim()).play([("put", b"a"), ("take", b"")])
         await say_pruned(world, world.now_us)
         await world.take()
         await (check := InventoryCheck(world.store)).open()
@@ -430,7 +432,7 @@ def test_the_inventory_after_a_stale_one_vouches_only_from_its_own_time_on() -> 
 
 def test_a_check_whose_inventory_is_replaced_before_it_is_opened_still_finds_a_loss() -> None:
     async def main() -> None:
-        await (world := World()).found()
+        await (world := InventorySim()).found()
         await world.copy(b"a")
         await world.take()
         for name in [name for name in world.memory.files if name.startswith("photos/")]:

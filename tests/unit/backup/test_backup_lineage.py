@@ -15,7 +15,7 @@ from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.marks import Marks, create_backup
 from peer.backup.target.serials import Serial, read_serials
 from peer.errors import Conflict
-from tests.support.backup.catalog_world import OLD, Cluster, in_cluster
+from tests.support.backup.catalog_world import OLD, CatalogPeer, in_cluster
 from tools.lab.sim.backup.target import MemoryStore
 
 ADD = BackupToSet("https://target.invalid/copy", TargetKeys("access", "secret"), plain=True)
@@ -25,7 +25,7 @@ CONFIRM = BackupToSet(confirm=True)
 class Writing:
     """A simulated cluster with the backup `offsite`, which no leader copies."""
 
-    def __init__(self, it: Cluster) -> None:
+    def __init__(self, it: CatalogPeer) -> None:
         self.it, self.cluster = it, it.replica.epoch.cluster_id
         self.store, self.table = MemoryStore(it.replica.env.wall_us), BackupTable(it.replica)
         members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
@@ -41,7 +41,7 @@ class Writing:
 
 
 def run(story: Callable[[Writing], Awaitable[None]]) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         writing = Writing(it)
         with (
             patch("peer.backup.configurator.guarded_store", return_value=writing.store),

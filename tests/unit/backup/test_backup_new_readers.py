@@ -17,7 +17,7 @@ from peer.bucketsettings import table
 from peer.bucketsettings.policies import BucketPolicy
 from peer.errors import AtollError, Conflict
 from peer.objects.callers import acting_for
-from tests.support.backup.catalog_world import OLD, Cluster, States, in_cluster, statement
+from tests.support.backup.catalog_world import OLD, CatalogPeer, States, in_cluster, statement
 
 PUBLIC = BucketPolicy(json.dumps({"Statement": [statement("Allow", "*", "s3:GetObject")]}))
 PUBLIC_POLICY = (table.POLICY, PUBLIC)
@@ -25,8 +25,8 @@ RESTRICTED = (table.BLOCK, table.PublicAccessBlock(restrict_public_buckets=True)
 WITH_ACLS, WITHOUT_ACLS = (table.OWNERSHIP, "ObjectWriter"), (table.OWNERSHIP, "BucketOwnerEnforced")
 
 
-def with_photos(scenario: Callable[[Cluster], Awaitable[None]]) -> None:
-    async def run(it: Cluster) -> None:
+def with_photos(scenario: Callable[[CatalogPeer], Awaitable[None]]) -> None:
+    async def run(it: CatalogPeer) -> None:
         await it.objects.keys.set_policy(False)
         await it.buckets.create("photos", 1)
         await scenario(it)
@@ -34,18 +34,18 @@ def with_photos(scenario: Callable[[Cluster], Awaitable[None]]) -> None:
     in_cluster(OLD, run)
 
 
-async def new_readers(it: Cluster, saved: States, **note: str) -> list[str]:
+async def new_readers(it: CatalogPeer, saved: States, **note: str) -> list[str]:
     links = {key: state for key, state in saved[ACCOUNTS].items() if key.startswith("4/")}
     (outcome,) = await it.step("readers", {"photos": saved[BUCKETS]["photos"], **links}, dry=True, **note)
     return [reader.who for reader in outcome.readers if reader.is_new]
 
 
-async def link_to(it: Cluster, folder: bytes, **options: Any) -> Link:
+async def link_to(it: CatalogPeer, folder: bytes, **options: Any) -> Link:
     target = LinkTarget(await it.buckets.find("photos"), folder, True)
     return await it.accounts.links.create(ROOT_USER, target, **options)
 
 
-def serve_links(it: Cluster, monkeypatch: pytest.MonkeyPatch, *links: Link) -> None:
+def serve_links(it: CatalogPeer, monkeypatch: pytest.MonkeyPatch, *links: Link) -> None:
     async def into(*_: object, fresh: bool) -> list[Link]:
         return list(links)
 
@@ -66,7 +66,7 @@ def serve_links(it: Cluster, monkeypatch: pytest.MonkeyPatch, *links: Link) -> N
 def test_whoever_a_setting_has_let_in_since_is_new(
     then: list[Any], now: list[Any], expected: list[str]
 ) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         for setting in then:
             await it.set("photos", *setting)
         saved = await it.states()
@@ -79,7 +79,7 @@ def test_whoever_a_setting_has_let_in_since_is_new(
 
 @pytest.mark.parametrize("recreated", [False, True])
 def test_whoever_has_lost_the_source_since_is_new_unless_that_is_another_bucket(recreated: bool) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.set("photos", *PUBLIC_POLICY)
         saved = await it.states()
         await it.set("photos", table.POLICY, None)
@@ -95,7 +95,7 @@ def test_whoever_has_lost_the_source_since_is_new_unless_that_is_another_bucket(
 
 @pytest.mark.parametrize("change", ["none", "prolonged", "no password", "renamed"])
 def test_a_link_that_opens_more_than_it_did_is_new(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         link = await link_to(it, b"a/", until_us=it.replica.env.wall_us() + DAY_US, password="sesame, open")
         saved = await it.states()
         changes = {"prolonged": {"until_us": 0}, "no password": {"password": ""}, "renamed": {"key": b"b/"}}
@@ -106,7 +106,7 @@ def test_a_link_that_opens_more_than_it_did_is_new(change: str, monkeypatch: pyt
 
 
 def test_a_link_to_a_part_of_the_source_is_new_if_it_gets_all_of_it() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await link_to(it, b"a/shared/")
         readers = await new_readers(it, await it.states(), source="a/", into="photos", prefix="a/shared/old/")
         assert readers == ["whoever has the link to photos/a/shared/"]
@@ -117,7 +117,7 @@ def test_a_link_to_a_part_of_the_source_is_new_if_it_gets_all_of_it() -> None:
 def test_a_link_counts_where_it_is_moving_to_and_if_restored_files_revive_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         saved, now_us = await it.states(), it.replica.env.wall_us()
         link = await link_to(it, b"a/")
         serve_links(it, monkeypatch, link.noting(Moving(now_us, b"a/1", "photos", link.bucket_id, b"b/")))
@@ -131,7 +131,7 @@ def test_a_link_counts_where_it_is_moving_to_and_if_restored_files_revive_it(
 def test_a_share_that_is_only_moving_to_the_source_does_not_excuse_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         ben = await it.accounts.users.create(NewUser("ben"))
         photos = await it.buckets.find("photos")
         moving, other = [
@@ -150,7 +150,7 @@ def test_a_share_that_is_only_moving_to_the_source_does_not_excuse_another(
 
 
 def test_without_a_record_only_a_bucket_of_the_operators_fits_unnamed() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         with acting_for((await it.accounts.tenants.create("team")).id):
             await it.buckets.create("theirs", 1)
         await it.step("readers", {"photos": {}}, dry=True)
@@ -162,7 +162,7 @@ def test_without_a_record_only_a_bucket_of_the_operators_fits_unnamed() -> None:
 
 
 def test_a_bucket_that_was_created_anew_is_not_finished_in_place_of_the_checked_one() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         saved = (await it.states())[BUCKETS]
         (checked,) = await it.step("bucket", saved, into="copy")
         await it.buckets.delete("copy")
@@ -174,7 +174,7 @@ def test_a_bucket_that_was_created_anew_is_not_finished_in_place_of_the_checked_
 
 
 def test_another_tenants_bucket_is_refused_before_its_readers_are_named() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         with acting_for((await it.accounts.tenants.create("team")).id):
             await it.buckets.create("theirs", 1)
         with pytest.raises(Conflict, match="--tenant team"):
@@ -186,7 +186,7 @@ def test_another_tenants_bucket_is_refused_before_its_readers_are_named() -> Non
 def test_a_state_that_was_saved_during_a_restore_opens_no_bucket() -> None:
     """Goal (CATALOG-2): it lacks objects and settings."""
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await it.step("bucket", (await it.states())[BUCKETS], into="half", close=True)
         half = {"half": (await it.states())[BUCKETS]["half"]}
         await it.step("bucket", half, into="copy", close=True)

@@ -20,15 +20,15 @@ from tests.support.backup.comparing import ComparedWorld
 KEY = b"a"
 
 
-class World(ComparedWorld):
+class PruningSim(ComparedWorld):
     """Its target keeps a day."""
 
     def names(self, kind: type) -> list[str]:
         return sorted(name for name in self.memory.files if isinstance(parse_name(name), kind))
 
 
-async def replaced_once() -> World:
-    await (world := World()).found()
+async def replaced_once() -> PruningSim:
+    await (world := PruningSim()).found()
     await marks.write_claim(world.store, world.now_us)
     for data in (b"old", b"new"):
         await world.copy(data)
@@ -51,7 +51,7 @@ def test_a_leap_of_the_only_clock_prunes_no_folder(is_folder: bool) -> None:
 
 def test_a_folders_clock_counts_no_further_than_the_cautious_time() -> None:
     async def main() -> None:
-        await (world := World()).found()
+        await (world := PruningSim()).found()
         pruning = await (await Marks.read(world.store)).begin_pruning(
             world.store, 10 * DAY_US, 0, shares_clock=True
         )
@@ -62,7 +62,7 @@ def test_a_folders_clock_counts_no_further_than_the_cautious_time() -> None:
 
 def test_a_content_without_a_record_stays_while_the_cluster_does_not_know_the_time() -> None:
     async def main() -> None:
-        await (world := World()).found()
+        await (world := PruningSim()).found()
         await world.copy(b"orphan")
         del world.memory.files[world.names(Record)[0]]
         world.keys.clear()
@@ -104,7 +104,7 @@ def test_a_target_that_has_lost_its_keep_is_not_pruned() -> None:
 
 def test_a_longer_keep_lasts_from_when_the_shorter_one_arrived_whatever_its_name_says() -> None:
     keeps = [KeepMark(0, 0, 86_400), KeepMark(since_us=1, listed_us=5 * DAY_US, keep_s=1)]
-    found = asyncio.run(World().found())._replace(keeps=keeps)
+    found = asyncio.run(PruningSim().found())._replace(keeps=keeps)
     assert found.keep_in_force(5 * DAY_US) == (86_400, 6 * DAY_US)
 
 
@@ -126,7 +126,7 @@ def test_a_content_without_a_record_outlasts_every_removal_in_its_folder() -> No
     """The lost record may be that of the version which was removed only now."""
 
     async def main() -> None:
-        await (world := World()).found()
+        await (world := PruningSim()).found()
         slots = [world.put(KEY, data, null=False) for data in (b"old", b"new")]
         await world.sync(KEY)
         record = world.names(Record)[0]
@@ -141,7 +141,7 @@ def test_a_content_without_a_record_outlasts_every_removal_in_its_folder() -> No
 
 def test_a_claim_from_the_future_or_a_damaged_one_covers_no_removal() -> None:
     async def main() -> None:
-        await (world := World()).found()
+        await (world := PruningSim()).found()
         then_us, future_us = world.now_us - 1, world.now_us + DAY_US
         name = await marks.write_claim(world.store, then_us, cover=Cover(then_us))
         await marks.write_claim(world.store, future_us, cover=Cover(future_us))

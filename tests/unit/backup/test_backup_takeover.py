@@ -31,7 +31,7 @@ from peer.backup.target.names import NULL, Content, Record, Removal, SizeAndHash
 from peer.backup.target.serials import Serial
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.errors import Conflict
-from tests.support.backup.catalog_world import NEW, NOTE, Cluster, in_cluster
+from tests.support.backup.catalog_world import NEW, NOTE, CatalogPeer, in_cluster
 from tests.support.effort import examples
 from tools.lab.sim.backup.target import MemoryStore
 
@@ -183,7 +183,7 @@ def test_a_repeat_brings_no_newer_files_to_revoked_keys(
 class Spare:
     """A simulated cluster, and the target of another one."""
 
-    def __init__(self, it: Cluster, real: RealCluster) -> None:
+    def __init__(self, it: CatalogPeer, real: RealCluster) -> None:
         self.it, self.real, self.table = it, real, BackupTable(it.replica)
         members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
         self.setup = BackupConfigurator(
@@ -225,7 +225,7 @@ def with_spare(monkeypatch: pytest.MonkeyPatch) -> Story:
     monkeypatch.setattr("peer.backup.configurator.require_allowed_address", AsyncMock())
 
     def run(story: Callable[[Spare], Awaitable[None]]) -> None:
-        async def scenario(it: Cluster) -> None:
+        async def scenario(it: CatalogPeer) -> None:
             await create_backup(
                 real.store, PLAIN, backup_id="b1", salt=bytes(32), cluster="real", generation=0, keep_s=60
             )

@@ -46,7 +46,7 @@ from tests.support.objects.world import Body, configure, whole
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.collected import PASS_S, collected
 from tests.support.replication.purging import purging
-from tests.support.replication.world import POWER, World, rot
+from tests.support.replication.world import POWER, SimPeers, rot
 from tests.support.waiting import until
 from tools.lab.sim.backup.target import MemoryStore
 
@@ -68,10 +68,10 @@ class Copy(NamedTuple):
     content: bytes | None
 
 
-class Site(Encrypted):
+class GcPeers(Encrypted):
     """Three peers that collect garbage, and a bucket."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.collectors = collected(*stores, naming=NAMING)
         super().__init__(world, stores)
 
@@ -158,10 +158,10 @@ async def _bytes_of(item: Item) -> bytes | None:
 
 
 def simulate(
-    scenario: Callable[[Site], Awaitable[None]], versioning: int = ENABLED, *, encrypted: bool = False
+    scenario: Callable[[GcPeers], Awaitable[None]], versioning: int = ENABLED, *, encrypted: bool = False
 ) -> None:
-    async def run(world: World, *stores: Store) -> None:
-        it = Site(world, stores)
+    async def run(world: SimPeers, *stores: Store) -> None:
+        it = GcPeers(world, stores)
         if encrypted:
             await it.a.keys.set_policy(True)
         await it.a.buckets.create("bucket", 2)
@@ -173,7 +173,7 @@ def simulate(
     simulate_stores(run)
 
 
-async def fill(it: Site) -> None:
+async def fill(it: GcPeers) -> None:
     """Versions of every kind, in a bucket that had none so far."""
     await it.store(large("null beneath"), b"beneath")
     await it.a.buckets.set_versioning("bucket", ENABLED)
@@ -203,7 +203,7 @@ async def fill(it: Site) -> None:
 def test_all_comes_back_as_it_was_in_any_order_and_once(seed: int, encrypted: bool) -> None:
     """Goal: also when garbage collection knows the old attempts as dead (RESTORE-3); and it is collected when removed."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await fill(it)
         before = await it.backup()
         fields = {name for one in before for name in one.state}
@@ -253,7 +253,7 @@ def test_all_comes_back_as_it_was_in_any_order_and_once(seed: int, encrypted: bo
 def test_the_late_collection_of_a_removed_version_leaves_the_restored_one() -> None:
     """Goal: RESTORE-3."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("x"))
         before = await it.backup()
         with it.world.late(2.0, DROP):
@@ -267,7 +267,7 @@ def test_the_late_collection_of_a_removed_version_leaves_the_restored_one() -> N
 
 
 def test_small_bytes_are_readable_whatever_their_etag() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"small")
         (one,) = await it.backup()
         await it.purge()
@@ -279,7 +279,7 @@ def test_small_bytes_are_readable_whatever_their_etag() -> None:
 
 
 def test_a_long_list_of_parts_lies_in_chunks_that_last() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("x"))
         (one,) = await it.backup()
         await it.purge()
@@ -302,7 +302,7 @@ def test_objects_under_keys_of_clients_go_out_and_in_without_the_key(encrypted: 
     parts = [large("first"), *(b"part %d" % number for number in range(30))]
     contents = {b"empty": b"", b"large": large("large"), b"parts": b"".join(parts), b"small": b"small"}
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         for name in (b"empty", b"large", b"small"):
             await it.store(contents[name], name, customer=key, seal=lambda: Sealed("", sums))
         multipart, stored = it.a.multipart, []
@@ -334,7 +334,7 @@ def test_objects_under_keys_of_clients_go_out_and_in_without_the_key(encrypted: 
 def test_beneath_newer_versions_it_is_current_again_once_and_nothing_is_lost(versioning: int) -> None:
     """Goal (RESTORE-4): a newer null version stays, too. No event is sent."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("one"))
         await it.store(b"two", acl="public-read")
         before = await it.backup()
@@ -356,7 +356,7 @@ def test_beneath_newer_versions_it_is_current_again_once_and_nothing_is_lost(ver
 
 
 def test_a_marker_hides_no_newer_object() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"old")
         await it.a.delete("bucket", KEY)
         before = await it.backup()
@@ -369,7 +369,7 @@ def test_a_marker_hides_no_newer_object() -> None:
 
 
 def test_without_versions_the_current_one_replaces_and_the_others_are_left() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.a.buckets.create("kept", 1)
         await it.a.buckets.set_versioning("kept", ENABLED)
         await it.put(KEY, b"old", "kept")
@@ -398,7 +398,7 @@ def test_without_versions_the_current_one_replaces_and_the_others_are_left() -> 
 def test_a_place_from_a_clock_that_was_ahead_stays_beneath_later_puts() -> None:
     """Goal: RESTORE-1."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"ahead")
         (one,) = await it.backup()
         await it.purge()
@@ -410,7 +410,7 @@ def test_a_place_from_a_clock_that_was_ahead_stays_beneath_later_puts() -> None:
 
 
 def test_no_place_is_taken_above_which_later_puts_could_not_be_restored() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"ahead")
         (one,) = await it.backup()
         last = one._replace(version=version_at(LAST_US.to_bytes(8) + bytes(12)))
@@ -429,7 +429,7 @@ def test_no_place_is_taken_above_which_later_puts_could_not_be_restored() -> Non
 def test_a_restored_version_does_not_get_into_the_past_of_a_backup(versioning: int) -> None:
     """Goal: BACKUP-2, also without a claim to go by, as when the backup was removed and added again."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         env, store = it.c._replica.env, MemoryStore()
         copier = Copier(env, store, PLAIN, SALT)
         await it.store(b"true")
@@ -450,7 +450,7 @@ def test_a_restored_version_does_not_get_into_the_past_of_a_backup(versioning: i
 
 
 def test_locks_come_back_and_never_get_weaker() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await configure(it.a, table.LOCK, table.Retention())
         until_us = it.a._replica.env.wall_us() + DAY_US
 
@@ -486,7 +486,7 @@ def test_locks_come_back_and_never_get_weaker() -> None:
 def test_a_restore_after_a_leap_of_the_clock_drops_no_lock() -> None:
     """Goal (CLOCK-2): neither in a bucket without locks, nor by replacing compliance mode with a longer governance."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await configure(it.a, table.LOCK, table.Retention())
         until_us = it.a._replica.env.wall_us() + DAY_US
         await it.store(b"locked", lock=Lock(GOVERNANCE, until_us + 1))
@@ -504,7 +504,7 @@ def test_a_restore_after_a_leap_of_the_clock_drops_no_lock() -> None:
 def test_what_was_encrypted_goes_only_into_an_encrypted_bucket() -> None:
     """Goal: also through a peer whose record of the bucket is outdated. ACL and origin stay with their name."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(SECRET * CHUNKED, b"from")
         await it.a.renames.rename(await it.a.find("bucket", b"from"), "bucket", KEY)
         await it.a.set_acl("bucket", KEY, "public-read")
@@ -523,7 +523,7 @@ def test_what_was_encrypted_goes_only_into_an_encrypted_bucket() -> None:
 
 @pytest.mark.parametrize("content", [b"small", large("large")], ids=["small", "large"])
 def test_wrong_content_changes_nothing(content: bytes) -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(content)
         (one,) = await it.backup()
         await it.purge()
@@ -545,7 +545,7 @@ def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
 ) -> None:
     """Goal: RESTORE-2."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         if older:
             await it.store(b"older")
         middle, newest = await it.store(large("middle")), await it.store(b"newest")
@@ -592,7 +592,7 @@ def test_a_head_that_was_written_and_purged_meanwhile_does_not_count_as_unchange
 ) -> None:
     """Goal: RESTORE-1. The head is absent before and after, but history now has newer versions."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"saved")
         (saved,) = await it.backup()
         row = (await it.a.buckets.find("bucket")).objects(POWER).row_key(KEY)
@@ -623,7 +623,7 @@ def test_an_interrupted_removal_is_finished_before_a_version_is_restored(
     async def dies() -> None:
         raise ConnectionError
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         older, newer = await it.store(b"older"), await it.store(b"newer")
         saved = (await it.backup())[-1]
         await it.a.delete("bucket", KEY, version=newer.version)
@@ -639,7 +639,7 @@ def test_an_interrupted_removal_is_finished_before_a_version_is_restored(
 def test_a_head_with_damaged_bytes_is_not_moved_into_history() -> None:
     """Goal: RESTORE-1. It would arrive there without bytes."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"older")
         (older,) = await it.backup()
         for peer in it.world.peers:
@@ -655,7 +655,7 @@ def test_a_head_with_damaged_bytes_is_not_moved_into_history() -> None:
 def test_a_row_that_a_slower_restore_has_filled_is_not_overwritten(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: RESTORE-2. The row's ballot is below that of the head, so only its content shows that it is taken."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("older"))
         await it.store(b"newer")
         await it.store(b"newest")
@@ -678,7 +678,7 @@ def test_settling_anew_keeps_an_older_version_that_is_only_in_the_head(
 ) -> None:
     """Goal: RESTORE-2."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         heads = [await it.store(content) for content in (b"older", b"middle", b"newest")]
         older, middle, _ = await it.backup()
         for head in heads[:2]:
@@ -699,7 +699,7 @@ def test_settling_anew_keeps_an_older_version_that_is_only_in_the_head(
 def test_bytes_that_were_stored_for_one_row_are_not_used_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: RESTORE-3. A new null version takes the row to which the chunks point back. The request can be repeated."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("saved"))
         (saved,) = await it.backup()
         await it.purge()
@@ -720,7 +720,7 @@ def test_a_version_is_not_written_once_its_holder_has_ended(
 ) -> None:
     """Goal: RESTORE-3. Its chunks may have been collected."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         heads = [await it.store(large("older")), await it.store(large("newer"))]
         copies, at = await it.backup(), method == "push"
         await it.a.delete("bucket", KEY, version=heads[at].version)
@@ -739,7 +739,7 @@ def test_a_version_is_not_written_once_its_holder_has_ended(
 def test_a_version_with_the_same_id_and_other_bytes_is_neither_changed_nor_mended() -> None:
     """Goal: RESTORE-4, RESTORE-5."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"there")
         await it.store(b"other", b"other", tags={"a": "b"})
         there, other = before = await it.backup()
@@ -751,7 +751,7 @@ def test_a_version_with_the_same_id_and_other_bytes_is_neither_changed_nor_mende
 
 
 def test_a_marker_does_not_replace_the_object_of_a_bucket_without_versions() -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"deleted")
         await it.a.delete("bucket", KEY)
         saved, marker = await it.backup()
@@ -766,7 +766,7 @@ def test_a_marker_does_not_replace_the_object_of_a_bucket_without_versions() -> 
 def test_a_longer_retention_stays_and_a_saved_hold_comes_back() -> None:
     """Goal: RESTORE-4, BACKUP-4."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await configure(it.a, table.LOCK, table.Retention())
         until_us = it.a._replica.env.wall_us() + DAY_US
         await it.store(b"locked", lock=Lock(GOVERNANCE, until_us, True))
@@ -783,7 +783,7 @@ def test_saved_tags_do_not_go_onto_a_null_version_that_has_just_replaced_theirs(
 ) -> None:
     """Goal: RESTORE-4."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(b"saved", tags={"of": "saved"})
         (saved,) = await it.backup()
         await it.a.retag("bucket", KEY, {})
@@ -794,7 +794,7 @@ def test_saved_tags_do_not_go_onto_a_null_version_that_has_just_replaced_theirs(
     simulate(scenario, SUSPENDED)
 
 
-async def rot_chunks(it: Site) -> None:
+async def rot_chunks(it: GcPeers) -> None:
     await asyncio.sleep(1)  # until the slowest owner has them
     for store in it.stores:
         for name in {record.name for record in store.files.records.values()}:
@@ -807,7 +807,7 @@ def test_mending_changes_only_the_bytes_and_a_dry_run_nothing(
 ) -> None:
     """Goal: RESTORE-5. No peer has noticed the damage yet, and a legal hold is set while the bytes are stored."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await configure(it.a, table.LOCK, table.Retention())
         head = await it.store(large("saved"))
         (saved,) = await it.backup()
@@ -829,7 +829,7 @@ def test_mending_changes_only_the_bytes_and_a_dry_run_nothing(
 def test_mending_leaves_a_newer_null_version_alone(meanwhile: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: RESTORE-5."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("saved"))
         (saved,) = await it.backup()
         if meanwhile:
@@ -845,7 +845,7 @@ def test_mending_leaves_a_newer_null_version_alone(meanwhile: bool, monkeypatch:
 def test_the_copy_that_has_made_a_version_current_is_mended_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: RESTORE-5."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("saved"))
         (saved,) = await it.backup()
         await it.store(b"newer")
@@ -866,7 +866,7 @@ def test_the_copy_that_has_made_a_version_current_is_mended_with_it(monkeypatch:
 def test_nothing_is_mended_under_a_key_that_is_lost() -> None:
     """Goal: RESTORE-5."""
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         await it.store(large("saved"))
         (saved,) = await it.backup()
         await rot_chunks(it)
@@ -884,7 +884,7 @@ def test_restores_race_with_clients_on_a_bad_network(seed: int) -> None:
     """Goal: no acknowledged version is lost, the newest is current, each is readable, and no reference is left over."""
     rng = random.Random(seed)
 
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         for number in range(6):
             await it.a.buckets.set_versioning("bucket", SUSPENDED if number == seed % 7 else ENABLED)
             await (it.a.delete("bucket", KEY) if rng.random() < 0.25 else it.store(large(f"saved {number}")))
@@ -954,7 +954,7 @@ def test_a_state_depends_neither_on_the_peer_nor_on_the_chunk_size_after_a_resto
 
 @pytest.mark.parametrize(("versioning", "reads"), [(NEVER, 1), (ENABLED, 2)])
 def test_a_key_takes_few_reads_and_a_scan_none(versioning: int, reads: int) -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         for key in (b"a", b"a", b"b"):
             await it.store(b"small", key)
         await asyncio.sleep(1)
@@ -974,7 +974,7 @@ def test_a_key_takes_few_reads_and_a_scan_none(versioning: int, reads: int) -> N
 
 @pytest.mark.parametrize("null_at", [0, 2, 5])
 def test_pages_have_each_version_once_also_if_it_becomes_current(null_at: int) -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         for number in range(6):
             await it.a.buckets.set_versioning("bucket", SUSPENDED if number == null_at else ENABLED)
             await it.store(b"%d" % number)
@@ -996,7 +996,7 @@ def test_pages_have_each_version_once_also_if_it_becomes_current(null_at: int) -
 
 @pytest.mark.parametrize("old", [False, True], ids=["head", "history"])
 def test_a_noted_value_of_a_minority_cannot_appear_after_the_reading(old: bool) -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         first, second = await it.store(b"one"), await it.store(b"two")
         history = it.a.history(await it.a.buckets.find("bucket"), KEY)
         head, row = (first, history.row_of(Row.of(first))) if old else (second, history.row)
@@ -1018,7 +1018,7 @@ def test_a_noted_value_of_a_minority_cannot_appear_after_the_reading(old: bool) 
 
 @pytest.mark.parametrize("versioning", [NEVER, ENABLED])
 def test_the_times_of_changes_are_known_and_gone_content_says_so(versioning: int) -> None:
-    async def scenario(it: Site) -> None:
+    async def scenario(it: GcPeers) -> None:
         area, now_us = it.area(), it.a._replica.env.wall_us
         head = await it.store(large("x"))
         await asyncio.sleep(100)

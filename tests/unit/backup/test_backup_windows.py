@@ -46,7 +46,7 @@ KINDS = [
 ]
 
 
-class World(CopierWorld):
+class WindowSim(CopierWorld):
     def __init__(self, spool: Path | None, key: bytes = b"a") -> None:
         super().__init__()
         self.key, self.place = key, folder_of(self.name, key)
@@ -123,7 +123,7 @@ async def _nothing(*_: object) -> None:
 def test_tiny_windows_give_the_same_files_and_findings(
     history: list[tuple[str, int, bool]], size: int, key: bytes
 ) -> None:
-    async def scenario(whole: World, windowed: World) -> None:
+    async def scenario(whole: WindowSim, windowed: WindowSim) -> None:
         windowed.versions_a_page = size
         for kind, pick, copies in [*history, ("days", 3, False), ("tend", 0, True)]:
             whole.change(kind, pick)
@@ -133,7 +133,7 @@ def test_tiny_windows_give_the_same_files_and_findings(
             assert (whole.files(), whole.findings) == (windowed.files(), windowed.findings)
 
     with TemporaryDirectory() as spool, tiny_windows(size):
-        asyncio.run(scenario(World(None, key), World(Path(spool), key)))
+        asyncio.run(scenario(WindowSim(None, key), WindowSim(Path(spool), key)))
 
 
 @pytest.fixture
@@ -147,7 +147,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(tmp_path: Path) -> None
     """Goal: while a key is copied, compared, checked and pruned, only a few windows of it exist at a time."""
     versions, counts = 300, []
 
-    class Watched(World):
+    class Watched(WindowSim):
         versions_a_page = 10
 
         async def page(
@@ -193,7 +193,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(tmp_path: Path) -> None
 
 @pytest.mark.usefixtures("small_windows")
 def test_failures_say_what_to_do_and_leave_no_scratch_file(tmp_path: Path) -> None:
-    world = World(spool := tmp_path / "spool")
+    world = WindowSim(spool := tmp_path / "spool")
     for _ in range(20):
         world.put(world.key, b"data", null=False)
     asyncio.run(world.copy())
@@ -218,7 +218,7 @@ def test_a_long_listing_keeps_a_content_without_a_record_as_long_as_a_short_one(
     tmp_path: Path, young: str
 ) -> None:
     """Goal (BACKUP-2)."""
-    world = World(tmp_path)
+    world = WindowSim(tmp_path)
     for _ in range(2):
         world.put(world.key, b"data")
         asyncio.run(world.copy())
@@ -235,7 +235,7 @@ def test_a_long_listing_keeps_a_content_without_a_record_as_long_as_a_short_one(
 
 def test_a_file_that_may_still_arrive_ends_its_slot_but_is_not_listed(tmp_path: Path) -> None:
     """Goal (COPIER-4)."""
-    world = World(tmp_path)
+    world = WindowSim(tmp_path)
     for _ in range(2):
         world.put(world.key, b"data")
         asyncio.run(world.copy())
@@ -250,7 +250,7 @@ def test_a_file_that_may_still_arrive_ends_its_slot_but_is_not_listed(tmp_path: 
 
 def test_a_record_is_newer_than_its_content_by_a_coarse_clock() -> None:
     """Goal (COPIER-2): also if the content's name is the later one."""
-    world = World(None)
+    world = WindowSim(None)
     world.put(world.key, b"data")
     asyncio.run(world.copy())
     content, record = sorted(world.files())

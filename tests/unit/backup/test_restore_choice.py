@@ -23,8 +23,8 @@ from peer.backup.target.marks import BackupClaim
 from peer.backup.target.names import NULL, TRIPWIRES, Removal
 from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds
-from tests.support.restore.cluster import Bucket, Cluster
-from tests.support.restore.world import Disk, World, commands_in_memory
+from tests.support.restore.cluster import Bucket, MemoryCluster
+from tests.support.restore.world import Disk, RestoreSim, commands_in_memory
 from tools.restoring.caveats import CaveatKind
 from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary
 from tools.restoring.choosing.choice import better_source, compare_candidates
@@ -50,8 +50,8 @@ CASES = (
 
 class Story:
     def __init__(self, scopes, steps):
-        self.world = world = World(versioned=False, is_folder=True)
-        world.cluster, world.disks = Cluster(world.clock), {}
+        self.world = world = RestoreSim(versioned=False, is_folder=True)
+        world.cluster, world.disks = MemoryCluster(world.clock), {}
         for place, scope in zip(PLACES, scopes, strict=True):
             world.disks[place] = Disk(world.clock, True)
             world.disks[place].buckets = scope

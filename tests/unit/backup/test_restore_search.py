@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from peer.base.times import iso_time
 from tests.support.effort import SEED, seconds
 from tests.support.restore.reference import BUCKET
-from tests.support.restore.world import World, commands_in_memory
+from tests.support.restore.world import RestoreSim, commands_in_memory
 
 KEYS = ("w/a", "w/b", "w/sub/c", "x")
 KEY, DISK, FLAG = st.sampled_from(KEYS), st.sampled_from(["/a", "/b"]), st.booleans()
@@ -91,7 +91,7 @@ def cases(draw):
 
 class Trial:
     def __init__(self, case):
-        self.case, self.world = case, World(case.versioned, case.is_folder)
+        self.case, self.world = case, RestoreSim(case.versioned, case.is_folder)
         for one in case.story:
             self.world.do(*one)
         self.world.do("clock", 0)

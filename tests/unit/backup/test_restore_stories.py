@@ -10,7 +10,7 @@ import pytest
 
 from peer.base.times import iso_time
 from peer.client.model import parse_time
-from tests.support.restore.world import World, commands_in_memory
+from tests.support.restore.world import RestoreSim, commands_in_memory
 from tools.restoring.command import RestoreCommand
 from tools.restoring.reading.lost_files import LostFiles
 
@@ -27,7 +27,7 @@ def in_memory(tmp_path, monkeypatch):
         yield
 
 
-class Story(World):
+class Story(RestoreSim):
     """NOW among the steps marks the time for `at`."""
 
     def __init__(self, *steps, versioned=False):

@@ -10,14 +10,14 @@ import pytest
 from peer.base import linewriter
 from peer.errors import StartupError
 from peer.http.accesslog import ACCESS_LOG
-from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY, Inside, request_of
+from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY, SimS3, request_of
 
 
 def test_it_names_who_deleted_and_what_was_refused_but_no_secret(tmp_path, monkeypatch):
     monkeypatch.setattr(linewriter, "CLOSE_S", 30)
     ACCESS_LOG.open(str(tmp_path / "log"))
     try:
-        with Inside() as s3:
+        with SimS3() as s3:
             s3.ask("PUT", "/photos")
             s3.ask("PUT", "/photos/a%0A%22", body=b"12345")
             body = b"<Delete><Object><Key>a</Key></Object><Object><Key>b</Key></Object></Delete>"
@@ -45,7 +45,7 @@ def test_a_signed_url_that_was_encoded_again_leaves_no_secret(tmp_path, monkeypa
     monkeypatch.setattr(linewriter, "CLOSE_S", 30)
     ACCESS_LOG.open(str(tmp_path / "log"))
     try:
-        with Inside() as s3:
+        with SimS3() as s3:
             s3.ask("PUT", "/photos")
             for name in ("X-Amz-Signature", "Signature", "x-amz-security-token"):
                 target = start + quote(f"{name}=SECRET/SECRET", safe="")
@@ -65,7 +65,7 @@ def test_a_failed_copy_says_what_is_missing_but_not_the_signature_of_its_source(
     monkeypatch.setattr(linewriter, "CLOSE_S", 30)
     ACCESS_LOG.open(str(tmp_path / "log"))
     try:
-        with Inside() as s3:
+        with SimS3() as s3:
             s3.ask("PUT", "/photos")
             for start in ("http://localhost/photos/a?", "photos/a?versionId=1&", "photos/a?"):
                 headers = s3.signed("PUT", "/photos/b", {"x-amz-copy-source": f"{start}Signature=SECRET"})

@@ -26,8 +26,8 @@ from peer.replication.fragments.names import fragment_name
 from peer.replication.healing.chunksync import ChunkDataset
 from tests.support.replication.chunks import LARGE, Store
 from tests.support.replication.fragments import DATA, NAME, by_seat, discard, rebuild, set_code
-from tests.support.replication.world import World
-from tests.support.s3.inside import Inside
+from tests.support.replication.world import SimPeers
+from tests.support.s3.inside import SimS3
 
 PACKAGES = tuple(
     str(Path(peer.__file__).parent / room)
@@ -43,7 +43,7 @@ PACKAGES = tuple(
 CONTENT = bytes(range(251)) * 300  # two chunks
 SETTLE_S = 200.0
 Place = tuple[str, int]
-Story = tuple[World, list[BufferPool], Callable[[], Any]]
+Story = tuple[SimPeers, list[BufferPool], Callable[[], Any]]
 """A cluster, its pools, and a function that runs the operation to its end."""
 
 
@@ -62,7 +62,7 @@ class Body:
 
 
 def through_s3(method: str, target: str, headers: dict[str, str] | None = None, body: bytes = b"") -> Story:
-    port = Inside()
+    port = SimS3()
     assert port.ask("PUT", "/box").status == port.ask("PUT", "/box/old", body=CONTENT).status == 200
     upload = port.ask("POST", "/box/new?uploads").body.split(b"UploadId>")[1][:-2].decode()
     return port.world, [port.objects.pool], lambda: port.ask(method, target.format(upload), headers, body)
@@ -70,7 +70,7 @@ def through_s3(method: str, target: str, headers: dict[str, str] | None = None, 
 
 def among_peers(operation: str) -> Story:
     """Three peers with encrypted buckets; the first has lost its copies."""
-    world = World(3)
+    world = SimPeers(3)
 
     def run(work: Any) -> Any:
         with as_system():
@@ -120,7 +120,7 @@ def among_peers(operation: str) -> Story:
 
 def with_a_code(operation: str) -> Story:
     """Three peers with 2+1; the last has lost its fragment."""
-    world = World(3)
+    world = SimPeers(3)
 
     async def prepare() -> list[Store]:
         await world.found()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgpack
 
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 
 POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",  "Resource": "arn:aws:s3:::box/*"}}'
 SENT = {
@@ -27,7 +27,7 @@ SENT = {
 
 
 def test_settings_are_stored_as_released() -> None:
-    with Inside() as port:
+    with SimS3() as port:
         port.run(port.allow_target("hooks"))
         assert port.ask("PUT", "/box").status == 200
         for parameter, body in SENT.items():

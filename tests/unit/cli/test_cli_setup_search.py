@@ -17,7 +17,16 @@ from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from peer.errors import AtollError
-from tests.support.deploy.setup_model import CREDENTIALS, HOME, Cluster, Edges, Killed, Machine, World, parsed
+from tests.support.deploy.setup_model import (
+    CREDENTIALS,
+    HOME,
+    Edges,
+    Killed,
+    SetupSim,
+    SimCluster,
+    SimHost,
+    parsed,
+)
 from tests.support.effort import SEED, few, seconds
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit
 from tools.cli.setup.kit_rules import KitAdvice
@@ -45,7 +54,7 @@ class Owner:
     """Does what a step says, and then all that setup tells it to do."""
 
     def __init__(self, edges: Edges) -> None:
-        self.edges, self.world = edges, World()
+        self.edges, self.world = edges, SetupSim()
         self._given: dict[str, dict[str, str]] = {}
 
     def take(self, step: Step) -> None:
@@ -57,7 +66,7 @@ class Owner:
             assert self.world.kits_for(cluster), "recoverable"
             self._check_places(cluster)
 
-    def _check_places(self, cluster: Cluster) -> None:
+    def _check_places(self, cluster: SimCluster) -> None:
         members = self.world.members(cluster)
         for one in members:
             assert one.remembered == {"zone": one.name} | self._given.get(one.name, {}), "placed"
@@ -123,7 +132,7 @@ class Owner:
 
     def reinstall(self) -> None:
         name, cluster = self.machine.name, self.machine.cluster
-        self.machine = self.world.machines[name] = Machine(name, cluster, self.machine.remembered)
+        self.machine = self.world.machines[name] = SimHost(name, cluster, self.machine.remembered)
         if not self._place(self.machine, self._kit(cluster)):  # setup asks for the right kit, or for the VPN
             assert self._set_up(self.machine, self.world.kits_for(cluster)[-1]), "recoverable"
         self.renew()  # as setup advises if the kit is outdated
@@ -149,20 +158,20 @@ class Owner:
 
     # --- running setup
 
-    def _new_machine(self) -> Machine:
+    def _new_machine(self) -> SimHost:
         name = f"nas-{self.world.new_id()[:4]}"
-        return self.world.machines.setdefault(name, Machine(name))
+        return self.world.machines.setdefault(name, SimHost(name))
 
     def _backup(self) -> dict[str, object]:
         return {"backup": self.step.place, "credentials": CREDENTIALS if "://" in self.step.place else None}
 
-    def _kit(self, cluster: Cluster | None) -> str | None:
+    def _kit(self, cluster: SimCluster | None) -> str | None:
         if cluster and self.step.kit == 3:
             return None
         right = self.world.kits_for(cluster) if cluster and not self.step.kit else self.world.vault
         return right[-1 - self.step.kit % len(right)]
 
-    def _place(self, machine: Machine, text: str | None, **answers) -> bool:
+    def _place(self, machine: SimHost, text: str | None, **answers) -> bool:
         """Run setup with the step's --advertise and --zone."""
         wishes = {"advertise": self.step.vpn and machine.vpn_address, "zone": self.step.zone}
         wishes = {name: value for name, value in wishes.items() if value}
@@ -174,7 +183,7 @@ class Owner:
             self._given[machine.name] = self._given.get(machine.name, {}) | wishes
         return is_done
 
-    def _set_up(self, machine: Machine, text: str | None, **answers) -> bool:
+    def _set_up(self, machine: SimHost, text: str | None, **answers) -> bool:
         world, before, source = self.world, self.world.within_reach(), text and "-"
         if text and not self.step.pastes:
             machine.files[source := f"{HOME}/my-kit"] = text
@@ -193,7 +202,7 @@ class Owner:
         return not isinstance(end, AtollError)
 
     @staticmethod
-    def _obey(world: World, machine: Machine, pasted: str | None, fates) -> None:
+    def _obey(world: SetupSim, machine: SimHost, pasted: str | None, fates) -> None:
         """To delete a kit is to delete its copy in the password manager, too."""
         for path, fate in {} if isinstance(fates, AtollError) else fates.items():
             text = pasted if path == "-" else machine.files.pop(path)

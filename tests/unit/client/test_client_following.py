@@ -28,7 +28,7 @@ ALIVE = [{"id": url, "api_url": url, "state": "alive"} for url in (A, B)]
 CLUSTER = Event("cluster", {"nodes": ALIVE})
 
 
-class World:
+class FakeStreams:
     """The events that each peer sends before it fails, and its error. Peers that are not named refuse connections."""
 
     def __init__(self, **told: list[Event | Exception]) -> None:
@@ -71,14 +71,14 @@ def connected(url: str, before: str | None = None, why: str | None = None) -> Ev
 def test_a_follower_fails_over_to_a_learned_peer_and_reports_why() -> None:
     """Goal: a client that knows one address goes on at a peer that it learned of, and reports the move and its reason."""
     later = Event("requests", {"all": 1})
-    world = World(a=[CLUSTER, Silent("it sent nothing for 1.6 s")], b=[later])
+    world = FakeStreams(a=[CLUSTER, Silent("it sent nothing for 1.6 s")], b=[later])
     assert world.heard(4, A) == [connected(A), CLUSTER, connected(B, A, "it sent nothing for 1.6 s"), later]
 
 
 def test_a_pinned_follower_retries_only_its_own_peer() -> None:
     """Goal: a pinned client asks only its own peer. While that does not answer, it reports this and tries again after a
     pause."""
-    world = World(a=[CLUSTER, Silent("broke")])
+    world = FakeStreams(a=[CLUSTER, Silent("broke")])
     heard = world.heard(4, A, pinned=True)
     assert heard[2:] == [Event(UNREACHABLE, {"failures": [[A, "connection refused"]]})] * 2
     assert world.asked == [A, A, A] and world.pauses == 1
@@ -87,7 +87,7 @@ def test_a_pinned_follower_retries_only_its_own_peer() -> None:
 def test_a_follower_tries_live_peers_before_dead_ones() -> None:
     """Goal: when its peer is lost, a client asks the peers known to be alive before those known to be dead."""
     nodes = [{"id": "b", "api_url": B, "state": "dead"}, {"id": "c", "api_url": C, "state": "alive"}]
-    world = World(a=[Event("cluster", {"nodes": nodes}), Silent("broke")], c=[Event("requests", {})])
+    world = FakeStreams(a=[Event("cluster", {"nodes": nodes}), Silent("broke")], c=[Event("requests", {})])
     world.heard(4, A)
     assert world.asked == [A, C]
 
@@ -95,7 +95,7 @@ def test_a_follower_tries_live_peers_before_dead_ones() -> None:
 def test_a_follower_takes_a_machine_for_alive_while_one_of_its_peers_is() -> None:
     states = [(B, "dead"), (C, "alive"), (C, "dead")]
     nodes = [{"id": str(at), "api_url": url, "state": state} for at, (url, state) in enumerate(states)]
-    world = World(a=[Event("cluster", {"nodes": nodes}), Silent("broke")], c=[Event("requests", {})])
+    world = FakeStreams(a=[Event("cluster", {"nodes": nodes}), Silent("broke")], c=[Event("requests", {})])
     world.heard(4, A)
     assert world.asked == [A, C]
 
@@ -103,14 +103,14 @@ def test_a_follower_takes_a_machine_for_alive_while_one_of_its_peers_is() -> Non
 def test_denied_is_raised_only_if_no_peer_accepts_the_credentials() -> None:
     """Goal: if every peer refuses the credentials, Denied is raised. A refusal by one peer alone is not final."""
     with pytest.raises(Denied):
-        World(a=[Denied("no")]).heard(9, A, B)
-    world = World(a=[Denied("no")], b=[CLUSTER])
+        FakeStreams(a=[Denied("no")]).heard(9, A, B)
+    world = FakeStreams(a=[Denied("no")], b=[CLUSTER])
     assert world.heard(2, A, B) == [connected(B), CLUSTER]
 
 
 def test_an_https_follower_never_moves_to_a_plain_http_address() -> None:
     """Goal: a client that uses https never follows a plain http address that a peer names."""
-    world = World()
+    world = FakeStreams()
     world.told["https://h0:7401"] = [CLUSTER, Silent("broke")]
     heard = world.heard(3, "https://h0:7401")
     assert heard[-1].kind == UNREACHABLE and not {A, B} & set(world.asked)
@@ -119,7 +119,7 @@ def test_an_https_follower_never_moves_to_a_plain_http_address() -> None:
 def test_endpoints_are_kept_if_an_event_names_no_usable_address() -> None:
     """Goal: a client with many https endpoints keeps them if the peers name only plain http addresses."""
     urls = [f"https://h{number}:7401" for number in range(9)]
-    world = World()
+    world = FakeStreams()
     world.told[urls[0]], world.told[urls[1]] = [CLUSTER, Silent("broke")], [CLUSTER]
     assert world.heard(3, *urls)[-1] == connected(urls[1], urls[0], "broke")
 
@@ -127,7 +127,7 @@ def test_endpoints_are_kept_if_an_event_names_no_usable_address() -> None:
 def test_a_follower_pauses_if_all_streams_break_at_once() -> None:
     """Goal: if all peers break off their streams at once, the client pauses before it asks them again."""
     broken = [CLUSTER, Silent("broke")] * 20
-    world = World(a=list(broken), b=list(broken))
+    world = FakeStreams(a=list(broken), b=list(broken))
     world.heard(20, A, B)
     assert len(world.asked) == 10 and world.pauses >= 7
 

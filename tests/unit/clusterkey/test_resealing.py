@@ -14,14 +14,14 @@ from peer.accounts.signin.proofs import RECOVERY, Proofs, marking_of
 from peer.backup.records import Backup, BackupTable, Restored, Secrets, seal, unseal_bytes
 from peer.clusterkey import stored
 from peer.clusterkey.stored import SEALED
-from tests.support.backup.catalog_world import OLD, Cluster, fill, in_cluster
+from tests.support.backup.catalog_world import OLD, CatalogPeer, fill, in_cluster
 from tests.support.sources import sources
 
 FIRST, SECOND, THIRD = (bytes([number]) * 32 for number in (OLD, 8, 9))
 SECRETS = Secrets(None, b"salt")
 
 
-async def reseal(it: Cluster, *, dry: bool = False) -> Counter[str]:
+async def reseal(it: CatalogPeer, *, dry: bool = False) -> Counter[str]:
     counts: Counter[str] = Counter()
     start: bytes | None = b"\0"
     while start is not None:
@@ -37,7 +37,7 @@ def test_nothing_that_the_old_key_has_sealed_is_left_and_all_opens_as_before(
     monkeypatch.setattr(Sealer, "seal", lambda *given: made.append(real(*given)) or made[-1])
     monkeypatch.setattr(stored, "ROWS_A_PAGE", 2)
 
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await fill(it)
         sealer, backups, providers = it.accounts.sealer, BackupTable(it.replica), it.accounts.providers
         await providers.put(Provider("sso", "https://sso.invalid", "id", providers.seal("sso", "secret")))
@@ -66,7 +66,7 @@ def test_nothing_that_the_old_key_has_sealed_is_left_and_all_opens_as_before(
 
 
 def test_recovery_codes_and_applied_files_outlast_two_replacements() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         known, accounts = await fill(it), it.accounts
         sealer, proofs = accounts.sealer, Proofs(it.replica.env, accounts.tables, accounts.sealer)
         await accounts.applied.note("file", {"bucket": "1"}, done=True)
@@ -84,7 +84,7 @@ def test_recovery_codes_and_applied_files_outlast_two_replacements() -> None:
 
 
 def test_a_secret_that_no_key_opens_is_counted_and_stays() -> None:
-    async def scenario(it: Cluster) -> None:
+    async def scenario(it: CatalogPeer) -> None:
         await fill(it)
         before = await it.states()
         it.accounts.sealer.use(SECOND, [])

@@ -51,7 +51,7 @@ def alive(number: int, **changes: object) -> Alive:
     return Alive(of, encode_record(of))
 
 
-class Bench:
+class OneMember:
     """Member 0 with its clock. It knows `others` members from the start."""
 
     def __init__(self, others: int = 0, **config: Any) -> None:
@@ -108,7 +108,7 @@ class Bench:
 
 def test_a_ping_is_answered_where_it_came_from() -> None:
     """Goal: an ack goes to the sender of the ping. A ping for another member is not answered."""
-    bench = Bench(1)
+    bench = OneMember(1)
     assert bench.hear(Ping(7, member_id(0))) == [(HERE, Ack(7, member_id(0)))]
     assert bench.hear(Ping(8, member_id(5))) == []
     assert bench.swim.stats.misdirected == 1
@@ -116,7 +116,7 @@ def test_a_ping_is_answered_where_it_came_from() -> None:
 
 @pytest.mark.parametrize("queue_s", [0.0, 2.0])
 def test_a_member_behind_a_queue_has_longer_to_answer_and_to_refute(queue_s: float) -> None:
-    bench = Bench(1, late_s=10.0)
+    bench = OneMember(1, late_s=10.0)
     bench.swim.queue_s = lambda member: queue_s
     bench.until(Ping)
     for wait_s, state in ((0.9 + queue_s, ALIVE), (0.2, SUSPECT), (3.8 + queue_s, SUSPECT), (0.2, DEAD)):
@@ -127,7 +127,7 @@ def test_a_member_behind_a_queue_has_longer_to_answer_and_to_refute(queue_s: flo
 def test_a_probe_tries_a_ping_then_relays_and_tcp_then_suspects_the_target() -> None:
     """Goal: a probe first goes directly, then through three other members and TCP. Without an answer the target is
     suspected, and gets the accusation itself."""
-    bench = Bench(5, late_s=10.0)
+    bench = OneMember(5, late_s=10.0)
     address, ping = bench.until(Ping)
     began = bench.clock
     target = int(ping.target, 16)
@@ -150,7 +150,7 @@ def test_a_probe_tries_a_ping_then_relays_and_tcp_then_suspects_the_target() -> 
 @pytest.mark.parametrize("how", ["direct", "relayed", "tcp"])
 def test_a_direct_relayed_or_tcp_ack_of_the_target_ends_the_probe(how: str) -> None:
     """Goal: an ack of the target ends a probe, whether direct, relayed or over TCP. Acks of other members do not count."""
-    bench = Bench(4)
+    bench = OneMember(4)
     _, ping = bench.until(Ping)
     target = int(ping.target, 16)
     bench.hear(Ack(ping.sequence, member_id(target % 4 + 1)))
@@ -169,7 +169,7 @@ def test_a_direct_relayed_or_tcp_ack_of_the_target_ends_the_probe(how: str) -> N
 
 def test_a_tcp_answer_of_another_member_does_not_count_for_the_target() -> None:
     """Goal: a TCP answer by another member, which now has the target's address, does not count for the target."""
-    bench = Bench(1)
+    bench = OneMember(1)
     bench.until(Ping)
     bench.wait(0.6)
     (tcp,) = bench.exchanges()
@@ -181,7 +181,7 @@ def test_a_tcp_answer_of_another_member_does_not_count_for_the_target() -> None:
 
 def test_a_failed_probe_with_nacks_from_the_relays_does_not_worsen_local_health() -> None:
     """Goal: if the relays report no answer of the target, the member's own network works, and its health score stays."""
-    bench = Bench(5)
+    bench = OneMember(5)
     _, ping = bench.until(Ping)
     bench.wait(0.6)
     bench.hear(*[Nack(ping.sequence)] * 3)
@@ -193,7 +193,7 @@ def test_a_failed_probe_with_nacks_from_the_relays_does_not_worsen_local_health(
 def test_a_relay_pings_and_passes_the_answer_on() -> None:
     """Goal: a relay pings the target, and sends a nack if most of the timeout passes without an answer. It still forwards a
     later ack, once."""
-    bench = Bench(2)
+    bench = OneMember(2)
     said = bench.hear(PingRequest(9, member_id(2), "10.0.0.2", 7402))
     ((address, ping),) = said
     assert address == ("10.0.0.2", 7402) and type(ping) is Ping and ping.target == member_id(2)
@@ -205,7 +205,7 @@ def test_a_relay_pings_and_passes_the_answer_on() -> None:
 
 def test_relay_requests_beyond_the_limit_are_refused_and_unanswered_ones_expire() -> None:
     """Goal: requests to relay beyond the bound are refused and counted. Unanswered ones are forgotten."""
-    bench = Bench(2, max_relays=4)
+    bench = OneMember(2, max_relays=4)
     for sequence in range(6):
         bench.hear(PingRequest(sequence, member_id(2), "10.0.0.2", 7402))
     assert bench.swim.stats.relays_refused == 2
@@ -215,7 +215,7 @@ def test_relay_requests_beyond_the_limit_are_refused_and_unanswered_ones_expire(
 
 def test_everyone_is_probed_once_per_round() -> None:
     """Goal: with 20 members, 20 probes reach each of them once, one in each interval."""
-    bench = Bench(20)
+    bench = OneMember(20)
     seen = []
     for _ in range(20):
         _, ping = bench.until(Ping)
@@ -227,7 +227,7 @@ def test_everyone_is_probed_once_per_round() -> None:
 
 def test_a_ping_to_a_suspect_carries_the_accusation() -> None:
     """Goal: a ping to a suspect carries the accusation, so that the suspect can refute it."""
-    bench = Bench(1)
+    bench = OneMember(1)
     bench.hear(Claim(SUSPECT, member_id(1), 1, 0, member_id(2)))
     said = [message for _, message in bench.wait(1.1)]
     assert any(type(message) is Ping for message in said)
@@ -239,7 +239,7 @@ def test_a_ping_to_a_suspect_carries_the_accusation() -> None:
 
 def test_only_a_record_makes_a_member_known() -> None:
     """Goal: a claim about an unknown member is ignored. Only its record makes it known."""
-    bench = Bench()
+    bench = OneMember()
     bench.hear(Claim(DEAD, member_id(4), 1, 0, member_id(1)))
     assert bench.state(4) is None
     bench.hear(alive(4))
@@ -249,7 +249,7 @@ def test_only_a_record_makes_a_member_known() -> None:
 
 def test_a_suspect_that_stays_silent_dies_and_is_forgotten() -> None:
     """Goal: a silent suspect is dead after 4 s. Its death is gossiped for 30 s, and it is forgotten after 72 h."""
-    bench = Bench(1, late_s=1e9, tcp_probe=False)
+    bench = OneMember(1, late_s=1e9, tcp_probe=False)
     bench.hear(Claim(SUSPECT, member_id(1), 1, 0, member_id(2)))
     assert bench.state(1) == SUSPECT
     bench.wait(3.9)
@@ -268,13 +268,13 @@ def test_a_suspect_that_stays_silent_dies_and_is_forgotten() -> None:
 def test_a_member_that_believes_an_accusation_repeats_it_to_the_suspect() -> None:
     """Goal: a member that believes an accusation sends it to the suspect three times within the shortest time to refute. The
     answer clears the suspect even if the gossip of it was lost."""
-    bench = Bench(1, tcp_probe=False)
+    bench = OneMember(1, tcp_probe=False)
     claim = Claim(SUSPECT, member_id(1), 1, 0, member_id(2))
     bench.hear(claim)
     bench.swim._broadcasts.discard(member_id(1))
     said = bench.wait(3.9)
     assert [(to, m) for to, m in said if m == claim] == [(record(1).address, claim)] * 3
-    accused = Bench(1)
+    accused = OneMember(1)
     accused.swim = Swim(record(1), CLUSTER, accused.config, random.Random(1), 0.0)
     ((_, answer),) = [item for item in accused.hear(claim, sender=0) if type(item[1]) is Alive][:1]
     bench.hear(answer)
@@ -284,7 +284,7 @@ def test_a_member_that_believes_an_accusation_repeats_it_to_the_suspect() -> Non
 def test_a_higher_boot_number_overrules_all_claims_about_an_earlier_boot() -> None:
     """Goal: a higher boot number counts more than any incarnation: a restarted member is alive at once, and claims about its
     former run are void."""
-    bench = Bench(3)
+    bench = OneMember(3)
     bench.hear(alive(1, incarnation=9))
     bench.hear(Claim(DEAD, member_id(1), 1, 9, member_id(2)))
     assert bench.state(1) == DEAD
@@ -298,7 +298,7 @@ def test_a_higher_boot_number_overrules_all_claims_about_an_earlier_boot() -> No
 
 def test_a_member_that_left_keeps_that_state_until_it_sends_a_newer_record() -> None:
     """Goal: a member that left is not declared dead. Only its own newer record makes it alive again."""
-    bench = Bench(2)
+    bench = OneMember(2)
     bench.hear(Claim(LEFT, member_id(1), 1, 1, member_id(1)))
     assert bench.state(1) == LEFT
     bench.hear(Claim(DEAD, member_id(1), 1, 1, member_id(2)), alive(1, incarnation=1))
@@ -332,7 +332,7 @@ def test_beliefs_do_not_depend_on_order_or_repetition(content: list[Message]) ->
     came."""
     outcomes = set()
     for order in permutations(content):
-        bench = Bench(2)
+        bench = OneMember(2)
         for message in (*order, order[0]):
             bench.hear(message, sender=3)
         known = bench.swim.members.known
@@ -344,7 +344,7 @@ def test_beliefs_do_not_depend_on_order_or_repetition(content: list[Message]) ->
 @given(st.lists(st.one_of(messages, facts), max_size=12))
 def test_a_member_never_reports_a_higher_incarnation_of_another_than_it_heard(content: list[Message]) -> None:
     """Goal: GOSSIP-2. A member never reports a higher incarnation of another one than it heard of."""
-    bench = Bench(2, max_members=6)
+    bench = OneMember(2, max_members=6)
     bench.hear(*content)
     heard: dict[str, tuple[int, int]] = {member_id(n): (1, 0) for n in (1, 2)}
     for message in content:
@@ -364,7 +364,7 @@ def test_a_member_never_reports_a_higher_incarnation_of_another_than_it_heard(co
 
 def test_at_the_member_limit_a_new_member_replaces_only_a_dead_one() -> None:
     """Goal: when the number of members reaches its bound, a new one replaces a dead one, but never a living one."""
-    bench = Bench(max_members=3)
+    bench = OneMember(max_members=3)
     for number in range(1, 6):
         bench.hear(alive(number))
     assert len(bench.swim.members.known) == 3 and bench.swim.members.refused == 2
@@ -380,7 +380,7 @@ def test_at_the_member_limit_a_new_member_replaces_only_a_dead_one() -> None:
 def test_an_accusation_is_refuted(state: int) -> None:
     """Goal: an accused member raises its incarnation, tells the accuser directly and gossips it. Its health score gets
     worse."""
-    bench = Bench(3)
+    bench = OneMember(3)
     said = bench.hear(Claim(state, member_id(0), 1, 4, member_id(1)))
     assert bench.swim.me.incarnation == 5
     assert any(to == HERE and type(m) is Alive and m.record == bench.swim.me for to, m in said)
@@ -395,7 +395,7 @@ def test_an_accusation_is_refuted(state: int) -> None:
 def test_a_process_that_hears_of_a_later_boot_of_its_id_stops_refuting() -> None:
     """Goal: a process that hears of a later boot under its own id marks itself as superseded, and no longer refutes
     anything."""
-    bench = Bench(1)
+    bench = OneMember(1)
     bench.hear(alive(0, boot=2))
     assert bench.swim.superseded and bench.swim.me.life == (1, 0)
     bench.hear(Claim(SUSPECT, member_id(0), 2, 0, member_id(1)))
@@ -404,7 +404,7 @@ def test_a_process_that_hears_of_a_later_boot_of_its_id_stops_refuting() -> None
 
 def test_only_an_update_that_changes_the_record_raises_the_incarnation() -> None:
     """Goal: a change of the member's own record raises its incarnation. An update without a change does not."""
-    bench = Bench(1)
+    bench = OneMember(1)
     bench.swim.update(0.0, epoch=(0, 3), flags=frozenset({"full"}))
     bench.swim.update(0.0, epoch=(0, 3))
     assert (bench.swim.me.incarnation, bench.swim.me.epoch, bench.swim.me.flags) == (1, (0, 3), {"full"})
@@ -412,7 +412,7 @@ def test_only_an_update_that_changes_the_record_raises_the_incarnation() -> None
 
 def test_a_leaving_member_announces_it_and_stops_probing_and_refuting() -> None:
     """Goal: a member that leaves tells the others, sends no more probes, and refutes no accusations."""
-    bench = Bench(3)
+    bench = OneMember(3)
     bench.swim.leave(0.0)
     said = [*bench.said(), *bench.wait(2.0)]
     told = {to for to, m in said if m == Claim(LEFT, member_id(0), 1, 1, member_id(0))}
@@ -428,7 +428,7 @@ def test_a_leaving_member_announces_it_and_stops_probing_and_refuting() -> None:
 
 def test_exchanges_make_two_members_agree() -> None:
     """Goal: after one request and its reply, both members have the newer of each other's beliefs."""
-    one, two = Bench(3), Bench(0)
+    one, two = OneMember(3), OneMember(0)
     two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0)
     one.hear(Claim(LEFT, member_id(2), 1, 0, member_id(2)), Claim(SUSPECT, member_id(3), 1, 0, member_id(1)))
     two.hear(alive(5), alive(1, incarnation=4))
@@ -443,7 +443,7 @@ def test_exchanges_make_two_members_agree() -> None:
 def test_a_death_learned_in_an_exchange_counts_only_as_a_suspicion() -> None:
     """Goal: a death learned in an exchange counts only as a suspicion, so that members beyond a healed partition can refute
     it."""
-    one, two = Bench(3), Bench(3)
+    one, two = OneMember(3), OneMember(3)
     two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0)
     two.hear(alive(1), alive(0), Claim(DEAD, member_id(1), 1, 0, member_id(9)))
     two.hear(Claim(DEAD, member_id(0), 1, 0, member_id(9)))
@@ -456,7 +456,7 @@ def test_a_death_learned_in_an_exchange_counts_only_as_a_suspicion() -> None:
 @given(st.one_of(st.binary(max_size=60), junk), st.integers(0, 5))
 def test_bad_exchanges_change_nothing(content: object, kind: int) -> None:
     """Goal: an invalid request or reply raises only GossipError, and changes no belief."""
-    bench = Bench(2)
+    bench = OneMember(2)
     payload = msgpack.packb([1, CLUSTER, bytes(8), kind, content])
     before = {n: bench.state(n) for n in (1, 2)}
     for event in (bench.swim.serve, bench.swim.joined):
@@ -475,7 +475,7 @@ def test_bad_exchanges_change_nothing(content: object, kind: int) -> None:
 def test_after_a_pause_a_member_accuses_no_other_and_requests_the_membership() -> None:
     """Goal: after 30 s in which the process did not run, no deadline has passed. The member lowers its own health, and
     requests the membership from another one."""
-    bench = Bench(5)
+    bench = OneMember(5)
     bench.until(Ping)
     bench.hear(
         Claim(SUSPECT, member_id(3), 1, 0, member_id(4)), Claim(SUSPECT, member_id(3), 1, 0, member_id(5))
@@ -492,7 +492,7 @@ def test_after_a_pause_a_member_accuses_no_other_and_requests_the_membership() -
 
 def test_repeated_accusations_and_refutations_do_not_accumulate_timers() -> None:
     """Goal: repeated accusations and refutations do not accumulate timers."""
-    bench = Bench(30)
+    bench = OneMember(30)
     for incarnation in range(200):
         for number in range(1, 31):
             bench.hear(Claim(SUSPECT, member_id(number), 1, incarnation, member_id(40)))

@@ -23,7 +23,7 @@ from peer.replication.selection import Preference
 from peer.runtime import tls_options
 from peer.runtime.settings import PeerConfig
 from peer.status.endpoints import Endpoints
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 
 
 def siblings(*fitness: Fitness) -> tuple[Board, list[Turns]]:
@@ -83,7 +83,7 @@ def test_a_notice_is_read_whole_or_not_at_all() -> None:
 def test_a_change_of_an_account_holds_at_once_on_the_siblings() -> None:
     """Goal (FRESH-4): also if the sibling has a read under way that has seen the old record."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         stored, reads = {b"key": "old", b"other": "same"}, []
 
         async def read(key: bytes) -> str:

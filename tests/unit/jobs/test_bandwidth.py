@@ -14,7 +14,7 @@ from peer.jobs.bandwidth import CREDIT_S, Bandwidth
 from peer.replication.copying import reconcile
 from peer.replication.keys import partition_in
 from peer.replication.messages import COPY_FETCH, REGISTERS
-from tests.support.replication.world import SPACE, Peer, World, simulate
+from tests.support.replication.world import SPACE, Peer, SimPeers, simulate
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def limited(peer: Peer, bytes_per_s: int) -> Bandwidth:
 
 @pytest.mark.parametrize("working", [1, 3])
 def test_the_peers_of_a_machine_share_the_whole_rate(working: int) -> None:
-    async def scenario(world: World, *_: Peer) -> None:
+    async def scenario(world: SimPeers, *_: Peer) -> None:
         async def fetch(bandwidth: Bandwidth) -> None:
             for _ in range(12 // working):
                 await bandwidth.pay(2000, ["sibling", "other"])
@@ -68,7 +68,7 @@ def test_the_peers_of_a_machine_share_the_whole_rate(working: int) -> None:
 
 
 def test_one_transfer_at_a_time_reaches_the_limit() -> None:
-    async def scenario(world: World, *_: Peer) -> None:
+    async def scenario(world: SimPeers, *_: Peer) -> None:
         async def fetch() -> None:
             async with bandwidth.turn():
                 await asyncio.sleep(4)
@@ -82,7 +82,7 @@ def test_one_transfer_at_a_time_reaches_the_limit() -> None:
 
 
 def test_rows_pass_waiting_chunks_and_later_chunks_make_up_for_them() -> None:
-    async def scenario(world: World, *_: Peer) -> None:
+    async def scenario(world: SimPeers, *_: Peer) -> None:
         bandwidth, began_s = limited(world.peers[0], 1000), world.now
         chunk = asyncio.ensure_future(bandwidth.pay(20_000, ["other"]))
         await asyncio.sleep(0)
@@ -94,7 +94,7 @@ def test_rows_pass_waiting_chunks_and_later_chunks_make_up_for_them() -> None:
     simulate(scenario)
 
 
-async def plant(world: World, keys: list[bytes], side: bytes | None) -> list[int]:
+async def plant(world: SimPeers, keys: list[bytes], side: bytes | None) -> list[int]:
     """Give the first peer rows that the others lack, and return their partitions."""
     for key in keys:
         await world.peers[0].plant(b"value", world.ballot(), key, side)
@@ -102,7 +102,7 @@ async def plant(world: World, keys: list[bytes], side: bytes | None) -> list[int
 
 
 def test_rows_of_a_far_member_arrive_in_small_pages_and_within_the_limit() -> None:
-    async def scenario(world: World, *_: Peer) -> None:
+    async def scenario(world: SimPeers, *_: Peer) -> None:
         source, peer = world.peers[:2]
         keys = [SPACE.prefix(0) + b"%d" % at for at in range(20)]
         partitions, copies, sizes = await plant(world, keys, bytes(24_000)), peer.replica.copies, []
@@ -128,7 +128,7 @@ def test_rows_of_a_far_member_arrive_in_small_pages_and_within_the_limit() -> No
 def test_a_list_of_long_keys_is_cut_and_continued(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reconcile, "LIST_BYTES_MOST", 2500)
 
-    async def scenario(world: World, *_: Peer) -> None:
+    async def scenario(world: SimPeers, *_: Peer) -> None:
         source, peer = world.peers[:2]
         keys = [SPACE.prefix(0) + b"%d" % at + b"k" * 1000 for at in range(7)]
         [partition] = await plant(world, keys, None)
@@ -143,7 +143,7 @@ def test_a_list_of_long_keys_is_cut_and_continued(monkeypatch: pytest.MonkeyPatc
 def test_waiting_for_the_limit_shows_as_progress() -> None:
     """Goal: with a low limit one chunk takes minutes, and that must raise no alert of a stalled repair."""
 
-    async def scenario(world: World, a: Peer, *_: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *_: Peer) -> None:
         bandwidth = limited(a, 10_000)
         await bandwidth.pay(4 << 20, ["other"])
         assert bandwidth.waits > 400

@@ -36,7 +36,7 @@ from tests.support.objects.encrypted import LONG, OLD, SHORT
 from tests.support.objects.told import ALL
 from tests.support.objects.world import Body, whole
 from tests.support.replication.chunks import Store
-from tests.support.replication.world import POWER, World, error_of, simulate
+from tests.support.replication.world import POWER, SimPeers, error_of, simulate
 
 FOLDER = Step(b"a/", b"b/")
 NAMES = ("", "1", "2", "3", "deep/4")
@@ -53,7 +53,7 @@ def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
 class Home:
     """`objects`, `accounts` and `mover` are those of the peer that was opened last."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: SimPeers) -> None:
         self.world, self.movers, self.ids = world, dict[int, Mover](), itertools.count(1)
         self.on_file: Callable[[], object] = lambda: None
         for at in range(3):
@@ -145,7 +145,7 @@ class Home:
 
 
 def run(scenario: Callable[[Home], Awaitable[None]], versions: bool = True) -> None:
-    async def main(world: World, *_: object) -> None:
+    async def main(world: SimPeers, *_: object) -> None:
         it = Home(world)
         await it.fill(versions)
         await scenario(it)

@@ -18,13 +18,13 @@ from peer.objects.layout import PART_LISTS
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body, whole
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 MINE, OTHER = CustomerKey(b"m" * 32), CustomerKey(b"o" * 32)
 
 
 def simulate(scenario: Callable[[Uploading], Coroutine[Any, Any, None]]) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Uploading(world, stores)
         await it.a.buckets.create(BUCKET, 2)
         await scenario(it)

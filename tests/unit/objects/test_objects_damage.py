@@ -15,7 +15,7 @@ from peer.objects.heads import Bucket, Head
 from peer.objects.store import Objects
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 from tests.support.waiting import until
 from tools.restoring import repairing
 
@@ -43,7 +43,7 @@ async def keys(objects: Objects) -> list[bytes]:
 
 
 def test_a_version_that_went_during_the_search_is_not_listed() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, known, head = await without_bytes(stores)
         await put(objects, b"key", b"other")
         assert not await objects.damage.examine(known, b"key", head)
@@ -54,7 +54,7 @@ def test_a_version_that_went_during_the_search_is_not_listed() -> None:
 def test_nothing_is_listed_while_a_peer_may_yet_find_the_bytes() -> None:
     """A peer that adopts its chunks answers that it has none."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, known, head = await without_bytes(stores)
         answers = [False, True]
 
@@ -70,7 +70,7 @@ def test_nothing_is_listed_while_a_peer_may_yet_find_the_bytes() -> None:
 
 
 def test_an_entry_stays_while_a_peer_is_silent_and_goes_when_the_bytes_are_back() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, known, head = await without_bytes(stores)
         assert await objects.damage.examine(known, b"key", head)
         world.silence(stores[2].peer)
@@ -83,7 +83,7 @@ def test_an_entry_stays_while_a_peer_is_silent_and_goes_when_the_bytes_are_back(
 
 
 def test_a_search_that_rests_begins_again_when_scrub_ends() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         replica, found, scrubs = stores[0].peer.replica, [1], [0]
 
         async def jobs() -> AsyncIterator[Iterable[Job]]:

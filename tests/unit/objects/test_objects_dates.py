@@ -11,7 +11,7 @@ from peer.errors import Unavailable
 from peer.objects.heads import ENABLED
 from peer.replication.messages import CLOCK
 from peer.replication.timekeeper import EVERY_S, Timekeeper
-from tests.support.objects.tended import Cluster
+from tests.support.objects.tended import UpkeepPeers
 from tests.support.replication.chunks import simulate_stores
 from tests.support.replication.world import error_of
 from tools.lab.sim.machine.env import WALL_START_S
@@ -26,7 +26,7 @@ def simulate(scenario) -> None:
         await world.found()
         for peer in world.peers:
             peer.env.spawn(Timekeeper(peer.replica, peer.rows).run())
-        it = Cluster(world, stores)
+        it = UpkeepPeers(world, stores)
         await it.a.buckets.create("bucket", 4)
         await asyncio.sleep(1.5 * EVERY_S)
         await scenario(it)
@@ -34,12 +34,12 @@ def simulate(scenario) -> None:
     simulate_stores(run, founded=False)
 
 
-def set_clocks(it: Cluster, *days: float) -> None:
+def set_clocks(it: UpkeepPeers, *days: float) -> None:
     for peer, ahead in zip(it.world.peers, days, strict=True):
         peer.env.skew_s = ahead * DAY_S
 
 
-async def day_of(it: Cluster, key: bytes) -> int:
+async def day_of(it: UpkeepPeers, key: bytes) -> int:
     newest = (await it.a.versions("bucket", prefix=key, limit=1)).entries[0]
     return round((newest.head.modified_us / 1e6 - WALL_START_S) / DAY_S)
 

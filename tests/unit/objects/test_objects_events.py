@@ -25,17 +25,17 @@ from peer.replication.messages import ACCEPT
 from tests.support.objects.told import ALL, KEY, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 from tools.lab.sim.objects.notified import Receiver
 
 HOOKS = Rule("all", "hooks", ALL)
 
 
-Scenario = Callable[[World, Told], Awaitable[None]]
+Scenario = Callable[[SimPeers, Told], Awaitable[None]]
 
 
 def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         CALLER.set(ROOT)
         told = Told(stores)
         await told.a.buckets.create("bucket", 2)
@@ -48,7 +48,7 @@ def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
 
 
 def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> None:
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         await it.put(it.a)
         await it.put(it.b, LARGE * 3)
         source = await it.c.find("bucket", KEY)
@@ -71,7 +71,7 @@ def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> Non
 def test_a_leap_of_the_clock_drops_no_event() -> None:
     """Goal: CLOCK-2."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         await it.put(it.a)
         await it.settled()
         world.leap()
@@ -88,7 +88,7 @@ def test_a_leap_of_the_clock_drops_no_event() -> None:
 
 
 def test_versions_have_events_with_their_ids() -> None:
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         first = await it.put(it.a)
         second = await it.put(it.b, b"two")
         marker = await it.c.delete("bucket", KEY)
@@ -110,7 +110,7 @@ def test_tags_and_acls_have_events() -> None:
     """Goal: changes of tags and ACLs have events that name the version they apply to. A change of an object that does not
     exist has none."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         first = await it.put(it.a)
         second = await it.put(it.b, b"two")
         await it.b.retag("bucket", KEY, {"a": "b"}, first)
@@ -135,7 +135,7 @@ def test_rules_select_events_by_kind_prefix_and_suffix() -> None:
         Rule("gone", "other", (f"{EXPIRED}:Delete",)),
     )
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         for key in (b"in/a.jpg", b"in/a.png", b"out/a.jpg", "in/é.jpg".encode()):
             await it.put(it.a, key=key)
         await it.a.delete("bucket", b"in/a.jpg")
@@ -154,7 +154,7 @@ def test_events_of_a_key_are_in_commit_order_despite_clock_skew(versioning: int)
     """Goal (EVENT-2): three gateways change one key at once, one of them with a clock ten minutes ahead. The places of the
     events have the order in which the changes replaced each other."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         env = it.replicas[1].env
         env.wall_us = lambda was=env.wall_us: was() + 600_000_000  # type: ignore[method-assign,misc]
         order: list[int] = []
@@ -187,7 +187,7 @@ def test_events_of_a_key_are_in_commit_order_despite_clock_skew(versioning: int)
 def test_concurrent_puts_of_one_key_all_succeed_with_one_event_each() -> None:
     """Goal: of thirty concurrent puts of one key through three gateways, each succeeds and has exactly one event."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         await asyncio.gather(*(it.put(it.all[n % 3], b"x" * n) for n in range(30)))
         await it.settled()
         rows = await it.rows()
@@ -202,7 +202,7 @@ def test_nothing_changes_before_its_event_is_durable() -> None:
     """Goal (EVENT-1): if the owners cannot store the event, the change is refused with a certain outcome, and the object
     stays as it was."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         await it.put(it.a)
         with world.lost(ACCEPT):
             error = await error_of(it.put(it.a, b"two"))
@@ -219,7 +219,7 @@ def test_the_head_shows_whether_an_announced_change_happened(reached: bool, late
     the key `later` times. The head's history shows whether the change happened. Once the history is too short to tell, the
     change counts as done."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         await it.put(it.b)
         await it.settled()
         stuck = asyncio.Event()
@@ -260,7 +260,7 @@ def test_the_head_shows_whether_an_announced_change_happened(reached: bool, late
 
 
 def test_an_announced_removal_counts_as_done_once_the_version_is_gone() -> None:
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         version = await it.put(it.a)
         known = await it.known()
         announcement = it.a._writes.events.of(known, KEY)
@@ -277,7 +277,7 @@ def test_an_announced_removal_counts_as_done_once_the_version_is_gone() -> None:
 def test_a_put_without_a_matching_rule_costs_no_extra_register_change() -> None:
     """Goal: without a matching rule a put costs one register change. With one it costs two before the answer."""
 
-    async def scenario(world: World, it: Told) -> None:
+    async def scenario(world: SimPeers, it: Told) -> None:
         counts = it.replicas[0].registers.counts
 
         async def cost(key: bytes) -> int:

@@ -22,7 +22,7 @@ from tests.support.objects.encrypted import LONG, NEW, OLD, Encrypted
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.collected import PASS_S, collected
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 Write = Callable[[], Awaitable[Any]]
 OTHER = LONG[::-1]
@@ -31,7 +31,7 @@ OTHER = LONG[::-1]
 class Joining(Encrypted):
     """Three members that collect garbage, and `newcomer`, the gateway of a fourth peer that is still joining."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         super().__init__(world, stores[:3])
         self.stores = stores
         self.newcomer = self.gateway(3, NEW, OLD)
@@ -75,7 +75,7 @@ class Joining(Encrypted):
 
 
 def simulate(scenario: Callable[[Joining], Coroutine[Any, Any, None]]) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Joining(world, stores)
         await it.install(removed(it.epoch, stores[3].peer.id))
         await it.a.keys.set_policy(False)

@@ -19,7 +19,7 @@ from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploadi
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.collected import Collected, collected
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 from tests.support.waiting import until
 
 Kept = set[tuple[bytes, bytes]]
@@ -29,7 +29,7 @@ Kept = set[tuple[bytes, bytes]]
 class Tidy(Uploading):
     """Peers that collect garbage."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         super().__init__(world, stores)
         self.peers: list[Collected] = collected(*stores, naming=NAMING)
         self.all = [
@@ -72,7 +72,7 @@ class Tidy(Uploading):
 
 
 def simulate(scenario: Callable[[Tidy], Coroutine[Any, Any, None]], *, versioned: bool = False) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Tidy(world, stores)
         await it.a.buckets.create(BUCKET, 2)
         if versioned:

@@ -15,11 +15,11 @@ from peer.bucketsettings import table
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
 from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, with_default_retention
-from tests.support.objects.tended import Cluster
+from tests.support.objects.tended import UpkeepPeers
 from tests.support.objects.versioned import KEY, Versioned, simulate
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 
 def test_of_a_racing_legal_hold_and_removal_exactly_one_succeeds() -> None:
@@ -27,7 +27,7 @@ def test_of_a_racing_legal_hold_and_removal_exactly_one_succeeds() -> None:
     old versions."""
     seen = set()
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await configure(it.a, table.LOCK, table.Retention())
         for current in (True, False) * 20:
             version = await it.put(it.a, b"one")
@@ -53,7 +53,7 @@ def test_a_new_default_retention_applies_despite_a_cached_bucket() -> None:
     """Goal (LOCK-3): a gateway that has cached the bucket from before its new default retention still stores new versions
     with it."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.b, b"before")  # from now on this gateway has the bucket cached
         await configure(it.a, table.LOCK, table.Retention(GOVERNANCE, days=3))
         version = await it.put(it.b, b"after")
@@ -69,7 +69,7 @@ def test_a_new_default_retention_applies_despite_a_cached_bucket() -> None:
 def test_a_leap_of_the_clock_ends_no_retention() -> None:
     """Goal (CLOCK-2): the version can be neither removed nor unlocked."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await configure(it.a, table.LOCK, table.Retention(GOVERNANCE, days=3))
         version = await it.put(it.a, b"one")
         world.leap()
@@ -82,8 +82,8 @@ def test_a_leap_of_the_clock_ends_no_retention() -> None:
 def test_lifecycle_rules_do_not_remove_locked_versions() -> None:
     """Goal: lifecycle rules remove old versions, except for locked ones."""
 
-    async def run(world: World, *stores: Store) -> None:
-        it = Cluster(world, stores)
+    async def run(world: SimPeers, *stores: Store) -> None:
+        it = UpkeepPeers(world, stores)
         await it.a.buckets.create("bucket", 2)
         await it.a.buckets.set_versioning("bucket", ENABLED)
         await configure(it.a, table.LOCK, table.Retention())
@@ -102,7 +102,7 @@ def test_lifecycle_rules_do_not_remove_locked_versions() -> None:
 def test_locks_are_refused_below_format_level_3() -> None:
     """Goal: below format level 3 locks are refused with 501, as earlier peers would not obey them."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         epochs = it.a._replica.epochs
         epochs.current = replace(epochs.current, format_level=2)  # type: ignore[misc]
         error = await error_of(configure(it.a, table.LOCK, table.Retention()))

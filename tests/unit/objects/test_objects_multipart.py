@@ -22,11 +22,11 @@ from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 
 def simulate(scenario: Callable[[Uploading], Coroutine[Any, Any, None]], *, versioned: bool = False) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Uploading(world, stores)
         await it.a.buckets.create(BUCKET, 2)
         if versioned:

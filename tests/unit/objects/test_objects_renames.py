@@ -23,10 +23,10 @@ from peer.objects.versions.locks import COMPLIANCE, LOCK, Default, Lock
 from peer.replication.messages import NO_GATE
 from tests.support.effort import only
 from tests.support.objects import encrypted as objects_encrypted
-from tests.support.objects.tended import DAY_S, Cluster
+from tests.support.objects.tended import DAY_S, UpkeepPeers
 from tests.support.objects.told import ALL, Told
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import POWER, World, error_of
+from tests.support.replication.world import POWER, SimPeers, error_of
 
 FREE = Conditions(if_none_match=frozenset("*"))
 Act = Callable[[], Awaitable[object]]
@@ -56,7 +56,7 @@ async def rename(
         return Moved(made, True)
 
 
-class Renaming(Cluster):
+class Renaming(UpkeepPeers):
     """Each case has a folder of its own, in which `a` has the content "file" and is renamed to `b`."""
 
     versioning = NEVER
@@ -131,7 +131,7 @@ class Renaming(Cluster):
 
 
 def simulate(scenario: Callable[[Renaming], Awaitable[None]], versioning: int = ENABLED) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Renaming(world, stores)
         it.versioning = versioning
         await it.a.buckets.create("bucket", 1)

@@ -9,14 +9,14 @@ from peer.objects.store import Objects
 from tests.support.effort import few
 from tests.support.objects.world import objects_of
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 
 def test_owners_refuse_a_request_authorised_by_outdated_rights() -> None:
     """Goal (RIGHTS-2): if a gateway judged a request by rights that have changed since, the key's owners refuse the
     request."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)
         await a.buckets.create("photos", 2)
         await a.rights.change("photos", {"acl": "public"})
@@ -36,7 +36,7 @@ def test_concurrent_changes_of_different_fields_are_all_kept() -> None:
     """Goal: if gateways change different fields of the rights at once, all changes are kept. The records of former rights
     are removed."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         gateways = [objects_of(store) for store in stores]
         await gateways[0].buckets.create("photos", 2)
         names = [f"part-{number}" for number in range(3)]
@@ -60,7 +60,7 @@ def test_requests_go_on_while_rights_keep_changing() -> None:
     """Goal: a request that meets a change helps to complete it. If the next change comes meanwhile, the request neither
     waits for ever nor leaves a state in which later requests do."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         gateways = [objects_of(store) for store in stores]
         await gateways[0].buckets.create("photos", 64)
         ended = False

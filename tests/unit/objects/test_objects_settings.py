@@ -8,14 +8,14 @@ from peer.errors import Invalid, NotFound
 from peer.objects.settings import MAX_BYTES, Settings
 from tests.support.objects.world import objects_of
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 
 def test_a_changed_setting_is_visible_at_once_through_another_gateway() -> None:
     """Goal: each gateway reads at once what another one has set, replaced or removed. Settings of other names and buckets
     stay as they are."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)
         for name in ("photos", "films"):
             await a.buckets.create(name, 2)
@@ -35,7 +35,7 @@ def test_a_bucket_made_anew_has_no_settings() -> None:
     """Goal: a bucket that is deleted and created again has no settings, also for a gateway that has the former one
     cached."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)
         await a.buckets.create("photos", 2)
         await b.settings.set("photos", "policy", b"all")
@@ -53,7 +53,7 @@ def test_a_setting_is_refused_if_it_is_too_large_or_the_format_level_too_low() -
     """Goal: a setting above MAX_BYTES raises Invalid. In a ring below the needed format level, a change is refused with
     501. Both leave the old value."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)
         await a.buckets.create("photos", 2)
         await a.settings.set("photos", "cors", b"old")

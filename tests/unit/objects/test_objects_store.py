@@ -15,7 +15,7 @@ from peer.replication.registers.gates import GateRefused
 from tests.support.objects.world import MANIFESTED, Body, objects_of, put, whole
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
 from tests.support.replication.datasets import watch
-from tests.support.replication.world import POWER, World
+from tests.support.replication.world import POWER, SimPeers
 from tests.support.waiting import until
 
 
@@ -24,7 +24,7 @@ def test_a_put_with_an_unknown_outcome_does_not_surface_after_a_delete(before: s
     """Goal: a put with an unknown outcome reached one owner. After a delete that found no object was acknowledged, no read
     or repair ever makes that put visible."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         objects = {store: objects_of(store) for store in (a, b, c)}
         await objects[a].buckets.create("bucket")
         if before == "deleted":
@@ -52,7 +52,7 @@ def test_a_put_by_a_peer_that_remembers_the_old_bucket_reaches_the_new_one(conte
     goes into the new bucket, and its chunks refer to the object there. If the bucket was only deleted, the put raises
     NotFound."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         told = Told()
         here, there = Objects(a.peer.replica, a.chunks, a.pool, garbage=told), objects_of(b)
         await here.buckets.create("bucket")
@@ -90,7 +90,7 @@ def test_a_stray_head_of_a_deleted_bucket_is_invisible_in_the_recreated_bucket(
     Later, anti-entropy copies the head to all owners, behind closed gates. A new bucket of the same name has another id, and
     so other row keys and gates: no gateway finds or lists the object there, and a put of the same key creates it."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         objects = {store: objects_of(store) for store in (a, b, c)}
         old, _ = await objects[a].buckets.create("bucket", 1)
         await put(objects[c], b"known", b"so that it remembers the bucket")

@@ -21,15 +21,15 @@ from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.coordinator import Assign
 from peer.replication.registers.gates import CLOSED, GateRefused
-from tests.support.objects.tended import DAY_S, Cluster, complete
+from tests.support.objects.tended import DAY_S, UpkeepPeers, complete
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
-from tests.support.replication.world import POWER, World, error_of
+from tests.support.replication.world import POWER, SimPeers, error_of
 
 
-def simulate(scenario: Callable[[Cluster], Awaitable[None]], versioning: int = NEVER) -> None:
-    async def run(world: World, *stores: Store) -> None:
-        cluster = Cluster(world, stores)
+def simulate(scenario: Callable[[UpkeepPeers], Awaitable[None]], versioning: int = NEVER) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
+        cluster = UpkeepPeers(world, stores)
         await cluster.a.buckets.create("bucket", 4)
         if versioning != NEVER:
             await cluster.a.buckets.set_versioning("bucket", versioning)
@@ -44,7 +44,7 @@ def simulate(scenario: Callable[[Cluster], Awaitable[None]], versioning: int = N
 def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
     """Goal: objects that match a rule are deleted after its number of days, each by one peer. Others stay."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"filter": {"prefix": "old/"}, "expire": {"days": 2}})
         for number in range(20):
             await cluster.put(b"old/%d" % number)
@@ -63,7 +63,7 @@ def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
 
 
 def test_rules_rest_while_a_bucket_is_closed() -> None:
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire": {"days": 1}})
         await cluster.put(b"key")
         await asyncio.sleep(3 * DAY_S)
@@ -79,7 +79,7 @@ def test_rules_rest_while_a_bucket_is_closed() -> None:
 def test_a_leap_of_the_clock_lets_no_object_version_or_upload_expire() -> None:
     """Goal (CLOCK-2): also not a version that is old enough by its own date, but was only just replaced."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules(
             {"expire": {"days": 1}, "expire_old": {"days": 1}, "abort_uploads": {"days": 1}}
         )
@@ -97,7 +97,7 @@ def test_a_leap_of_the_clock_lets_no_object_version_or_upload_expire() -> None:
 def test_an_object_replaced_just_before_its_expiry_is_not_deleted() -> None:
     """Goal (UPKEEP-1): an object that a client replaces between upkeep's decision and the deletion is not deleted."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire": {"days": 1}})
         await cluster.put(b"key", b"old")
         await asyncio.sleep(3 * DAY_S)
@@ -108,7 +108,7 @@ def test_an_object_replaced_just_before_its_expiry_is_not_deleted() -> None:
     simulate(scenario)
 
 
-async def expire_late(cluster: Cluster, before: Callable[[Any], Awaitable[object]]) -> None:
+async def expire_late(cluster: UpkeepPeers, before: Callable[[Any], Awaitable[object]]) -> None:
     """Run a pass of each peer, and call `before` just before each deletion of an expired version. Its argument is the peer's
     original `delete`."""
     for one, objects in zip(cluster.upkeep, cluster.all, strict=True):
@@ -126,7 +126,7 @@ async def expire_late(cluster: Cluster, before: Callable[[Any], Awaitable[object
 def test_an_object_retagged_just_before_its_expiry_is_not_deleted() -> None:
     """Goal (UPKEEP-1): an object that loses the rule's tag between upkeep's decision and the deletion is not deleted."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"filter": {"tags": {"for": "now"}}, "expire": {"days": 1}})
         await cluster.put(b"key", tags={"for": "now"})
         await asyncio.sleep(3 * DAY_S)
@@ -144,7 +144,7 @@ def test_an_old_version_that_is_current_again_is_not_lost(marker: bool) -> None:
     """Goal (UPKEEP-1): a client removes the latest version just before the old one expires. The old version or delete marker
     is current again, and is not deleted."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         before = await cluster.put(b"key")
         if marker:
             before = (await cluster.b.delete("bucket", b"key")).version or ""
@@ -169,7 +169,7 @@ def test_old_versions_and_delete_markers_expire() -> None:
     """Goal: old versions expire except for the `keep` newest ones. If the current version expires, a delete marker hides it.
     The marker is removed once no version is left."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         versions = [await cluster.put(b"key", b"%d" % number) for number in range(5)]
         await cluster.set_rules({"expire_old": {"days": 1, "keep": 2}})
         await cluster.run()
@@ -197,7 +197,7 @@ def test_old_versions_and_delete_markers_expire() -> None:
 def test_a_pass_over_changed_keys_reads_all_pages_of_a_history(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upkeep, "ROWS_A_PAGE", 2)
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire_old": {"days": 1, "keep": 2}})
         await cluster.run()
         for _ in range(7):
@@ -216,7 +216,7 @@ def test_a_stale_owner_does_not_count_removed_versions_towards_keep() -> None:
     """Goal (UPKEEP-2): if the peer that judges has missed the removal of newer versions, these do not count for `keep`, and
     no further version is deleted."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         versions = [await cluster.put(b"key", b"%d" % number) for number in range(5)]
         known = await cluster.a.buckets.find("bucket")
         owner = cluster.a._replica.epoch.table.owners(known.objects(POWER).row_key(b"key")[2])[0]
@@ -238,7 +238,7 @@ def test_a_stale_owner_does_not_count_removed_versions_towards_keep() -> None:
 def test_the_null_version_expires_by_its_age_not_by_its_row_order() -> None:
     """Goal: the null version expires in the order of its time, although its row comes before those of all other versions."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.put(b"key", b"null")
         await cluster.a.buckets.set_versioning("bucket", ENABLED)
         versions = [await cluster.put(b"key", b"%d" % number) for number in range(3)]
@@ -256,7 +256,7 @@ def test_a_current_version_already_copied_to_history_does_not_expire_as_old() ->
     """Goal: a gateway died after it copied the current version into history and before it replaced it. That version does not
     expire as an old one."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         version = await cluster.put(b"key")
         history = History(cluster.a._replica, await cluster.a.buckets.find("bucket"), b"key")
         assert await history.keep(await history._read_head()) == NONE and await cluster.keys(HISTORY)
@@ -274,7 +274,7 @@ def test_unfinished_uploads_are_aborted() -> None:
     """Goal: uploads that match a rule are aborted after its number of days, with their parts. Younger uploads and those of
     other keys can be completed."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"filter": {"prefix": "a/"}, "abort_uploads": {"days": 1}})
         uploads = {key: await cluster.begin(key) for key in (b"a/old", b"kept")}
         await asyncio.sleep(2 * DAY_S)
@@ -295,7 +295,7 @@ def test_an_editors_upload_is_aborted_once_it_is_idle(monkeypatch: pytest.Monkey
     """Goal: UPKEEP-6, without a lifecycle rule. The owner's own upload stays."""
     monkeypatch.setattr(upkeep, "ABANDONED_S", 100)
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.begin(b"own")
         monkeypatch.setattr(callers, "payer", lambda: b"maker-id")
         await cluster.begin(b"idle")
@@ -317,7 +317,7 @@ def test_rows_left_by_interrupted_aborts_and_completions_are_deleted() -> None:
     """Goal: upkeep deletes the parts that an interrupted abort left, and the rows of an upload whose object exists. Open
     uploads keep their parts."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         multipart = cluster.a.multipart
         uploads = {key: await cluster.begin(key) for key in (b"aborted", b"completed", b"open")}
         multipart._drop_parts = lambda *_: None  # type: ignore[method-assign]
@@ -342,7 +342,7 @@ def test_rows_left_by_interrupted_aborts_and_completions_are_deleted() -> None:
 def test_leftover_delete_markers_move_to_history_and_removals_are_finished() -> None:
     """Goal: upkeep moves a delete marker out of the head into history, and finishes an interrupted removal of a version."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         for objects in cluster.all:
             objects._tidy = lambda *_: None  # type: ignore[method-assign]
         first = await cluster.put(b"removed")
@@ -368,7 +368,7 @@ def test_a_null_version_that_is_current_again_is_not_lost() -> None:
     """Goal (VERSION-2): an object from before versioning is replaced, then becomes current again as the new version is
     removed. Upkeep keeps its row in history, which the head relies on, so that it is still a version after the next put."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.put(b"key", b"before")
         await cluster.a.buckets.set_versioning("bucket", ENABLED)
         removed = await cluster.put(b"key")
@@ -387,7 +387,7 @@ def test_a_stalled_bucket_deletion_is_finished() -> None:
     """Goal: a gateway died after it marked a bucket for deletion and before the deletion was decided. A pass of upkeep
     deletes the bucket without any request."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         async def dies(_: Bucket) -> None:
             raise NotFound("the gateway died")
 
@@ -406,7 +406,7 @@ def test_rows_of_a_bucket_that_is_gone_are_deleted() -> None:
     """Goal (UPKEEP-3): upkeep deletes the settings of a deleted bucket and rows that reached an owner after its gates
     closed. Rows of other buckets stay, also of one that is still being deleted."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.a.buckets.create("other", 4)
         for name in ("bucket", "other"):
             await cluster.a.settings.set(name, "policy", b"x")
@@ -434,7 +434,7 @@ def test_rows_of_a_bucket_that_is_gone_are_deleted() -> None:
 def test_many_closed_gates_take_several_steps_and_none_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upkeep, "GATES_A_STEP", 1)
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.a.buckets.create("gone", 64)
         known = await cluster.a.buckets.find("gone")
         await cluster.a.buckets.delete("gone")
@@ -455,7 +455,7 @@ def test_many_closed_gates_take_several_steps_and_none_is_skipped(monkeypatch: p
 def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
     """Goal: after a restart a pass goes on at its stored position, and the next pass begins at the first bucket."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         for number in range(8):
             await cluster.a.buckets.create(f"bucket-{number}", 1)
         one = cluster.upkeep[0]
@@ -475,7 +475,7 @@ def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
 def test_a_pass_goes_on_after_an_empty_page(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a pass goes on after a page of the listing that has no buckets, and the next pass lists from the start."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         listed = cluster.a.buckets.page
         asked: list[str] = []
 
@@ -497,7 +497,7 @@ def test_a_bucket_that_fails_does_not_stop_the_others() -> None:
     """Goal: if the rules of one bucket cannot be read, the worker reports that as its error, handles the other buckets, and
     begins the next pass within 300 s. A pass without errors clears the report."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.a.buckets.create("next", 1)
         await cluster.a.settings.set("bucket", SETTING, b"damaged")
         await cluster.set_rules({"expire": {"days": 1}}, bucket="next")
@@ -518,7 +518,7 @@ def test_a_bucket_that_fails_does_not_stop_the_others() -> None:
 def test_a_head_in_a_later_format_is_reported_and_does_not_stop_the_pass() -> None:
     """Goal: a head in a later format is left as it is and reported. Other objects of the bucket expire."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire": {"days": 1}})
         known = await cluster.a.buckets.find("bucket")
         row = known.objects(POWER).row_key(b"later")
@@ -536,7 +536,7 @@ def test_a_head_in_a_later_format_is_reported_and_does_not_stop_the_pass() -> No
 def test_the_next_living_owner_takes_over() -> None:
     """Goal: if the first owner of a shard is dead, another owner handles its objects."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire": {"days": 1}})
         for number in range(10):
             await cluster.put(b"%d" % number)
@@ -554,7 +554,7 @@ def test_the_next_living_owner_takes_over() -> None:
 def test_a_pass_ends_and_expires_nothing_if_the_gates_of_the_bucket_are_closed(versioning: int) -> None:
     """Goal: if a bucket's gates have closed before a pass, none of its objects expires and the pass still ends."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire": {"days": 1}})
         await cluster.put(b"key")
         await asyncio.sleep(2 * DAY_S)
@@ -570,7 +570,7 @@ def test_a_pass_ends_and_expires_nothing_if_the_gates_of_the_bucket_are_closed(v
 
 
 def test_other_peers_that_are_not_up_yet_are_no_failure_at_first() -> None:
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
         cluster.world.isolate(cluster.stores[0].peer)
         began_s = cluster.world.now
         with pytest.raises(Unavailable):

@@ -24,7 +24,7 @@ from tests.support.effort import examples
 from tests.support.objects.versioned import KEY, Versioned, simulate
 from tests.support.objects.world import Body, objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import POWER, World, ballot_at, error_of
+from tests.support.replication.world import POWER, SimPeers, ballot_at, error_of
 from tests.support.waiting import until
 
 KEYS = (b"a", b"a\0", b"a/1", b"a/2", b"b/\xc3\xa9", b"c")
@@ -110,7 +110,7 @@ def test_listings_agree_with_the_model_for_any_page_size(
     """Goal: after any sequence of puts, deletions, removals and changes of versioning, listings agree with the model for
     every page size."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         gateways = [objects_of(store) for store in stores]
         await gateways[0].buckets.create("bucket", shards)
         model = Model()
@@ -148,7 +148,7 @@ def test_listings_agree_with_the_model_for_any_page_size(
     simulate_stores(scenario)
 
 
-async def hold(world: World, objects: Objects, key: bytes, versions: int) -> list[str]:
+async def hold(world: SimPeers, objects: Objects, key: bytes, versions: int) -> list[str]:
     """Store `versions` old versions of a key on all owners. Return their ids, newest first."""
     known = await objects.buckets.find("bucket")
     space, begun_us = known.history(POWER), world.peers[0].env.wall_us() - 10_000_000
@@ -180,7 +180,7 @@ def test_many_versions_of_a_key_cost_ordinary_listings_nothing() -> None:
     """Goal: a listing of objects takes one round, although one key has thousands of old versions. A listing of versions
     takes one round for each page within that key, and asks only the key's shard."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = await versioned(*stores)
         for key in (b"a", b"many", b"z"):
             await put(a, key, b"x")
@@ -213,7 +213,7 @@ def test_a_page_can_begin_after_a_version_that_was_removed() -> None:
     """Goal: a client that removes all versions page by page misses none: a page can begin after a version that no longer
     exists."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = await versioned(*stores, shards=2)
         for number in range(9):
             await put(a, b"key", b"%d" % number)
@@ -240,7 +240,7 @@ def test_a_page_can_begin_after_a_version_that_was_removed() -> None:
 def test_a_listing_continued_after_the_null_version_returns_the_older_versions() -> None:
     """Goal: a listing that continues after the null version returns the older versions, each once."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = await versioned(*stores)
         await put(a, b"key", b"one")
         await a.buckets.set_versioning("bucket", SUSPENDED)
@@ -259,7 +259,7 @@ def test_a_removal_that_was_interrupted_is_finished_before_the_key_is_listed() -
     """Goal (VERSION-5): if a head says that its current version is being removed, listings show only the versions that
     remain."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = await versioned(*stores)
         replica = stores[1].peer.replica
         heads = {}
@@ -289,7 +289,7 @@ def test_a_removal_that_was_interrupted_is_finished_before_the_key_is_listed() -
 def test_a_key_whose_head_is_a_delete_marker_is_not_listed_as_an_object() -> None:
     """Goal: a key whose head is a delete marker appears neither as an object nor in a common prefix."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = await versioned(*stores)
         for key in (b"dir/1", b"dir/2", b"key", b"stays"):
             await put(a, key, b"x")
@@ -318,7 +318,7 @@ def test_a_slow_page_ends_early_without_missing_or_repeating_keys(monkeypatch: p
     monkeypatch.setattr(pages, "LONGEST_S", 0.0)
     monkeypatch.setattr(scan, "WALK_ROWS", 16)
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = await versioned(*stores, shards=1)
         await a.buckets.create("plain", 1)
         names = [b"%c/%d" % (letter, number) for letter in b"abc" for number in range(12)]
@@ -357,7 +357,7 @@ def test_a_bucket_with_old_versions_is_not_empty() -> None:
     """Goal: a bucket can be deleted only when no version and no delete marker is left. An interrupted removal of a version
     is finished first."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = await versioned(*stores, shards=2)
         replica = stores[0].peer.replica
         await put(a, b"key", b"x")
@@ -383,7 +383,7 @@ def test_a_bucket_with_old_versions_is_not_empty() -> None:
 def test_a_removed_marker_does_not_make_an_old_null_version_the_latest(limit: int) -> None:
     """Goal: the null version's row comes first in history, and tombstones can end a read right after it."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, b"before versions")
         await it.a.buckets.set_versioning("bucket", ENABLED)
         for _ in range(8):

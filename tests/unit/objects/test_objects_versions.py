@@ -20,7 +20,7 @@ from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign
 from tests.support.objects.versioned import KEY, Versioned, simulate
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 from tests.support.waiting import until
 
 
@@ -28,7 +28,7 @@ def test_each_put_makes_a_version_that_is_readable_by_its_id() -> None:
     """Goal: puts of one key through any gateway each make a version, which can be read by its id with its whole content.
     Without an id the newest one is read."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         contents = [b"one", LARGE * 3, b"", b"four"]
         ids = [await it.put(it.all[n % 3], content) for n, content in enumerate(contents)]
         assert len(set(ids)) == 4 and NULL not in ids
@@ -47,7 +47,7 @@ def test_a_delete_marker_hides_the_object_until_the_marker_is_removed() -> None:
     """Goal: a deletion adds a delete marker, which moves from the head into history. Once the marker is removed the object
     is current again."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         first = await it.put(it.a, b"one")
         deleted = await it.b.delete("bucket", KEY)
         assert deleted.existed and deleted.marker and deleted.version is not None
@@ -72,7 +72,7 @@ def test_tombstones_of_removed_versions_do_not_hide_the_newest_remaining_one() -
     """Goal: the newest remaining version is found although tombstones of removed versions lie between its row and that of
     the null version."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, b"null")
         await it.a.buckets.set_versioning("bucket", ENABLED)
         first = await it.put(it.a, b"first")
@@ -89,7 +89,7 @@ def test_after_a_removal_the_newest_remaining_version_is_current() -> None:
     """Goal: whichever version is removed, the newest remaining one is current. Removing a version twice reports that it did
     not exist."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one, two, three = [await it.put(it.a, content) for content in (b"one", b"two" * 9000, b"three")]
         assert (await it.b.delete("bucket", KEY, version=three)).existed
         assert await it.get(it.c) == b"two" * 9000
@@ -106,7 +106,7 @@ def test_of_concurrent_puts_with_if_none_match_exactly_one_makes_a_version() -> 
     """Goal: of concurrent creations with If-None-Match one succeeds. A delete marker counts as no object, and a refused put
     leaves no version."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         create = Conditions(if_none_match=frozenset("*"))
         for _ in range(2):
             made = await asyncio.gather(
@@ -125,7 +125,7 @@ def test_writers_that_race_leave_all_their_versions() -> None:
     """Goal (VERSION-1, VERSION-2): each acknowledged put of a key has a version, although all of them race, and the newest
     one is current."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         ids = await asyncio.gather(*(it.put(objects, b"%d" % n) for n in range(3) for objects in it.all))
         current = (await it.b.find("bucket", KEY)).head.version
         listed = [head.version for head in await it.rows()]
@@ -139,7 +139,7 @@ def test_two_puts_of_equal_bytes_are_two_versions() -> None:
     """Goal: a put reaches only a minority, another gateway completes it and then puts the same bytes. Each client gets the
     id of its own version."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         a, b, c = world.peers
         with world.lost(ACCEPT, sender=a, to=b), world.lost(ACCEPT, sender=a, to=c):
             stalled = asyncio.create_task(it.put(it.a, b"same"))
@@ -157,7 +157,7 @@ def test_a_put_from_a_clock_that_is_behind_still_becomes_the_newest_version() ->
     """Goal (VERSION-1): a put through a gateway whose clock is ten minutes behind still becomes the newest version, and its
     chunks can be read."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         first = await it.put(it.a, b"one")
         it.b._env.skew_s = -600  # type: ignore[attr-defined]
         second = await it.put(it.b, LARGE * 2)
@@ -170,7 +170,7 @@ def test_an_interrupted_removal_is_finished_by_the_next_read() -> None:
     """Goal (VERSION-5): a gateway dies after the first change of a removal. The next read through another gateway finishes
     it, and the version never comes back."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
         history = await it.history(it.a)
         gone = (await it.a.find("bucket", KEY)).head
@@ -187,7 +187,7 @@ def test_a_removal_reports_success_once_its_first_change_is_committed() -> None:
     """Goal (VERSION-5): if no majority answers after the first change of a removal, the removal still reports success, as an
     error would say that nothing changed."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
         history = await it.history(it.a)
 
@@ -206,7 +206,7 @@ def test_a_late_copy_into_history_does_not_restore_a_removed_version() -> None:
     """Goal (VERSION-4): a put stalls after it read the current version, and that version is removed. When the put copies it
     into history, the version stays removed."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one = await it.put(it.a, b"one")
         stalled = await it.history(it.b)
         read = await stalled._read_head()
@@ -220,7 +220,7 @@ def test_a_late_copy_into_history_does_not_restore_a_removed_version() -> None:
 def test_suspended_buckets_have_one_null_version() -> None:
     """Goal: while versioning is suspended, puts and deletions replace only the null version. Versions with an id stay."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         kept = await it.put(it.a, b"kept")
         await it.b.buckets.set_versioning("bucket", SUSPENDED)
         assert [await it.put(it.a, b"two"), await it.put(it.c, b"three")] == [NULL, NULL]
@@ -242,7 +242,7 @@ def test_suspended_buckets_have_one_null_version() -> None:
 def test_a_malformed_version_id_changes_nothing() -> None:
     """Goal: a change of tags for a malformed version id raises NoSuchVersion, and the current version stays as it is."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         version = await it.put(it.a, b"one")
         for wrong in (version[:-1], "z" * 32, ""):
             assert (await error_of(it.b.retag("bucket", KEY, {"a": "b"}, wrong))).code == "NoSuchVersion"
@@ -254,7 +254,7 @@ def test_a_malformed_version_id_changes_nothing() -> None:
 def test_the_null_version_is_found_while_it_moves_between_head_and_history() -> None:
     """Goal (VERSION-8): the null version moves between history and head while it is being looked for, and is still found."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.b, b"one")
         await it.b.delete("bucket", KEY)
         await it.retired()
@@ -283,7 +283,7 @@ def test_the_null_version_is_found_while_it_moves_between_head_and_history() -> 
 def test_an_object_from_before_versioning_becomes_the_null_version() -> None:
     """Goal: an object from before versioning stays readable as the null version."""
 
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         it = Versioned(stores)
         await it.a.buckets.create("bucket", 2)
         assert await it.put(it.b, b"before") == NULL
@@ -300,7 +300,7 @@ def test_a_gateway_unaware_of_versioning_removes_the_null_version_without_a_mark
     """Goal (BUCKET-3): a gateway that has not heard of versioning yet removes the null version by its id. That leaves no
     delete marker."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, b"before")
         await it.get(it.c)
         await it.a.buckets.set_versioning("bucket", ENABLED)
@@ -315,7 +315,7 @@ def test_a_gateway_unaware_of_versioning_removes_the_null_version_without_a_mark
 def test_a_change_of_tags_applies_only_to_the_named_version() -> None:
     """Goal: a change of tags applies to the named version alone, and keeps its content."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
         await it.b.retag("bucket", KEY, {"of": "two"})
         await it.c.retag("bucket", KEY, {"of": "one"}, one)
@@ -335,7 +335,7 @@ def test_a_change_of_tags_applies_only_to_the_named_version() -> None:
 def test_a_move_keeps_a_source_that_was_retagged_meanwhile() -> None:
     """Goal: if the source of a move gets other tags after it was read, it is not removed, as the copy lacks them."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, b"one")
         found = await it.a.find("bucket", KEY)
         await it.b.retag("bucket", KEY, {"kept": "yes"})
@@ -351,7 +351,7 @@ def test_a_move_keeps_a_source_that_was_retagged_meanwhile() -> None:
 def test_garbage_collection_finds_the_history_row_that_names_an_attempt() -> None:
     """Goal (VERSION-8): after a version moved into history, garbage collection finds the row that names its attempt."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, LARGE)
         row = (await it.history(it.a)).row
         old = (await it.a.find("bucket", KEY)).head
@@ -370,7 +370,7 @@ def test_on_full_disks_a_version_can_be_removed() -> None:
     """Goal: on full disks a user can still remove the current version to free space. The next version is read at once, and
     moves into the head when there is room."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one, two = await it.put(it.a, b"one" * 99), await it.put(it.a, b"two")
         disks = [peer.disk for peer in world.peers]
         for disk in disks:
@@ -388,14 +388,14 @@ def test_on_full_disks_a_version_can_be_removed() -> None:
     simulate(scenario)
 
 
-def fill(world: World, full: bool = True) -> None:
+def fill(world: SimPeers, full: bool = True) -> None:
     for peer in world.peers:
         peer.disk.low = full
 
 
 @pytest.mark.parametrize("order", list(permutations(range(3))))
 def test_on_full_disks_all_versions_can_be_removed_in_any_order(order: tuple[int, ...]) -> None:
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         left = {await it.put(it.a, content): content for content in (b"one", LARGE, b"three")}
         ids = list(left)
         fill(world)
@@ -415,7 +415,7 @@ def test_on_full_disks_all_versions_can_be_removed_in_any_order(order: tuple[int
 def test_a_version_that_is_removed_on_full_disks_does_not_become_current_later() -> None:
     """Goal (VERSION-9): a slow peer had chosen the version as the next current one, before the disks filled up."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         _, two, three = [await it.put(it.a, content) for content in (b"one", b"two", b"three")]
         fill(world)
         await it.a.delete("bucket", KEY, version=three)
@@ -442,7 +442,7 @@ def test_a_version_that_is_removed_on_full_disks_does_not_become_current_later()
 def test_a_removal_without_a_majority_raises_unavailable_and_can_be_repeated() -> None:
     """Goal: without a majority a removal raises Unavailable, and it succeeds when it is repeated."""
 
-    async def scenario(world: World, it: Versioned) -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
         one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
         with world.lost(ACCEPT):
             assert isinstance(await error_of(it.b.delete("bucket", KEY, version=two)), Unavailable)
@@ -466,7 +466,7 @@ def test_a_lost_chunk_of_a_null_version_is_corrupt_while_that_version_exists(aft
     """Goal: a null version without its bytes is reported as damaged, whether it is current or old. Only if it is gone
     itself is the reader told to read again."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         it = Versioned(stores)
         await it.begin(NEVER)
         await it.put(it.a, LARGE)

@@ -15,7 +15,7 @@ from peer.jobs.setbacks import MAX_SPANS, STEP_S
 from peer.replication import messages
 from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import ASKED_AT_REST, EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import WALL_START_S
 
@@ -210,7 +210,7 @@ def keeping(peer: Peer, days: float = 0) -> Timekeeper:
     return keeper
 
 
-def days_off(world: World, time_us: int) -> float:
+def days_off(world: SimPeers, time_us: int) -> float:
     return round((time_us / 1e6 - WALL_START_S - world.now) / DAY_S, 3)
 
 
@@ -218,7 +218,7 @@ def cautious(peer: Peer) -> float:
     return days_off(peer.world, peer.env.clocks.cautious_us())
 
 
-async def in_zones(world: World, *zones: str) -> None:
+async def in_zones(world: SimPeers, *zones: str) -> None:
     for peer, zone in zip(world.peers, zones, strict=True):
         peer.member = replace(peer.member, zone=zone)
     await world.found()

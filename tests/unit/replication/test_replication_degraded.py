@@ -24,7 +24,7 @@ from tests.support.replication.chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication.world import KEY, SPACE, Peer, World, ballot_at, error_of, simulate
+from tests.support.replication.world import KEY, SPACE, Peer, SimPeers, ballot_at, error_of, simulate
 from tests.support.waiting import until
 
 
@@ -41,7 +41,7 @@ def test_owners_are_asked_in_the_order_self_prompt_degraded_late_dead() -> None:
     """Goal: the order is this peer, prompt ones, degraded ones, late ones, dead ones. If this peer is degraded, it comes
     among the degraded ones."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         dead: set[str] = set()
         preference = Preference(a.env, "a", lambda member: member not in dead)
         assert preference.order("dcba") == list("adcb")
@@ -69,7 +69,7 @@ def test_a_read_only_owner_refuses_prepares_and_still_serves_reads() -> None:
     """Goal: an owner with a read-only disk refuses prepares and still serves reads. With one such owner of three, writes
     succeed through any peer. With two they raise ReadOnly. Once the disk can be written, the owner votes again."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"before")
         await until(lambda: c.holds() == b"before")
         c.disk.read_only = True
@@ -94,7 +94,7 @@ def test_an_accept_that_a_read_only_disk_refused_is_refused_when_repeated() -> N
     """Goal: a disk turns read-only between promise and accept, so the accept is refused. It is also refused when the network
     repeats it after the disk has recovered."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"one")
         await until(lambda: c.holds() == b"one")
         ballot = ballot_at(2**62)
@@ -112,7 +112,7 @@ def test_an_accept_that_a_read_only_disk_refused_is_refused_when_repeated() -> N
 
 
 def test_a_read_only_owner_does_not_make_the_others_write_what_it_missed_again() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         c.disk.read_only = True
         stored = await a.put(b"missed")
         await asyncio.sleep(1)
@@ -130,7 +130,7 @@ def test_a_read_only_owner_does_not_make_the_others_write_what_it_missed_again()
 def test_reads_go_on_if_the_second_disk_turns_read_only_during_a_change(change: str) -> None:
     """Goal: each owner is left with another ballot, and none can be repaired. Reads return what was acknowledged."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"stale")
         await until(lambda: c.holds() == b"stale")
         c.disk.read_only = True
@@ -153,7 +153,7 @@ def test_reads_go_on_if_the_second_disk_turns_read_only_during_a_change(change: 
 def test_a_read_without_repair_returns_only_the_newest_chosen_value(silent: bool) -> None:
     """Goal: this holds for every way in which three owners can have accepted three ballots."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         ballots = [world.ballot(offset_us) for offset_us in (1, 2, 3)]
         histories = [some for count in range(4) for some in combinations(ballots, count)]
         cases = {SPACE.row_key(b"%d" % at): case for at, case in enumerate(product(histories, repeat=3))}
@@ -173,7 +173,7 @@ def test_a_read_without_repair_returns_only_the_newest_chosen_value(silent: bool
 
 
 def test_a_tombstone_that_is_purged_during_a_read_does_not_bring_the_value_back() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"deleted")
         await until(lambda: world.holding(b"deleted") == 3)
         with world.lost(ACCEPT, to=b):
@@ -202,7 +202,7 @@ def test_a_slow_owner_gets_a_fallback_sooner(data: bytes, through: str) -> None:
     """Goal: if two of three owners are degraded, fallbacks get their copies after DEGRADED_FALLBACK_S instead of FALLBACK_S,
     with hints for the owners. The coordinator is no owner, or one of the degraded ones."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(data))
         first, *slow = ordered[:3]
         coordinator = ordered[-1] if through == "no owner" else slow[-1]
@@ -224,7 +224,7 @@ def test_a_slow_coordinator_does_not_write_its_own_copy_first() -> None:
     """Goal: a degraded coordinator leaves the copies to the two other owners, so that its buffers do not wait for its own
     disk. It keeps hints for its own copies."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         me, *others = stores
         me.files.append_s = 60.0
         degrade(stores, me)
@@ -243,7 +243,7 @@ def test_a_slow_coordinator_writes_its_copy_when_it_is_needed(silent: bool) -> N
     """Goal: if one of the other owners refuses or is silent, the degraded coordinator writes its own copy to reach a
     majority."""
 
-    async def scenario(world: World, me: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, me: Store, b: Store, c: Store) -> None:
         degrade((me, b, c), me)
         if silent:
             world.isolate(c.peer)

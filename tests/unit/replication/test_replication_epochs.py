@@ -39,7 +39,7 @@ from tests.support.replication.world import (
     POWER,
     ROW_REQUESTS,
     Peer,
-    World,
+    SimPeers,
     change_ring,
     error_of,
     grown,
@@ -52,7 +52,7 @@ from tests.support.replication.world import (
 from tests.support.waiting import until
 
 
-def fenced(world: World) -> list[bool]:
+def fenced(world: SimPeers) -> list[bool]:
     return [peer.replica.epochs.fenced for peer in world.peers]
 
 
@@ -60,7 +60,7 @@ def names(epoch: Epoch) -> list[str]:
     return [one.name for one in epoch.members]
 
 
-async def fence(world: World, *peers: Peer) -> bytes:
+async def fence(world: SimPeers, *peers: Peer) -> bytes:
     """Prepare at these peers as a proposer that then falls silent. Return its ballot."""
     ballot = world.ballot()
     for peer in peers:
@@ -74,7 +74,7 @@ async def fence(world: World, *peers: Peer) -> bytes:
 def test_peers_that_join_one_after_the_other_end_with_the_same_epoch() -> None:
     """Goal: peers join one after the other through any member, and all end with the same epoch."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await world.found(peers[0])
         for number, peer in enumerate(peers[1:]):
             await peer.join(peers[number])
@@ -91,7 +91,7 @@ def test_the_history_has_the_last_epochs_also_after_gaps(monkeypatch: pytest.Mon
     """Goal: the history keeps the newest epochs, also if the peer skipped some or a new generation began."""
     monkeypatch.setattr(epochs_module, "HISTORY_KEPT", 3)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         orders = [(0, 2), (0, 3), (0, 10), (0, 20), (1, 2), (1, 3)]
         for generation, number in orders:
             await a.replica.epochs.install(replace(a.replica.epoch, generation=generation, number=number))
@@ -104,7 +104,7 @@ def test_the_history_has_the_last_epochs_also_after_gaps(monkeypatch: pytest.Mon
 def test_two_concurrent_joins_both_succeed_in_successive_epochs() -> None:
     """Goal: if two peers join through different members at once, both become members, in two epochs."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
         await world.found(a, b, c)
         await asyncio.gather(d.join(a), e.join(b))
         await until(lambda: tags_of(a, b, c, d, e) == [3] * 5)
@@ -117,7 +117,7 @@ def test_two_concurrent_joins_both_succeed_in_successive_epochs() -> None:
 def test_a_proposer_that_missed_an_epoch_learns_it_and_proposes_the_next() -> None:
     """Goal: a proposer that is refused as stale learns the winner's epoch instead of blaming missing peers."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(EPOCH_DECIDED, to=c):
             await change_ring(a)
         assert tags_of(a, b, c) == [2, 2, 1]
@@ -132,7 +132,7 @@ def test_an_accepted_value_is_finished_by_the_next_proposer() -> None:
     """Goal (Paxos): an epoch that one voter has accepted may be decided, so the next proposer first decides that one, then
     its own."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a, b, c)
         theirs = renumbered(a.replica.epoch)
         assert await b.ask(EPOCH_ACCEPT, ballot, theirs.encode()) == (OK,)
@@ -153,7 +153,7 @@ def test_an_accepted_value_is_finished_by_the_next_proposer() -> None:
 def test_a_change_that_wins_after_its_budget_succeeds() -> None:
     """Goal: the budget prevents further attempts, but an attempt that wins late is no failure."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.late(0.5, EPOCH_ACCEPT):
             assert (await a.replica.proposals.propose(next_of(1), 0.1)).number == 2
             assert isinstance(await error_of(a.replica.proposals.propose(renumbered, 0.1)), Unavailable)
@@ -165,7 +165,7 @@ def test_a_change_that_wins_after_its_budget_succeeds() -> None:
 def test_promise_accepted_epoch_and_fence_of_a_voter_survive_a_restart() -> None:
     """Goal (Paxos): a voter's promise, accepted value and fence survive a restart."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a)
         value = renumbered(a.replica.epoch).encode()
         assert await a.ask(EPOCH_ACCEPT, ballot, value) == (OK,)
@@ -183,7 +183,7 @@ def test_a_member_with_a_full_disk_refuses_to_promise_an_epoch() -> None:
     """Goal: a member with a full disk refuses to promise an epoch. The change fails without effect, and writes work once
     there is room."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         b.disk.full = True
         assert await b.ask(EPOCH_PREPARE, world.ballot(), True) == (IS_FULL,)
         assert isinstance(await error_of(a.replica.proposals.propose(renumbered, 1.0)), Unavailable)
@@ -203,7 +203,7 @@ def test_founding_or_joining_on_a_full_disk_fails_with_advice_and_can_be_repeate
     address = {} if found else {"join": (("127.0.0.1", 7402),)}
     config = PeerConfig(data=tmp_path, found=found, s3_port=7500, api_port=7501, peer_port=7502, **address)  # type: ignore[arg-type]
 
-    async def scenario(world: World, a: Peer, b: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer) -> None:
         await a.start(ring_of(a.member))
         await b.replica.begin()
 
@@ -235,7 +235,7 @@ def test_a_proposer_that_cannot_store_its_decided_epoch_reports_an_unknown_outco
     """Goal: if a change of the ring is decided but its proposer has no room to store it, the proposer raises UnknownOutcome.
     The others use the new ring."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         def fill(*_: Any) -> None:
             a.disk.full = True
 
@@ -258,7 +258,7 @@ def test_a_promise_fences_a_member_without_rows() -> None:
     """Goal (EPOCH-1): a member without rows that promised a new epoch refuses all rows of the present one, also after a
     restart."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await fence(world, a)
         for request in ROW_REQUESTS:
             assert await a.ask(*request) == (FENCED,)
@@ -272,7 +272,7 @@ def test_a_promise_fences_a_member_without_rows() -> None:
 def test_a_row_whose_commit_is_pending_prevents_a_fence() -> None:
     """Goal (EPOCH-1): a member whose first row is still being committed reports that it holds rows, and is not fenced."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         accept = a.ask(ACCEPT, KEY, world.ballot(), b"\0v", None, NO_GATE)
         prepare = a.ask(EPOCH_PREPARE, world.ballot(), True)
         assert not accept.done()
@@ -287,7 +287,7 @@ def test_no_peer_joins_an_empty_ring_while_a_member_is_silent() -> None:
     """Goal (EPOCH-1): while any member is silent, no peer can join a ring without rows, and no fence stays. The silent
     member can be removed, by a joint epoch."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         voters = peers[0].replica.epoch.voters()
         assert len(voters) == 5
         for silent in peers[1:]:
@@ -308,7 +308,7 @@ def test_a_row_on_a_member_that_does_not_vote_makes_the_change_joint() -> None:
     """Goal (EPOCH-1): if only a member that is not a voter holds a row, a change of the ring still goes through a joint
     epoch, so that the row is copied."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         voters = peers[0].replica.epoch.voters()
         outside = next(peer for peer in peers if peer.id not in voters)
         key = next(key for key in map(_numbered, range(1000)) if outside in world.owners(key))
@@ -327,7 +327,7 @@ def _numbered(number: int) -> bytes:
 def test_a_join_into_a_ring_with_rows_is_joint_and_leaves_no_fence(holding: int) -> None:
     """Goal: if any member holds rows, a join goes through a joint epoch and leaves no member fenced."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for peer in world.peers[:holding]:
             await peer.plant(b"v", world.ballot())
         epoch = await c.replica.change_ring(partial(joined, member=member(9)))
@@ -348,7 +348,7 @@ def test_a_change_under_way_refuses_another_and_an_abort_restores_the_former_rin
     """Goal: a second change during the first raises ChangeUnderWay. An abort restores the former members, table and number
     of replicas."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         before = a.replica.epoch
         await a.replica.change_ring(partial(joined, member=member(9)))
@@ -368,7 +368,7 @@ def test_of_concurrent_changes_to_a_ring_with_rows_only_one_is_decided() -> None
     """Schedule 2: of three concurrent changes to a ring with rows one is decided and the others raise ChangeUnderWay. Then
     all peers have the same epoch."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         outcomes = await asyncio.gather(
             a.replica.change_ring(partial(joined, member=member(8))),
@@ -391,7 +391,7 @@ def test_an_accepted_one_step_change_is_completed_while_no_member_holds_rows() -
     """Goal (JOINT-3): a proposer finds that a voter has accepted a change in one step. As no member holds rows, it first
     decides that change, then its own."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a, b, c)
         theirs = grown(a.replica.epoch, member(9))
         assert await b.ask(EPOCH_ACCEPT, ballot, theirs.encode()) == (OK,)
@@ -406,7 +406,7 @@ def test_an_accepted_one_step_change_is_discarded_once_a_member_holds_rows() -> 
     """Goal (JOINT-3): a voter has accepted a change in one step. After the fences were released and a row was written,
     the next proposer does not complete that change."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a, b, c)
         theirs = grown(a.replica.epoch, member(9))
         assert await b.ask(EPOCH_ACCEPT, ballot, theirs.encode()) == (OK,)
@@ -428,7 +428,7 @@ def test_an_accepted_one_step_change_is_discarded_once_a_member_holds_rows() -> 
 def test_a_fence_is_not_released_after_a_higher_prepare() -> None:
     """Goal (EPOCH-2): a proposer cannot release a fence after another one has prepared with a higher ballot."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         lower = await fence(world, a)
         higher = world.ballot(1_000_000)
         assert (await a.ask(EPOCH_PREPARE, higher, True))[0] == OK
@@ -447,7 +447,7 @@ def test_fences_stay_while_an_accepted_epoch_may_be_decided() -> None:
     and the fences stay. A row written under the old epoch could be lost. When the silent voter is back, the next request
     finishes the epoch and is served under it."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a, b, c)
         value = grown(a.replica.epoch, member(9))
         for voter in (b, c):
@@ -468,7 +468,7 @@ def test_the_next_request_lifts_the_fences_of_a_dead_proposer() -> None:
     """Goal: if a proposer dies after it fenced the members, the next put decides the same ring again, which lifts the
     fences."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await fence(world, a, b, c)
         await b.put(b"v")
         assert await c.get() == b"v"
@@ -482,7 +482,7 @@ def test_a_fence_on_one_member_does_not_stop_the_others() -> None:
     """Goal: a put succeeds at two of three owners while the third is fenced. If one of the two falls silent, the next put
     lifts the fence."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await fence(world, c)
         await a.put(b"v")
         assert tags_of(a, b, c) == [1, 1, 1]

@@ -16,7 +16,7 @@ from peer.replication.quorum import HEDGE_S
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, FullDisks
 from peer.replication.registers.gates import OPEN, gate_payload
-from tests.support.replication.world import POWER, Peer, World, error_of, simulate
+from tests.support.replication.world import POWER, Peer, SimPeers, error_of, simulate
 from tests.support.waiting import until
 
 SPACE = Space(OBJECT, b"bucket-1", 1, POWER)
@@ -35,7 +35,7 @@ async def read_head(peer: Peer) -> bytes | None:
     return (await peer.replica.registers.read(HEAD, gate=1)).payload
 
 
-async def with_head(world: World, payload: bytes) -> None:
+async def with_head(world: SimPeers, payload: bytes) -> None:
     """Create a bucket with an object that every owner holds."""
     await world.peers[0].put(gate_payload(OPEN, 1), gate_key_of(HEAD))
     await put_head(world.peers[0], payload)
@@ -46,7 +46,7 @@ def test_tombstones_and_unwritten_registers_can_be_settled_on_full_disks() -> No
     """Goal: while two of three disks are full, tombstones and registers that were never written can still be settled.
     Garbage collection needs that to find out which uploads failed, and so to free space."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_head(world, b"deleted")
         await put_head(a, None)
         b.disk.low = c.disk.low = True
@@ -65,13 +65,13 @@ def test_tombstones_and_unwritten_registers_can_be_settled_on_full_disks() -> No
     "leave", [lambda world, c: c.crash(), lambda world, c: world.isolate(c)], ids=["dead", "silent"]
 )
 def test_with_one_owner_full_and_one_down_writes_fail_and_the_value_stays_readable(
-    leave: Callable[[World, Peer], None],
+    leave: Callable[[SimPeers, Peer], None],
 ) -> None:
     """Goal (REG-2, REG-3, P2): one owner is full and one does not answer. Puts and repairs are refused with a certain
     outcome before any accept is sent, and the value stays readable. The error is Unavailable and not Full, as the silent
     owner may have room."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_head(world, b"old")
         leave(world, c)
         b.disk.low = True
@@ -92,7 +92,7 @@ def test_a_put_succeeds_with_one_owner_full_and_another_late_to_promise() -> Non
     """Goal: one owner is full and another promises so late that it is asked twice with one ballot. Its first promise counts,
     and the put succeeds."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_head(world, b"old")
         b.disk.low = True
         for peer in (a, b):
@@ -107,7 +107,7 @@ def test_a_report_of_a_full_disk_expires() -> None:
     """Goal: a member's report of a full disk is forgotten after FULL_FOR_S, also if no request asks about that member
     again."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         full_disks = FullDisks(a.env)
         full_disks.note("left", True)
         assert full_disks.among(["left", "other"]) == ["left"]

@@ -16,7 +16,7 @@ from peer.replication.messages import CHUNKS
 from ring.changes import joint_of, removed
 from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, owners_first, simulate_stores
 from tests.support.replication.collected import PASS_S, Collected, collected
-from tests.support.replication.world import KEY, POWER, SPACE, World, ballot_at, error_of, ring_of, rot
+from tests.support.replication.world import KEY, POWER, SPACE, SimPeers, ballot_at, error_of, ring_of, rot
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -59,7 +59,7 @@ def test_chunks_of_an_abandoned_put_are_removed_when_its_attempt_is_over() -> No
     """Goal (GARBAGE-1, ATTEMPT-1): the chunks of a put stay for as long as it may be committed. After that they are removed
     from every disk, without any message from the coordinator."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c)
         with a.peer.replica.attempts.one() as attempt:
             await peers[0].put(LARGE, attempt)
@@ -76,7 +76,7 @@ def test_chunks_of_a_dead_coordinator_stay_until_it_reports_the_attempt_over() -
     """Goal (ATTEMPT-1): if a coordinator dies during a put, the chunks stay until its next start reports that the attempt is
     over."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c)
         with a.peer.replica.attempts.one() as attempt:
             await peers[0].put(LARGE, attempt)
@@ -101,7 +101,7 @@ def test_chunks_of_a_dead_coordinator_stay_until_it_reports_the_attempt_over() -
 def test_chunks_of_a_dead_coordinator_are_removed_once_it_is_out_of_the_ring() -> None:
     """Goal (ATTEMPT-2): once a dead coordinator is removed from the ring, the chunks of its unfinished puts are removed."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         gone, *rest = owners_first(stores, name_of(LARGE))
         peers = {store: Collected(store) for store in stores}
         with gone.peer.replica.attempts.one() as attempt:
@@ -123,7 +123,7 @@ def test_attempts_stay_open_in_the_joint_epoch_that_removes_their_coordinator() 
     """Goal (ATTEMPT-2): a member still coordinates in the joint epoch that removes it. The chunks of its put stay while it
     is out of reach, so the head that it commits after its return names chunks that exist."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         *owners, leaving = collected(*owners_first(stores, name_of(LARGE)))
         base = leaving.peer.replica.epoch
         with leaving.peer.replica.attempts.one() as attempt:
@@ -147,7 +147,7 @@ def test_references_of_a_replaced_head_are_dropped_at_once_and_shared_chunks_sta
     """Goal (STATE-1): when a head is replaced, its coordinator has the owners drop the old references at once. Chunks that
     another head names stay."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         with a.peer.replica.attempts.one() as first, a.peer.replica.attempts.one() as second:
             shared, own = await peers[0].put(SMALL, first), await peers[0].put(LARGE, first)
@@ -167,7 +167,7 @@ def test_references_of_a_replaced_head_are_dropped_at_once_and_shared_chunks_sta
 def test_waiting_bytes_are_those_that_will_be_freed() -> None:
     """Goal: a queued chunk counts while it has no reference: not if another head shares it, or once it is put again."""
 
-    async def scenario(world: World, a: Store) -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
         (peer,) = collected(a, walks=False)
         peer.garbage.grace_s, orphans = 10.0, peer.garbage.orphans
 
@@ -201,7 +201,7 @@ def test_waiting_bytes_are_incomplete_until_the_walk_has_found_what_a_full_queue
 ) -> None:
     monkeypatch.setattr("peer.replication.garbage.orphans.ORPHANS_MOST", 1)
 
-    async def scenario(world: World, a: Store) -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
         (peer,) = collected(a)
         assert not peer.garbage.has_counted
         await until(lambda: peer.garbage.has_counted, 60)
@@ -216,7 +216,7 @@ def test_waiting_bytes_are_incomplete_until_the_walk_has_found_what_a_full_queue
 
 
 def test_a_chunk_that_loses_its_last_reference_again_gets_a_new_grace_period() -> None:
-    async def scenario(world: World, a: Store) -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
         peer = Collected(a, walks=False)
         peer.garbage.grace_s = 30.0
         for _ in range(2):
@@ -234,7 +234,7 @@ def test_a_damaged_unreferenced_chunk_is_removed_without_a_grace_period() -> Non
     """Goal: unreferenced chunks are kept for a while for readers. If one turns out to be damaged, it is removed at once and
     no longer counts as damage to repair."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         for one in peers:
             one.garbage.grace_s = 1e6
@@ -257,7 +257,7 @@ def test_a_damaged_unreferenced_chunk_is_removed_without_a_grace_period() -> Non
 def test_a_manifest_is_removed_with_all_chunks_that_it_lists() -> None:
     """Goal: when an object with manifests is replaced, the manifests and all chunks that they list are removed."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         with a.peer.replica.attempts.one() as attempt:
             listed = [await peers[0].put(b"%d" % number * 50, attempt) for number in range(700)]
@@ -272,7 +272,7 @@ def test_a_chunk_put_during_its_removal_is_stored_in_a_new_extent() -> None:
     """Goal (CHUNK-7): a put asks for a reference while the same chunk is being removed. The owner answers MISSING once the
     chunk is gone, and the put sends the bytes again."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         with a.peer.replica.attempts.one() as first, a.peer.replica.attempts.one() as second:
             name = await peers[0].put(LARGE, first)
@@ -295,7 +295,7 @@ def test_a_reference_whose_commit_is_pending_keeps_the_chunk() -> None:
     """Goal (CHUNK-7): a reference whose commit is still pending keeps the chunk, even if the same reference was dropped just
     before."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: all(store.holds(name) for store in (a, b, c)))
         holder, key = a.chunks.store, chunk_key(name, POWER)
@@ -312,7 +312,7 @@ def test_a_reference_whose_commit_is_pending_keeps_the_chunk() -> None:
 def test_a_chunk_stays_if_other_owners_have_a_reference_that_cannot_be_copied() -> None:
     """Goal (GARBAGE-2): this owner lacks the reference, and the others' rows of it are damaged."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         orphans = collected(a, b, c, walks=False)[0].garbage.orphans
         name = await a.put(SMALL)
         await until(lambda: all(store.holds(name) for store in (a, b, c)))
@@ -331,7 +331,7 @@ def test_a_chunk_stays_in_a_joint_epoch_until_a_majority_of_its_old_owners_has_a
     """Goal (GARBAGE-2): the only two owners that know the reference are away, and the others are a majority of the new
     owners."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         name = name_of(SMALL)
         unaware, staying, leaving, joining = peers = collected(*owners_first(stores, name), walks=False)
         with staying.peer.replica.attempts.one() as attempt:
@@ -359,7 +359,7 @@ def test_a_returning_owner_does_not_restore_dropped_references() -> None:
     """Goal: references that were dropped while an owner was away are not copied from it when it returns. It drops
     them, too."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         with a.peer.replica.attempts.one() as first:
             name = await peers[0].put(LARGE, first)
@@ -383,7 +383,7 @@ def test_a_copy_on_a_non_owner_is_removed_only_when_all_owners_have_the_chunk() 
     """Goal: a peer that holds a chunk without owning it removes it only after all owners have the bytes and the
     references."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         name = name_of(SMALL)
         ordered = owners_first(stores, name)
         peers = collected(*ordered)
@@ -412,7 +412,7 @@ def test_a_non_owner_removes_a_chunk_with_more_references_than_one_message_compa
     """Goal: a former owner frees a chunk with any number of references, but not while an owner lacks the last of them."""
     monkeypatch.setattr("peer.replication.garbage.orphans.REFERENCES_MOST", 2)
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         name = name_of(SMALL)
         *owners, stranger = peers = collected(*owners_first(stores, name), walks=False)
         attempts = [b"attempt%d" % number for number in range(count)]
@@ -438,7 +438,7 @@ def test_a_chunk_with_a_damaged_reference_still_counts_as_referenced() -> None:
     """Goal: a chunk with a damaged reference still counts as referenced, as the head that the reference belongs to is
     unknown."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         with a.peer.replica.attempts.one() as attempt:
             peers = collected(a, b, c)
             name = await peers[0].put(SMALL, attempt)
@@ -455,7 +455,7 @@ def test_a_peer_outside_the_ring_cannot_write_and_its_attempts_count_as_over() -
     """Goal (ATTEMPT-2): a peer that is no longer in its ring cannot write, so its unfinished puts are over and their chunks
     are removed."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c)
         with a.peer.replica.attempts.one() as attempt:
             await peers[1].put(SMALL, b"\xee" * 8 + attempt[8:])
@@ -471,7 +471,7 @@ def test_references_to_a_head_without_a_gate_are_neither_copied_nor_dropped() ->
     """Goal: if a head's gate is missing, as after all its owners were lost, references to the head are neither copied to
     other owners nor dropped."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         one = collected(a, b, c, walks=False)[0]
         lost = Space(OBJECT, b"nobucket", 4, POWER).row_key(b"key")
         with a.peer.replica.attempts.one() as attempt:

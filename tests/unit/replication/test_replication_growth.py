@@ -35,7 +35,7 @@ from ring.levels import READS, SEEKS_LEVEL
 from tests.support.accounts.world import accounts_of
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import CHUNK_BYTES, Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 from tests.support.waiting import until
 
 HOUR_S, DAY_S = 8.0, 1000.0
@@ -81,8 +81,8 @@ class Peer:
         table.scan, table.get = scanning, getting
 
 
-class Cluster:
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+class WorkerPeers:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.world, self.peers = world, [Peer(store) for store in stores]
         self.objects, self.silent = self.peers[0].objects, self.peers[0].silent
 
@@ -120,10 +120,10 @@ def short_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(antientropy, "PASS_EVERY_S", HOUR_S / 2)
 
 
-def simulate(scenario: Callable[[Cluster], Awaitable[None]], peers: int = 3, level: int = READS) -> None:
-    async def run(world: World, *stores: Store) -> None:
+def simulate(scenario: Callable[[WorkerPeers], Awaitable[None]], peers: int = 3, level: int = READS) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         await world.found(level=level)
-        cluster = Cluster(world, stores)
+        cluster = WorkerPeers(world, stores)
         await cluster.objects.buckets.create("plain", 4)
         await scenario(cluster)
 
@@ -135,7 +135,7 @@ def costs(keys: int) -> dict[str, int]:
     """The rows read for each event, and for all that follows from it, with so many keys in each of two buckets."""
     found: dict[str, int] = {}
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.keep_versions({"expire": {"days": 30}}, {"expire_old": {"days": 30}})
         for bucket in ("plain", "kept"):
             for number in range(keys):
@@ -174,7 +174,7 @@ MANY_CHUNKS = b"".join(bytes([number]) * CHUNK_BYTES for number in range(4))
 def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
     """Goal (LAPSE-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         with cluster.world.lost(*[AUDIT] if level < SEEKS_LEVEL else [-1]):
             await cluster.put(b"key", MANY_CHUNKS)
             await cluster.put(b"live", b"these bytes stay")
@@ -186,7 +186,7 @@ def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
 
 
 def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.put(b"key", MANY_CHUNKS)
         await cluster.rests()
         for peer in cluster.peers:  # neither may help
@@ -203,7 +203,7 @@ def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
 def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -> None:
     """Goal (LAPSE-2): the value that replaces such a head names no witness."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.put(b"key", b"some bytes")
         await cluster.rests()
         peer = cluster.peers[0].store.peer
@@ -222,7 +222,7 @@ def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -
 def test_a_peer_that_is_sent_no_report_keeps_checking_its_references() -> None:
     """Goal (GARBAGE-4): a former owner or fallback still has a chunk when its object is deleted."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.put(b"key", b"some bytes")
         await cluster.rests()
         stores = [peer.store for peer in cluster.peers]
@@ -249,7 +249,7 @@ def test_the_policy_of_encryption_names_no_chunk() -> None:
 
 
 def test_a_change_of_the_ring_brings_a_walk() -> None:
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.put(b"key", b"some bytes")
         await cluster.rests()
         walked, replica = cluster.walked(), cluster.peers[0].store.peer.replica
@@ -263,7 +263,7 @@ def test_a_change_of_the_ring_brings_a_walk() -> None:
 def test_reported_garbage_brings_no_walk_in_a_ring_of_many() -> None:
     """Goal: owners of heads that get no report themselves find that it has arrived."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         for number in range(12):
             await cluster.put(b"%d" % number, b"content %d" % number)
         await cluster.rests()
@@ -278,7 +278,7 @@ def test_reported_garbage_brings_no_walk_in_a_ring_of_many() -> None:
 def test_a_crash_of_one_peer_brings_a_walk_on_all_and_a_stop_does_not(clean: bool) -> None:
     """Goal (LAPSE-1)."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.put(b"key", b"some bytes")
         await cluster.rests()
         walked, peer = cluster.walked(), cluster.peers[1]
@@ -296,7 +296,7 @@ def test_a_crash_of_one_peer_brings_a_walk_on_all_and_a_stop_does_not(clean: boo
 def test_a_stop_brings_a_walk_only_if_a_report_is_on_its_way(delivered: bool) -> None:
     """Goal (LAPSE-2): the next process would not send that report again."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.put(b"key", b"some bytes")
         await cluster.put(b"kept", b"other bytes")
         await cluster.rests()
@@ -317,7 +317,7 @@ def test_changes_are_dealt_with_whether_or_not_they_can_be_noted(
 ) -> None:
     """Goal: a reference that no head names, a lost report, a tombstone, and an object that is expired when it is put."""
 
-    async def scenario(cluster: Cluster) -> None:
+    async def scenario(cluster: WorkerPeers) -> None:
         await cluster.keep_versions({"expire": {"date": "2001-01-01"}})
         await cluster.put(b"key", b"some bytes")
         await cluster.rests()

@@ -15,7 +15,7 @@ from peer.replication.messages import ABSTAIN, BOOTS, NO_GATE, OK, PREPARE
 from peer.runtime.dispatch import answer
 from ring.changes import removed, revised
 from ring.epoch import Epoch
-from tests.support.replication.world import KEY, Peer, World, error_of, simulate
+from tests.support.replication.world import KEY, Peer, SimPeers, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 
@@ -26,7 +26,7 @@ async def votes(peer: Peer) -> bool:
     return bool(reply[0] != ABSTAIN)
 
 
-async def reports(world: World) -> None:
+async def reports(world: SimPeers) -> None:
     """Wait until all peers have reported their commits to each other."""
     await asyncio.sleep(2 * REPORT_EVERY_S)
 
@@ -49,7 +49,7 @@ def start(peer: Peer, disk: SimDisk | None = None) -> asyncio.Task[None]:
 def test_each_start_raises_the_boot_counter_and_votes_when_that_is_durable() -> None:
     """Goal (ID-2): each start raises the boot counter by one, and may vote only when the others have it on disk."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for boot in (1, 2, 3):
             assert a.replica.identity.boot == boot
             assert await votes(a)
@@ -63,7 +63,7 @@ def test_a_start_that_reaches_no_majority_does_not_vote() -> None:
     """Goal (ID-2): a start that reaches no majority waits and does not vote. It is confirmed once the others can be
     reached."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.crash()
         world.isolate(a)
         starting = start(a)
@@ -82,7 +82,7 @@ def test_a_start_that_reaches_no_majority_does_not_vote() -> None:
 def test_one_dead_peer_does_not_keep_another_from_voting() -> None:
     """Goal (ID-2): with one of three peers dead, a restarted one may vote within 2 s."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         c.crash()
         a.crash()
         begun_s = world.now
@@ -97,7 +97,7 @@ def test_a_peer_that_cannot_store_a_start_does_not_confirm_it() -> None:
     """Goal (ID-2): a peer with a full disk does not confirm the start of another one. It does once it has room to
     record it."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         c.crash()
         a.crash()
         b.disk.full = True
@@ -114,7 +114,7 @@ def test_a_peer_that_cannot_store_a_start_does_not_confirm_it() -> None:
 def test_a_repeated_boots_request_waits_for_the_commit_of_the_first_one() -> None:
     """Goal (ID-2): a repeated BOOTS request is answered only after the commit that the first one began."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         b.rows.traits.commit_s = 1.0
         message = (BOOTS, [["0" * 15 + "9", 1, 1, 77]], 0, [[1, 77]])
         first, second = b.ask(*message, tag=0), b.ask(*message, tag=0)
@@ -129,7 +129,7 @@ def test_a_repeated_boots_request_waits_for_the_commit_of_the_first_one() -> Non
 def test_a_full_disk_is_an_error_at_the_start() -> None:
     """Goal: if a full disk cannot store the new boot counter, the start fails."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.crash()
         a.disk.full = True
         a.open()
@@ -144,7 +144,7 @@ def test_a_full_disk_is_an_error_at_the_start() -> None:
 def test_a_copy_from_an_earlier_start_never_votes() -> None:
     """Goal (ID-1): a peer started on a copy from before its last start is refused with Amnesia, and does not vote."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         copy = a.disk.copy()
         await a.restart()
@@ -160,7 +160,7 @@ def test_a_copy_from_an_earlier_start_never_votes() -> None:
 def test_a_copy_from_the_same_start_never_votes() -> None:
     """Goal (ID-1): a copy made since the last start is refused, too, if it lacks commits that the others were told of."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         copy = a.disk.copy()
         for number in range(20):
             await a.put(b"%d" % number)
@@ -176,7 +176,7 @@ def test_a_copy_from_the_same_start_never_votes() -> None:
 def test_a_copy_that_has_voted_says_so_when_the_only_peer_that_knows_returns(restarts: int) -> None:
     """Also if the copy has by then more commits than its original had."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await reports(world)
         world.isolate(c)
         copy = a.disk.copy()
@@ -201,7 +201,7 @@ def test_a_copy_that_has_voted_says_so_when_the_only_peer_that_knows_returns(res
 
 
 def test_a_process_that_is_resumed_from_a_snapshot_stops_voting_at_its_next_report() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         sequence = a.rows.sequence
         for number in range(20):
             await a.put(b"%d" % number)
@@ -214,7 +214,7 @@ def test_a_process_that_is_resumed_from_a_snapshot_stops_voting_at_its_next_repo
 
 
 def test_a_copy_from_just_before_an_orderly_stop_never_votes() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         copy = a.disk.copy()
         await a.put(b"last")
         await until(lambda: a.holds() == b"last")
@@ -229,7 +229,7 @@ def test_a_copy_from_just_before_an_orderly_stop_never_votes() -> None:
 def test_a_peer_that_restarts_on_its_own_disk_is_never_refused() -> None:
     """Goal: a peer that restarts on its own disk is always confirmed, whenever it crashed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for step in range(6):
             tasks = [asyncio.ensure_future(b.put(b"%d" % n)) for n in range(5)]
             await asyncio.sleep(0.001 * step + REPORT_EVERY_S * (step % 2))
@@ -244,7 +244,7 @@ def test_a_peer_that_restarts_on_its_own_disk_is_never_refused() -> None:
 def test_an_old_copy_is_refused_however_often_it_is_started(starts: int) -> None:
     """Goal (ID-4): an old copy is refused however often it is started, although each start raises its boot counter."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         copy = a.disk.copy()
         for number in range(20):
             await a.put(b"%d" % number)
@@ -263,7 +263,7 @@ def test_an_old_copy_is_refused_even_after_many_starts_that_got_no_answer() -> N
     counter and commits exceed those of the original. The traces of these starts do not count for it: it is refused
     once answers arrive."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.crash()
         copy = a.disk.copy()
         await start(a)
@@ -284,7 +284,7 @@ def test_an_old_copy_is_refused_even_after_many_starts_that_got_no_answer() -> N
 def test_a_peer_names_its_start_in_no_answer_until_it_is_confirmed() -> None:
     """Goal (ID-5): it may be an old copy, and an answer has no lineage by which to tell."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         async def names_itself() -> bool:
             _, table = await a.ask(BOOTS, [["0" * 15 + "8", 1, 1, 1]], 0, [[1, 1]], tag=0)
             return any(member == a.id for member, *_ in table)
@@ -304,7 +304,7 @@ def test_news_of_a_higher_start_does_not_replace_the_evidence_against_an_old_cop
     """Goal (ID-4): a third peer reports start 3 of a copy that lacks start 2 of the original."""
     copied, third = "0" * 15 + "9", "0" * 15 + "8"
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         await a.ask(BOOTS, [[copied, 2, 20, 200]], 10, [[1, 100], [2, 200]], tag=0)
         await a.ask(BOOTS, [[third, 1, 1, 1], [copied, 3, 30, 301]], 0, [[1, 1]], tag=0)
         _, table = await a.ask(BOOTS, [[copied, 3, 30, 301]], 29, [[1, 100], [2, 201], [3, 301]], tag=0)
@@ -317,7 +317,7 @@ def test_a_copy_that_ran_alone_is_refused_for_the_start_that_it_lacks() -> None:
     """Goal (ID-1): a copy that ran alone has more commits than the others know of, but lacks a start that they recorded. It
     is refused."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.crash()
         copy = a.disk.copy()
         await start(a)
@@ -336,7 +336,7 @@ def test_a_copy_that_ran_alone_is_refused_for_the_start_that_it_lacks() -> None:
 def test_a_refused_copy_stays_refused_even_if_it_reaches_no_peer() -> None:
     """Goal (ID-1): a copy that was refused once stays refused, also if it reaches no other peer."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         copy = a.disk.copy()
         await a.restart()
         a.crash()
@@ -352,7 +352,7 @@ def test_a_refused_copy_stays_refused_even_if_it_reaches_no_peer() -> None:
 def test_a_copy_started_beside_the_running_original_is_refused_and_the_original_votes() -> None:
     """Goal (ID-1): if a copy starts while the original runs, the copy is refused and the original goes on."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.crash()
         copy = a.disk.copy()
         await start(a)
@@ -370,7 +370,7 @@ def test_two_live_copies_on_two_sides_of_a_partition_do_not_both_go_on() -> None
     """Goal (ID-1): two copies start on two sides of a partition and are both confirmed. With the first reports after it
     heals, at least one of them stops voting."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         convicted: list[Amnesia] = []
         failed: list[BaseException] = []
         a.crash()
@@ -399,7 +399,7 @@ def test_two_live_copies_on_two_sides_of_a_partition_do_not_both_go_on() -> None
 def test_one_peer_that_knows_of_a_later_start_can_refuse_an_old_copy() -> None:
     """Goal (ID-3): only b saw a's new start, and told c. So c alone can refuse a's old copy."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         copy = a.disk.copy()
         a.crash()
         world.network.cut |= {(a.id, c.id), (c.id, a.id)}
@@ -418,7 +418,7 @@ def test_requests_spread_the_starts_of_third_peers() -> None:
     """Goal (ID-3): a peer learns of the starts of third peers from requests, and passes them on."""
     third = ["0" * 15 + "9", 7, 70, 700]
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await b.ask(BOOTS, [["0" * 15 + "8", 1, 1, 1], third], 0, [[1, 1]], tag=0)
         _, table = await b.ask(BOOTS, [["0" * 15 + "8", 1, 1, 1]], 0, [[1, 1]], tag=0)
         assert tuple(third) in table
@@ -430,7 +430,7 @@ def test_answers_spread_the_starts_of_third_peers() -> None:
     """Goal (ID-3): a starting peer learns of the starts of third peers from answers, and passes them on."""
     third = ["0" * 15 + "9", 7, 70, 700]
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await b.ask(BOOTS, [third], 0, [[7, 700]], tag=0)
         await c.restart()
         _, table = await c.ask(BOOTS, [["0" * 15 + "8", 1, 1, 1]], 0, [[1, 1]], tag=0)
@@ -442,7 +442,7 @@ def test_answers_spread_the_starts_of_third_peers() -> None:
 def test_an_old_copy_is_refused_after_all_peers_have_restarted() -> None:
     """Goal: an old copy is refused also after all peers have restarted, as recorded starts are durable."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         copy = a.disk.copy()
         await a.restart()
         for peer in (a, b, c):
@@ -457,7 +457,7 @@ def test_an_old_copy_is_refused_after_all_peers_have_restarted() -> None:
 def test_a_ring_of_one_confirms_itself() -> None:
     """Goal: a peer that is alone in its ring is confirmed without others, at every start."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         await a.put(b"v")
         await a.restart()
         assert await a.get() == b"v"
@@ -472,7 +472,7 @@ def test_a_ring_of_one_confirms_itself() -> None:
 def test_in_a_large_ring_only_voters_get_reports_and_only_after_commits() -> None:
     """Goal (ID-6): in an idle ring peers send no reports. After a commit a peer reports to the voters alone."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         voters = set(peers[0].replica.epoch.voters())
         await reports(world)
         told: list[str] = []
@@ -496,7 +496,7 @@ def test_a_new_voter_gets_the_starts_of_all_members() -> None:
     """Goal (ID-6): when a voter leaves the ring, the member that takes its place gets the starts of all members on its
     disk."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         voters = peers[0].replica.epoch.voters()
         stays = [peer for peer in peers if peer.id != voters[0]]
         await stays[0].replica.change_ring(lambda base: removed(base, voters[0]))
@@ -512,7 +512,7 @@ def test_a_new_voter_gets_the_starts_of_all_members() -> None:
 def test_records_of_a_peer_that_left_the_ring_are_deleted() -> None:
     """Goal (ID-7): the records of a peer that left the ring are deleted after some further changes of the ring."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         gone, *stay = peers
         await gone.restart()
         await reports(world)

@@ -15,7 +15,7 @@ from ring import levels
 from ring.changes import ChangeRefused, joined, upgraded
 from ring.epoch import Epoch
 from ring.levels import READS, needs
-from tests.support.replication.world import Peer, World, error_of, member, ring_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, member, ring_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 
@@ -47,7 +47,7 @@ def test_a_ring_is_upgraded_in_one_step() -> None:
     """Goal: an upgrade changes only the epoch's number and level, also in a ring with rows. All databases get the new
     format."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=1)
         await a.put(b"value")
         assert formats(a, b, c) == [OLD] * 3
@@ -64,7 +64,7 @@ def test_a_ring_is_upgraded_in_one_step() -> None:
 def test_a_ring_that_is_changing_is_not_upgraded() -> None:
     """Goal: an upgrade during a change of the ring is refused, and a ring's level never falls."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=1)
         await a.put(b"value")
         joint = await a.replica.change_ring(lambda base: joined(base, member(9)))
@@ -81,7 +81,7 @@ def test_a_vote_for_an_upgrade_raises_the_format_and_the_next_proposer_completes
     """Crash point 1: a voter accepts the upgrade, then it and the proposer die. Its database already has the new format, as
     the upgrade may be decided. The voter returns with the old ring, and the next change completes the upgrade."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=1)
         base, ballot = a.replica.epoch, world.ballot()
         for peer in (a, b):
@@ -104,7 +104,7 @@ def test_a_peer_that_missed_the_upgrade_learns_it() -> None:
     """Crash point 2: a member dies before it hears of the decided upgrade. Its database keeps the old format until it learns
     the new ring."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=1)
         c.crash()
         await a.replica.change_ring(raised)
@@ -122,7 +122,7 @@ def test_a_crash_at_any_moment_leaves_format_and_ring_in_step(seed: int) -> None
     """Crash points 3 and 4: a peer crashes before, during or after the commit of the new ring. Its database has the new
     format exactly if it has the new ring, and the peer can continue."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=1)
         epoch = raised(a.replica.epoch)
         c.replica.epochs.begin_install(epoch, lambda error: None)
@@ -143,7 +143,7 @@ def test_outdated_peers_are_cut_off_before_any_answer_mentions_the_new_level() -
     """Goal (EPOCH-7): `Listeners.level` is called, which cuts off outdated peers, before any answer mentions a ring of the
     new level."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=1)
         base, ballot, story = a.replica.epoch, world.ballot(), list[str]()
         a.on_level = lambda: story.append("level")
@@ -164,7 +164,7 @@ def test_outdated_peers_are_cut_off_before_any_answer_mentions_the_new_level() -
 def test_a_ring_of_an_unknown_later_level_is_refused() -> None:
     """Goal: a ring of a later level is neither voted for nor installed, and the error says to upgrade."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         beyond = replace(a.replica.epoch, number=99, format_level=READS + 1)
         answer = await a.ask(EPOCH_ACCEPT, world.ballot(), beyond.encode())
         assert answer[1] == "OldVersion" and "newer version" in answer[2]

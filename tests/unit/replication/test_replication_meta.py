@@ -14,7 +14,7 @@ from peer.jobs.workers import Workers
 from peer.replication import meta
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import NO_GATE, PREPARE
-from tests.support.replication.world import KEY, Peer, World, ballot_at, simulate
+from tests.support.replication.world import KEY, Peer, SimPeers, ballot_at, simulate
 from tools.lab.sim.machine.disk import SimDisk, SimRows
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -51,7 +51,7 @@ def used() -> SimDisk:
     """The disk of a peer that has a value under every key of the table `meta`."""
     disks: list[SimDisk] = []
 
-    async def scenario(world: World, a: Peer, *_: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *_: Peer) -> None:
         await a.ask(PREPARE, KEY, ballot_at(1 << 60), NO_GATE, False)
         await a.replica.proposals.propose(lambda base: renumbered(base) if base.number == 1 else base)
         await a.ask(PREPARE, KEY, ballot_at(1 << 61), NO_GATE, False)

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from peer.errors import AtollError
-from tests.support.replication.world import SPACE, Peer, World, simulate
+from tests.support.replication.world import SPACE, Peer, SimPeers, simulate
 from tests.support.waiting import until
 
 
@@ -17,7 +17,7 @@ def test_acknowledged_writes_survive_a_power_cut_on_all_peers(after: int) -> Non
     it all data that was not synced. After the restart every peer reads each acknowledged write, or a later one of the same
     key."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         acknowledged: dict[bytes, int] = {}
         dark = asyncio.Event()
 

@@ -24,7 +24,7 @@ from ring.changes import drained
 from ring.epoch import Epoch
 from tests.support.replication.owner import Owner
 from tests.support.replication.purging import purging, rows_of
-from tests.support.replication.world import KEY, SPACE, Peer, World, ballot_at, error_of, simulate
+from tests.support.replication.world import KEY, SPACE, Peer, SimPeers, ballot_at, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.control import answering
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS
@@ -37,7 +37,7 @@ def forget_promises(peer: Peer) -> None:
     promises.floor = b""
 
 
-async def deleted_and_purged(world: World, *peers: Peer) -> tuple[bytes, bytes]:
+async def deleted_and_purged(world: SimPeers, *peers: Peer) -> tuple[bytes, bytes]:
     """Write a value, delete it, and wait for the purge. Return the (ballot, value) from before the deletion."""
     await peers[0].put(b"first")
     await until(lambda: world.holding(b"first") == 3)
@@ -50,7 +50,7 @@ async def deleted_and_purged(world: World, *peers: Peer) -> tuple[bytes, bytes]:
 def test_a_purge_removes_tombstones_keeps_other_rows_and_leaves_equal_digests() -> None:
     """Goal: a purge removes the tombstone from all owners, keeps other rows, and leaves equal digests."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         purging(world, a, b, c)
         other = SPACE.row_key(b"other")
         await a.put(b"lives", other)
@@ -61,7 +61,7 @@ def test_a_purge_removes_tombstones_keeps_other_rows_and_leaves_equal_digests() 
             await peer.replica.copies.build(peer.replica.register_dataset, place)
         assert len({p.replica.register_dataset.digests.root(place[0]) for p in (a, b, c)}) == 1
 
-    async def deleted_and_purged_beside(world: World, *peers: Peer) -> None:
+    async def deleted_and_purged_beside(world: SimPeers, *peers: Peer) -> None:
         await peers[0].put(b"first")
         await peers[1].put(None)
         await until(lambda: rows_of(*peers) == 3, 300)
@@ -94,7 +94,7 @@ def test_a_hint_replayed_after_the_purge_changes_nothing() -> None:
     """Schedule 7 (FLOOR-3): after a deletion and its purge, an old hint about the value is replayed. The key stays
     deleted."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         purging(world, a, b, c)
         ballot, value = await deleted_and_purged(world, a, b, c)
         for peer in (a, b, c):
@@ -117,7 +117,7 @@ def test_new_owners_take_the_floors_over(forgetful: bool, monkeypatch: pytest.Mo
     if forgetful:
         monkeypatch.setattr(Merging, "floors", answering([]))
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await world.found(*peers[:3])
         purging(world, *peers[:3])
         ballot, value = await deleted_and_purged(world, *peers[:3])
@@ -146,7 +146,7 @@ def test_new_owners_take_the_floors_over(forgetful: bool, monkeypatch: pytest.Mo
     simulate(scenario, 5, founded=False)
 
 
-def changing(world: World, peer: Peer) -> None:
+def changing(world: SimPeers, peer: Peer) -> None:
     """Run the worker that completes changes of the ring on this peer."""
     workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
     transition = Transition(peer.replica, peer.rows, lambda gone: 0)
@@ -176,7 +176,7 @@ def test_a_partition_with_many_tombstones_is_purged_early(
     restart count, too. While an owner is away none is purged."""
     monkeypatch.setattr(module, "CROWDED", 10)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         crowd = [SPACE.row_key(b"%02d" % number) for number in range(11)]
         few = [next_to(SPACE, number) for number in range(10)]
         if not restarted:
@@ -211,7 +211,7 @@ def test_an_old_tombstone_does_not_undo_a_new_value() -> None:
     """Schedule 8: a key is deleted and written again, then an owner that missed the write offers its old tombstone. The new
     value stays."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"first")
         await a.put(None)
         await until(lambda: all(peer.holds() is None and peer.stored().ballot for peer in (a, b, c)))
@@ -234,7 +234,7 @@ def test_a_tombstone_is_not_purged_while_an_owner_that_missed_it_is_away() -> No
     """Goal: while an owner that missed a deletion is away, the tombstone is not purged, however old it is. When the owner is
     back it learns of the deletion, and then the tombstone is purged."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"first")
         await until(lambda: world.holding(b"first") == 3)
         world.isolate(c)
@@ -256,7 +256,7 @@ def test_deleted_values_come_back_if_a_safeguard_is_turned_off(
     """Goal (negative controls): deleted values come back if a majority is enough for a purge, or if copies below the floor
     are accepted."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"first")
         await until(lambda: world.holding(b"first") == 3)
         if safeguard == "purge_floor_off":
@@ -282,7 +282,7 @@ def test_deleted_values_come_back_if_a_safeguard_is_turned_off(
 def test_promises_and_floors_outlive_a_restart() -> None:
     """Goal (FLOOR-1, FLOOR-3): an owner's floor and the promise for its purge survive a restart."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         purging(world, a, b, c)
         ballot, value = await deleted_and_purged(world, a, b, c)
         floor = c.replica.acceptor.floors.floor(KEY)
@@ -303,7 +303,7 @@ def test_an_owner_that_missed_a_purge_gets_it_in_a_later_pass() -> None:
     """Goal (PURGE-1): an owner that missed the last message of a purge gets it in a later pass. Until then the others do not
     copy its tombstone back."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         first = world.owners(KEY)[0]
         late = next(peer for peer in (a, b, c) if peer is not first)
         purging(world, a, b, c)
@@ -321,7 +321,7 @@ def test_an_owner_that_missed_a_purge_gets_it_in_a_later_pass() -> None:
 def test_a_purge_that_fails_on_a_full_disk_succeeds_later() -> None:
     """Goal: a purge that fails on a full disk changes nothing, and succeeds later."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"first")
         await a.put(None)
         purging(world, a, b, c)
@@ -340,7 +340,7 @@ def test_a_coordinator_paused_during_a_purge_reports_an_unknown_outcome() -> Non
     """Goal (FLOOR-4): a coordinator that was paused over a purge raises UnknownOutcome for its change, as that may have
     happened and been deleted since."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         purging(world, a, b, c)
         ballot, _ = await deleted_and_purged(world, a, b, c)
         until_s = a.env.now() + 4.0
@@ -375,7 +375,7 @@ def test_tombstones_from_the_future_are_purged_again_and_again(crowded: bool, mo
     """Goal: ballots stay ahead after a wrong clock is mended. That delays neither kind of pass by more than one."""
     monkeypatch.setattr(module, "CROWDED", 10)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.env.skew_s = 400 * 86_400.0
         await a.put(None, SPACE.row_key(b"ahead"))
         a.env.skew_s = 0.0
@@ -391,7 +391,7 @@ def test_tombstones_from_the_future_are_purged_again_and_again(crowded: bool, mo
 def test_a_leap_of_the_clock_moves_no_floor_into_the_future() -> None:
     """Goal: CLOCK-2."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(None)
         world.leap()
         purging(world, a, b, c)

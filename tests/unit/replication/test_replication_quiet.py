@@ -23,19 +23,19 @@ from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import HISTORY, OBJECT, UPLOAD, partition_in
 from peer.replication.messages import COPY_DIGESTS, COPY_MARKS
-from tests.support.objects.tended import Cluster
+from tests.support.objects.tended import UpkeepPeers
 from tests.support.replication.chunks import LARGE, Store, name_of, simulate_stores
-from tests.support.replication.world import KEY, World
+from tests.support.replication.world import KEY, SimPeers
 from tests.support.waiting import until
 
 HOUR_S, DAY_S = 4.0, 100.0
 
 
-class Quiet(Cluster):
+class Quiet(UpkeepPeers):
     """Three peers with all workers, and short hours. Their objects do not report what they replace, as if every such
     report were lost."""
 
-    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+    def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         super().__init__(world, stores)
         self.read: Counter[str] = Counter()
         self.healing: list[Healing] = []
@@ -85,7 +85,7 @@ def short_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def simulate(scenario: Callable[[Quiet], Awaitable[None]]) -> None:
-    async def run(world: World, *stores: Store) -> None:
+    async def run(world: SimPeers, *stores: Store) -> None:
         cluster = Quiet(world, stores)
         await cluster.a.buckets.create("bucket", 4)
         await scenario(cluster)

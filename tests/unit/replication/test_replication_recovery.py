@@ -15,7 +15,7 @@ from ring.epoch import Epoch
 from ring.placement import place
 from tests.support.replication.chunks import LARGE, Store, name_of, owners_first, simulate_stores
 from tests.support.replication.datasets import dataset_of
-from tests.support.replication.world import KEY, POWER, Peer, World, error_of, simulate
+from tests.support.replication.world import KEY, POWER, Peer, SimPeers, error_of, simulate
 from tests.support.waiting import until
 
 
@@ -33,7 +33,7 @@ def recovering(peer: Peer) -> Recovery:
     return worker
 
 
-async def lose_most(world: World, *peers: Peer) -> tuple[Peer, list[Peer], Epoch]:
+async def lose_most(world: SimPeers, *peers: Peer) -> tuple[Peer, list[Peer], Epoch]:
     """Write KEY, then lose all of its owners but one. Return that owner, two survivors that do not hold the key, and the
     override's epoch."""
     for number in range(40):  # so that every owner has given promises, which bind it after a restart
@@ -53,7 +53,7 @@ def test_after_an_override_reads_fail_until_the_survivors_have_merged() -> None:
     """Goal (OVERRIDE-1, OVERRIDE-2): while the only survivor with the row cannot be reached, reads raise Unavailable,
     although a majority of the new owners answers that it has nothing. After the merge all survivors hold the row."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         holder, others, epoch = await lose_most(world, *peers)
         world.isolate(holder)
         for peer in others:
@@ -79,7 +79,7 @@ def test_after_an_override_reads_fail_until_the_survivors_have_merged() -> None:
 def test_a_survivor_keeps_rows_that_it_no_longer_owns_until_the_others_have_merged() -> None:
     """Goal (OVERRIDE-4): the only copy is on a survivor that gets no partitions, and the others start late."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         holder, others, epoch = await lose_most(world, *peers)
         epoch = replace(epoch, table=override(holder.replica.epoch, *others).table)
         for peer in (holder, *others):
@@ -100,7 +100,7 @@ def test_a_survivor_keeps_rows_that_it_no_longer_owns_until_the_others_have_merg
 def test_promises_from_before_an_override_do_not_block_the_merge() -> None:
     """Goal (OVERRIDE-3): rows are merged although their ballots are below a survivor's promise, and the promise stays."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         holder, others, epoch = await lose_most(world, *peers)
         for peer in others:
             await peer.restart()  # now all ballots up to the bound H count as promised
@@ -121,7 +121,7 @@ def test_promises_from_before_an_override_do_not_block_the_merge() -> None:
 def test_a_restart_resumes_an_unfinished_merge_and_does_not_repeat_a_finished_one() -> None:
     """Goal: a survivor that restarts during the merge continues it. One that restarts after it does not merge again."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         holder, others, epoch = await lose_most(world, *peers)
         for peer in (holder, *others):
             await peer.replica.epochs.install(epoch)
@@ -141,7 +141,7 @@ def test_a_restart_resumes_an_unfinished_merge_and_does_not_repeat_a_finished_on
 def test_a_peer_that_joins_after_an_override_has_nothing_to_merge() -> None:
     """Goal: a new peer whose first epoch follows an override does not begin a recovery."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         epoch = replace(override(peers[0].replica.epoch, *peers[:3]), generation=3)
         peers[3].disk.tables["meta"].clear()
         peers[3].crash()
@@ -156,7 +156,7 @@ def test_a_peer_that_joins_after_an_override_has_nothing_to_merge() -> None:
 def test_after_an_override_all_new_owners_get_a_chunk_that_one_survivor_held() -> None:
     """Goal: after an override all new owners get a chunk that only one survivor held."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(LARGE))
         for store in stores:
             dataset_of(store)
@@ -180,7 +180,7 @@ def test_a_recovery_ends_when_a_new_ring_leaves_nothing_to_pull() -> None:
     """Goal: if the ring changes while chunks are still to be pulled, and no other member is left, the recovery ends
     without an error."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for store in (a, b):
             dataset_of(store)
         epoch = override(a.peer.replica.epoch, a.peer, b.peer)

@@ -28,7 +28,7 @@ from tests.support.replication.world import (
     ROW_REQUESTS,
     SPACE,
     Peer,
-    World,
+    SimPeers,
     change_ring,
     error_of,
     grown,
@@ -40,7 +40,7 @@ from tests.support.replication.world import (
 def test_rows_are_refused_while_a_newer_epoch_is_being_committed() -> None:
     """Goal (EPOCH-3): while a newer epoch is being committed, rows are refused, as they would be committed after it."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         newer = renumbered(a.replica.epoch)
         decided = a.ask(EPOCH_DECIDED, newer.encode(), tag=0)
         assert not decided.done()
@@ -55,7 +55,7 @@ def test_rows_are_refused_while_a_newer_epoch_is_being_committed() -> None:
 def test_an_epoch_counts_only_once_it_is_durable() -> None:
     """Goal: until an epoch is committed the old one stays in force and is the one passed on, also after a crash."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         newer = renumbered(a.replica.epoch)
         a.ask(EPOCH_DECIDED, newer.encode(), tag=0)
         assert Epoch.decode((await a.ask(EPOCH_GET, tag=0))[1]).number == 1
@@ -68,7 +68,7 @@ def test_an_epoch_counts_only_once_it_is_durable() -> None:
 def test_an_older_epoch_never_replaces_a_newer_one() -> None:
     """Goal: a late or repeated announcement of an epoch changes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         old = a.replica.epoch
         await change_ring(a)
         for epoch in (old, a.replica.epoch, old):
@@ -83,7 +83,7 @@ def test_an_older_epoch_never_replaces_a_newer_one() -> None:
 def test_a_request_under_an_old_epoch_gets_the_newer_tag() -> None:
     """Goal (MSG-1): every request under an old epoch gets STALE with the newer epoch's tag, and changes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await change_ring(a)
         requests = [
             *ROW_REQUESTS,
@@ -101,7 +101,7 @@ def test_a_request_under_an_old_epoch_gets_the_newer_tag() -> None:
 def test_a_coordinator_that_missed_an_epoch_fetches_it_and_succeeds() -> None:
     """Goal (MSG-1): a coordinator that missed a change of the ring fetches the new epoch, and its request succeeds."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(EPOCH_DECIDED, to=c):
             await change_ring(a)
         assert tags_of(c) == [1]
@@ -115,7 +115,7 @@ def test_a_coordinator_that_missed_an_epoch_fetches_it_and_succeeds() -> None:
 def test_a_replica_stores_a_newer_epoch_before_it_answers() -> None:
     """Goal (MSG-1): a replica that gets a request under a newer epoch stores that epoch before it answers."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(EPOCH_DECIDED, to=c):
             await change_ring(a)
         reply = await c.ask(READ, KEY, NO_GATE, False, tag=2)
@@ -128,7 +128,7 @@ def test_a_replica_stores_a_newer_epoch_before_it_answers() -> None:
 def test_a_replica_that_cannot_fetch_the_newer_epoch_refuses() -> None:
     """Goal (MSG-1): if a replica cannot fetch the newer epoch, it answers STALE with its own tag."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         assert await c.ask(READ, KEY, NO_GATE, False, tag=7) == (STALE, 1)
 
@@ -138,7 +138,7 @@ def test_a_replica_that_cannot_fetch_the_newer_epoch_refuses() -> None:
 def test_an_unconfirmed_peer_abstains_from_every_vote() -> None:
     """Goal (MSG-2): until its identity is confirmed a peer abstains from rows, scans and epochs."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         c.crash()
         world.isolate(c)
         c.open()
@@ -160,7 +160,7 @@ def test_an_unconfirmed_peer_abstains_from_every_vote() -> None:
 def test_a_peer_that_does_not_own_a_partition_answers_not_owner() -> None:
     """Goal (MSG-3): a peer that does not own a partition answers NOT_OWNER, never that a key is missing."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         owners = world.owners(KEY)
         for peer in peers:
             for request in ROW_REQUESTS:
@@ -175,7 +175,7 @@ def test_a_change_starts_again_if_the_ring_changes_between_prepare_and_accept() 
     grows to two after the only owner promised. An accept by that owner alone would acknowledge a value with one durable
     copy."""
 
-    async def scenario(world: World, a: Peer, b: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer) -> None:
         await world.found(a)
         bigger = grown(a.replica.epoch, b.member)
         await b.start(bigger)
@@ -195,7 +195,7 @@ def test_a_change_starts_again_if_the_ring_changes_between_prepare_and_accept() 
 def test_with_two_owners_reads_and_writes_fail_if_one_is_silent() -> None:
     """Goal: with two owners both are needed. If one is silent, writes and reads raise Unavailable."""
 
-    async def scenario(world: World, a: Peer, b: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer) -> None:
         await a.put(b"v")
         world.isolate(b)
         assert isinstance(await error_of(a.put(b"w")), Unavailable)

@@ -11,7 +11,7 @@ from peer.errors import Unavailable
 from peer.replication.selection import SILENT_S, LastHeard, Watchdog
 from peer.rpc.bulksocket import LONGEST_S
 from tests.support.replication.chunks import CHUNK_BYTES, Store, name_of, simulate_stores
-from tests.support.replication.world import World, error_of, simulate
+from tests.support.replication.world import SimPeers, error_of, simulate
 from tests.support.waiting import until
 
 SIZES = pytest.mark.parametrize("size", [1000, CHUNK_BYTES])
@@ -21,7 +21,7 @@ SIZES = pytest.mark.parametrize("size", [1000, CHUNK_BYTES])
 def test_a_put_fails_within_5_s_when_two_owners_fall_silent(size: int) -> None:
     """Goal: a put without a majority raises Unavailable within 5 s. The error names the silent owner."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         world.silence(b.peer)
         world.silence(c.peer)
         began_s = a.peer.env.now()
@@ -38,7 +38,7 @@ def test_a_put_fails_within_5_s_when_two_owners_fall_silent(size: int) -> None:
 def test_a_get_fails_within_5_s_when_no_owner_answers(size: int) -> None:
     """Goal: a get of a chunk whose owners are all silent raises Unavailable within 5 s."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         name = await stores[0].put(bytes(size))
         owners = stores[0].chunks.owners_of(name)
         outsider = next(store for store in stores if store.peer.id not in owners)
@@ -57,7 +57,7 @@ def test_a_slow_transfer_succeeds_while_its_bytes_move_and_fails_once_they_stop(
     """Goal: a transfer that takes 100 s succeeds while its bytes move. Once they stop, the request raises Unavailable within
     about 5 s."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         data = bytes(CHUNK_BYTES)
         for store in (a, b, c):
             store.bulk.link_s = 100.0
@@ -91,7 +91,7 @@ async def story_of(act: Awaitable[bytes]) -> str:
 def test_an_endless_transfer_is_cut_off_although_its_bytes_move() -> None:
     """Goal (P8): a transfer that never ends is cut off after LONGEST_S, although its bytes move."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         a.bulk.link_s = 1e3
         began_s = world.now
         assert "cut off" in await story_of(a.put(bytes(CHUNK_BYTES)))
@@ -105,7 +105,7 @@ def test_the_watchdog_gives_up_only_when_too_few_needed_owners_were_heard(surplu
     """Goal: the watchdog gives up once fewer owners than needed were heard for SILENT_S. It does not give up while no
     owner is needed, or more have answered than were needed."""
 
-    async def scenario(world: World, *_: object) -> None:
+    async def scenario(world: SimPeers, *_: object) -> None:
         env = world.peers[0].env
         heard, given_up = LastHeard(env), []
         began_s = env.now()

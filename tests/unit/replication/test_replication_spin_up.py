@@ -18,14 +18,14 @@ from peer.replication.spinup import MAX_WAIT_S
 from peer.storage.monitor import MAX_WAKING_S
 from tests.support.objects.world import Body, objects_of, put, whole
 from tests.support.replication.chunks import CHUNK_BYTES, Store, simulate_stores
-from tests.support.replication.world import KEY, Peer, World, error_of, simulate
+from tests.support.replication.world import KEY, Peer, SimPeers, error_of, simulate
 from tools.lab.sim.machine.motor import gossip
 
 SPIN_UP_S = 25.0
 LARGE = b"".join(bytes([number]) * CHUNK_BYTES for number in range(8))
 
 
-def spin_down(world: World, *peers: Peer, spin_up_s: float = SPIN_UP_S, cached: bool = True) -> None:
+def spin_down(world: SimPeers, *peers: Peer, spin_up_s: float = SPIN_UP_S, cached: bool = True) -> None:
     """These disks, by default all, sleep. Each needs half a second more than the one before."""
     for at, peer in enumerate(peers or world.peers):
         motor = peer.rows.traits.motor
@@ -35,12 +35,12 @@ def spin_down(world: World, *peers: Peer, spin_up_s: float = SPIN_UP_S, cached: 
     gossip(motors, [peer.replica for peer in world.peers], world.now)
 
 
-def woken(world: World) -> int:
+def woken(world: SimPeers) -> int:
     return sum(peer.rows.traits.motor.spin_ups for peer in world.peers)
 
 
 @contextmanager
-def one_wait(world: World) -> Iterator[None]:
+def one_wait(world: SimPeers) -> Iterator[None]:
     """The block is a client's request, and takes as long as one spin-up."""
     began_s, token = world.now, CURRENT.set("request")
     yield
@@ -50,7 +50,7 @@ def one_wait(world: World) -> Iterator[None]:
 
 @pytest.mark.parametrize("peers", [1, 2, 3, 9])
 def test_an_upload_waits_once_and_needs_no_fallback_or_hint(peers: int) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = objects_of(stores[0])
         await objects.buckets.create("bucket")
         for store in stores:
@@ -66,7 +66,7 @@ def test_an_upload_waits_once_and_needs_no_fallback_or_hint(peers: int) -> None:
 
 
 def test_a_download_and_a_listing_wait_once() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = objects_of(stores[0])
         await objects.buckets.create("bucket")
         await put(objects, b"key", LARGE)
@@ -92,7 +92,7 @@ def test_a_download_and_a_listing_wait_once() -> None:
 
 
 def test_of_racing_creations_exactly_one_succeeds() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await objects_of(stores[0]).buckets.create("bucket")
         spin_down(world)
 
@@ -109,7 +109,7 @@ def test_of_racing_creations_exactly_one_succeeds() -> None:
 
 
 def test_cached_reads_wake_no_disk_and_background_work_only_its_own() -> None:
-    async def scenario(world: World, a: Peer, *_: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *_: Peer) -> None:
         await a.put(b"one")
         await asyncio.sleep(1)
         spin_down(world)
@@ -123,7 +123,7 @@ def test_cached_reads_wake_no_disk_and_background_work_only_its_own() -> None:
 
 
 def test_disks_in_use_are_never_asked() -> None:
-    async def scenario(world: World, a: Peer, *_: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *_: Peer) -> None:
         with world.when(lambda: None, messages.WAKE) as wakes, world.late(0.7):
             await a.put(b"one")
             await a.get()
@@ -134,7 +134,7 @@ def test_disks_in_use_are_never_asked() -> None:
 
 @pytest.mark.parametrize("reads", [False, True])
 def test_silent_owners_give_an_error_within_five_seconds(reads: bool) -> None:
-    async def scenario(world: World, a: Peer, *_: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *_: Peer) -> None:
         owners = world.owners(KEY)
         coordinator = next(peer for peer in world.peers if peer not in owners)
         spin_down(world, cached=False)
@@ -148,7 +148,7 @@ def test_silent_owners_give_an_error_within_five_seconds(reads: bool) -> None:
 
 
 def test_a_disk_that_never_wakes_delays_only_the_first_write() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         spin_down(world, c, spin_up_s=800)
         began_s = world.now
         await a.put(b"one")

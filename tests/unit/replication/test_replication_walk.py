@@ -25,7 +25,7 @@ from peer.storage.rows import FRAGMENTS_FORMAT
 from tests.support.effort import few
 from tests.support.replication.chunks import Store, name_of, simulate_stores
 from tests.support.replication.collected import ITSELF, collected
-from tests.support.replication.world import SPACE, World
+from tests.support.replication.world import SPACE, SimPeers
 from tools.lab.sim.machine.scratch import MemoryScratch
 
 LIMITS = WalkLimits(page_rows=4, keep_every_pages=1, run_bytes=1000)
@@ -87,7 +87,7 @@ class Recorded:
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_each_head_is_asked_for_once_and_in_order(restarts: bool) -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         seen, scratch, parts = Recorded(store), MemoryScratch(), []
         await seen.fill()
         walk = seen.restart(scratch)
@@ -109,7 +109,7 @@ def test_each_head_is_asked_for_once_and_in_order(restarts: bool) -> None:
 def test_nothing_is_skipped_after_errors_and_restarts_or_without_a_scratch_file(seed: int) -> None:
     """Goal (GARBAGE-5)."""
 
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         seen, rng, walk = Recorded(store), random.Random(seed), None
         await seen.fill()
         seen.fails = lambda: rng.random() < 0.2
@@ -127,7 +127,7 @@ def test_nothing_is_skipped_after_errors_and_restarts_or_without_a_scratch_file(
 def test_a_pass_ends_although_no_process_lives_to_collect_all_rows(steps: int) -> None:
     """GARBAGE-6. The smallest sweep takes three steps: a full page, an empty one, and the check."""
 
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         seen = Recorded(store)
         await seen.fill()
         for step in range(100):
@@ -143,7 +143,7 @@ def test_a_pass_ends_although_no_process_lives_to_collect_all_rows(steps: int) -
 
 
 def test_a_stored_sweep_that_begins_with_a_chunk_includes_it() -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         seen = Recorded(store)
         await seen.fill()
         first = keys_in(store, "chunks")[5]
@@ -156,7 +156,7 @@ def test_a_stored_sweep_that_begins_with_a_chunk_includes_it() -> None:
 
 @pytest.mark.parametrize("table", range(4))
 def test_a_position_of_earlier_software_is_continued(table: int) -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         seen = Recorded(store)
         await seen.fill()
         rest = keys_in(store, "chunks", "fragments")[5 + CHUNKS // 2 * (table // 2) :]
@@ -170,7 +170,7 @@ def test_a_position_of_earlier_software_is_continued(table: int) -> None:
 
 
 def test_messages_shrink_for_a_cold_disk_and_grow_again() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         asker, *owners = collected(*stores, walks=False)
         asker.peer.replica.prefer = lambda _: [owners[0].peer.id]
         seek_s, sizes = 0.03, []
@@ -226,7 +226,7 @@ class Collector:
 
 
 def with_collector(scenario: Callable[[Collector, Garbage], Awaitable[None]]) -> None:
-    async def filled(world: World, store: Store) -> None:
+    async def filled(world: SimPeers, store: Store) -> None:
         for number in range(CHUNKS):
             await put(store, number, number)
         peer = Collector(store)

@@ -14,7 +14,7 @@ from peer.replication.messages import FAILED, OK, Join, decode
 from peer.runtime.join import JOIN_LEVEL, admit, request
 from ring.changes import Arrival, aborted, admitted, completed, drained, joined
 from ring.epoch import Epoch
-from tests.support.replication.world import Peer, World, member, ring_of, simulate
+from tests.support.replication.world import Peer, SimPeers, member, ring_of, simulate
 
 
 @dataclass
@@ -61,7 +61,7 @@ def test_a_returning_peer_replaces_its_former_id_only_if_that_is_dead() -> None:
     silent but alive by gossip, the request can be retried later. If it is dead, the new id takes its place, weight and zone
     in one change."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"data")
         before = a.replica.epoch
         in_ring, moved = (c.member.host, c.member.peer_port), ("10.0.0.9", 7)
@@ -89,7 +89,7 @@ def test_a_returning_peer_replaces_its_former_id_only_if_that_is_dead() -> None:
 def test_a_ring_change_waiting_for_a_peer_that_lost_its_database_is_redone() -> None:
     """Goal: a peer loses its database while a change of the ring waits for it. The change is made again with its new id."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await world.found(a, b, c)
         await a.put(b"data")
         joint = await a.replica.change_ring(lambda base: joined(base, d.member))
@@ -125,7 +125,7 @@ def test_a_peer_that_is_alive_or_unknown_is_not_replaced() -> None:
     """Goal: `--replace` is refused for an unknown name, for a peer that answers, for the peer that is asked, and for one
     that may still be alive. Each error has its reason, and the ring does not change."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"data")
         before = a.replica.epoch
         for name in ("p7", "f" * 16, "p1 "):
@@ -150,7 +150,7 @@ def test_a_dead_peer_is_replaced_in_one_change() -> None:
     """Goal: one change adds the new peer, with its own weight and zone, and removes the dead one. A repeated request through
     any peer changes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"data")
         c.crash()
         answer = await ask(a, "p3", 9, Surroundings(there=None), again=False)
@@ -169,7 +169,7 @@ def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() 
     """Goal: one of three members dies while a fourth joins. If another machine replaces the dead one, one change does
     both."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await world.found(a, b, c)
         await a.put(b"data")
         joint = await a.replica.change_ring(lambda base: joined(base, d.member))
@@ -188,7 +188,7 @@ def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() 
 def test_no_member_is_replaced_while_its_partitions_lack_a_majority(both: bool) -> None:
     """Goal: the change could end only if one of the dead came back, and `atoll serve` starts no disk that was replaced."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
         await a.put(b"data")
         before, answers = a.replica.epoch, list[Any]()
         message = decode(request([Arrival(member(8), "p4"), Arrival(member(9), "p5" if both else "")]))
@@ -206,7 +206,7 @@ def test_no_member_is_replaced_while_its_partitions_lack_a_majority(both: bool) 
 def test_several_disks_join_and_replace_in_one_change() -> None:
     """Goal: one living member among those to replace refuses the whole request. A repeated request changes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"data")
         before, answers = a.replica.epoch, list[Any]()
         message = decode(request([Arrival(member(7)), Arrival(member(8), "p3"), Arrival(member(9))]))

@@ -13,7 +13,7 @@ from peer.runtime import census
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 
 def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -24,7 +24,7 @@ def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     files = ChunkFiles(tmp_path)
     files.open((), print, newest=1)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number in range(20):
             await a.put(b"%d" % number * 300)
         await asyncio.sleep(1)
@@ -64,7 +64,7 @@ def test_fragments_are_counted_once_beside_the_copies(
     files = ChunkFiles(tmp_path)
     files.open((), print, newest=2)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         store, names = a.chunks.store, [bytes([n]) * size for size in (32, 34) for n in range(10)]
         for at, name in enumerate(names):
             key, extent = store.key_of(name), Extent(2 if at == 19 else 1, at << 12, len(name))
@@ -91,7 +91,7 @@ def test_fragments_are_counted_once_beside_the_copies(
 def test_the_highest_id_is_believed_only_if_the_last_start_wrote_it(tmp_path: Path) -> None:
     """Goal (CENSUS-3): an earlier version may have run in between."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         files = ChunkFiles(tmp_path)
         starts = [census.Census(a.peer.env, a.rows, files, a.chunks.store, boot) for boot in (1, 2, 3)]
         assert starts[0].newest() is None

@@ -31,7 +31,7 @@ from tests.support.replication.world import (
     SPACE,
     STRANGER,
     Peer,
-    World,
+    SimPeers,
     ballot_at,
     member,
     ring_of,
@@ -203,7 +203,7 @@ def serve_all(peer: Peer) -> None:
 def test_an_accept_with_a_malformed_gate_value_is_refused() -> None:
     """Goal: an accept with malformed bytes for a gate is refused, and the gate's register stays usable."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         for payload in (b"\xc1", b"\x07", b"\x93\1\2\3", b""):
             reply = await a.ask(m.ACCEPT, GATE, ballot_at(2), wrap(payload, b"", OP_ID), None, -1)
             assert isinstance(reply, ProtocolError)
@@ -218,7 +218,7 @@ def test_no_message_makes_a_handler_fail(sent: list[list[Any]]) -> None:
     """Goal: no message that decodes makes a handler fail, which would end the simulation. A refused message changes
     nothing."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         serve_all(a)
         await a.plant(gate_payload(OPEN, 1), ballot_at(1), GATE)
         for message in sent:
@@ -237,7 +237,7 @@ def test_no_message_makes_a_handler_fail(sent: list[list[Any]]) -> None:
 def test_an_exception_in_a_handler_is_reported_as_an_internal_error(own: bool) -> None:
     """Goal: a TypeError in a handler is reported as an internal error of this peer, not as a malformed message."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         def broken(message: m.Repair, reply: Reply) -> None:
             raise TypeError("a library has changed")
 

@@ -22,7 +22,7 @@ from peer.runtime.settings import MAX_CHUNK_BYTES, PeerConfig
 from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 from ring.members import LEAVING
-from tests.support.replication.world import World, grown, member, ring_of, simulate
+from tests.support.replication.world import SimPeers, grown, member, ring_of, simulate
 
 RING = ring_of(*(member(number) for number in range(1, 25)))
 ME = member(1).id
@@ -76,7 +76,7 @@ def test_silent_members_delay_a_start_by_one_timeout_in_total() -> None:
     """Goal: all other members are asked at once, so that 20 silent ones of 23 delay a start by one timeout. No call is left
     running."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         few: Any = Others({port(number): told(RING) for number in (5, 15, 24)})
         elapsed_s, error = await took(check_membership(RING, ME, few, PLACES))
         assert error is None and elapsed_s <= SEED_CALL_S + 0.1
@@ -89,7 +89,7 @@ def test_one_answer_with_a_newer_or_foreign_ring_fails_the_membership_check() ->
     """Goal: if one of many members knows a newer ring without this peer, the check raises LeftOut. If all that answer refuse
     it because of another ring, it raises StartupError."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         without = replace(ring_of(*RING.members[1:]), number=7)
         knows: Any = Others({port(24): told(without)})
         elapsed_s, error = await took(check_membership(RING, ME, knows, PLACES))
@@ -105,7 +105,7 @@ def test_the_removal_of_a_leaving_peer_counts_as_requested_except_after_an_overr
     """Goal: if a peer that was asked to leave was removed while it was away, LeftOut has `asked` set, so that the peer
     does not rejoin by itself. After an override `asked` is not set."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         me = RING.member(ME)
         assert me is not None
         asked = replace(RING, members=(replace(me, state=LEAVING), *RING.members[1:]))
@@ -124,7 +124,7 @@ def test_silent_seeds_do_not_extend_a_join_beyond_its_deadline(
     """Goal: many silent seeds do not extend a join beyond JOIN_FOR_S. The order of the seeds changes between rounds, so that
     one that answers is not always asked last."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         seeds = tuple(("127.0.0.1", port(number)) for number in range(2, 12))
         config = PeerConfig(data=tmp_path, join=seeds)
         silent: Any = Others({})
@@ -144,7 +144,7 @@ def test_silent_seeds_do_not_extend_a_join_beyond_its_deadline(
 def test_a_refusal_writes_an_ipv6_seed_in_brackets(tmp_path: Path) -> None:
     """Goal: messages write an IPv6 address in brackets, so that its port can be told from it."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         config = PeerConfig(data=tmp_path, join=(("fd00::7", 7402),))
         refuses: Any = Others({7402: Refused("another ring", code="WrongRing")})
         _, error = await took(join.join(config, member(1), refuses))
@@ -201,7 +201,7 @@ def test_a_busy_seed_ends_neither_a_join_nor_a_restart(tmp_path: Path) -> None:
     """Goal: a seed that takes no more connections is passed over, and asked again. It is not taken for a peer of another
     cluster."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         config = PeerConfig(data=tmp_path, join=tuple(PLACES[:2]))
         busy = {PLACES[0][1]: Refused("no more connections now", code="Busy")}
         second: Any = Others(busy | {PLACES[1][1]: told(grown(RING, member(30)))})
@@ -218,7 +218,7 @@ def test_a_busy_seed_ends_neither_a_join_nor_a_restart(tmp_path: Path) -> None:
 def test_a_peer_waits_for_its_turn_as_long_as_a_change_is_under_way(tmp_path: Path) -> None:
     """Goal: a move of data may take days. Once the seed falls silent, the deadline holds again."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         seed: Any = Others({PLACES[0][1]: (FAILED, "ChangeUnderWay", "wait")})
         asyncio.get_running_loop().call_later(4 * JOIN_FOR_S, seed.answers.clear)
         elapsed_s, error = await took(
@@ -234,7 +234,7 @@ def test_a_peer_whose_key_is_rejected_is_told_where_the_new_one_goes(
 ) -> None:
     """Goal: with --join, without it, and when it comes back under a new id."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: SimPeers) -> None:
         config = PeerConfig(data=tmp_path, join=(PLACES[0],), cluster_key_file=tmp_path / "given")
         seed: Any = Others({PLACES[0][1]: Refused("rejected", code="WrongKey")})
         with pytest.raises(StartupError, match=f"at the top of {tmp_path}/given"):

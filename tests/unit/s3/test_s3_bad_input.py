@@ -20,8 +20,8 @@ from hypothesis import strategies as st
 from peer.base import failures
 from peer.s3.errors import CODES
 from tests.support.effort import examples, few
-from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of
-from tests.support.s3.valid import OPERATIONS, Place, Request, valid
+from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, SimS3, presigned, request_of
+from tests.support.s3.valid import OPERATIONS, Request, S3Port, valid
 
 
 def test_any_utf8_key_can_be_stored_listed_read_copied_and_deleted() -> None:
@@ -54,7 +54,7 @@ def test_any_utf8_key_can_be_stored_listed_read_copied_and_deleted() -> None:
         ),
         *("a" * 1024, "é" * 512, "a\\b", "-rf", "~", "*"),
     ]
-    with Place() as place:
+    with S3Port() as place:
         ask = place.port.ask
 
         def listed(more: str = "&encoding-type=url") -> list[str]:
@@ -84,7 +84,7 @@ def test_any_utf8_key_can_be_stored_listed_read_copied_and_deleted() -> None:
 def test_values_that_no_header_can_hold_are_refused() -> None:
     """Goal: the query of a presigned URL can set a header to any characters. A value that no header of an answer can hold
     is refused."""
-    with Place() as place:
+    with S3Port() as place:
 
         def ask(method: str, *query: tuple[str, str]) -> Answer:
             target = presigned(method, "/box/new", query, place.port.date)
@@ -107,7 +107,7 @@ def test_values_that_no_header_can_hold_are_refused() -> None:
 
 def test_an_object_locked_beyond_the_year_9999_can_be_read() -> None:
     """Goal: an object that is locked until after the year 9999 can be read. The header then has the last second of 9999."""
-    with Place() as place:
+    with S3Port() as place:
         until = "9999-12-31T23:59:59-12:00"
         body = f"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>"
         assert place.port.ask("PUT", "/box/a?retention", body=body.encode()).status == 200
@@ -346,18 +346,18 @@ READ = [
 
 
 class Places:
-    """Provides a `Place` for each request. It is replaced when a request has changed something in it, or after 500 virtual
+    """Provides a `S3Port` for each request. It is replaced when a request has changed something in it, or after 500 virtual
     seconds."""
 
     def __init__(self) -> None:
-        self._place: Place | None = None
+        self._place: S3Port | None = None
 
-    def take(self) -> Place:
+    def take(self) -> S3Port:
         place = self._place
         if place is not None and (place.stored() != place.rows or place.port.loop.time() > 500):
             self.close()
         if self._place is None:
-            self._place = Place()
+            self._place = S3Port()
         return self._place
 
     def close(self) -> None:
@@ -441,7 +441,7 @@ def test_odd_prefixes_deep_nesting_and_endless_fields_get_proper_answers() -> No
     nested = b"<And>" * 2000 + b"</And>" * 2000
     rules = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter>%b</Filter></Rule></LifecycleConfiguration>"
     fields = b'--b\r\nContent-Disposition: form-data; name="same"\r\n\r\n\r\n' * 200 + b"--b--\r\n"
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/box").status == port.ask("PUT", "/box/key", body=b"x").status == 200
         answers = [
             port.ask("GET", "/?prefix=b%00"),

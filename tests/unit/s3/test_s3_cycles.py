@@ -3,7 +3,7 @@
 import gc
 
 from peer.http.context import Call
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 
 
 def test_a_request_is_freed_without_the_collector() -> None:
@@ -12,7 +12,7 @@ def test_a_request_is_freed_without_the_collector() -> None:
     def calls() -> int:
         return sum(issubclass(type(one), Call) for one in gc.get_objects())
 
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/box").status == port.ask("PUT", "/box/key", body=b"x").status == 200
         gc.disable()
         try:

@@ -16,12 +16,12 @@ import pytest
 
 from peer.objects.multipart.completion import Completion
 from ring.levels import TLS_VERSION_LEVEL
-from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, Inside, Wire, _signature, presigned, request_of
+from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, SimS3, Wire, _signature, presigned, request_of
 
 
 @pytest.fixture
-def port() -> Iterator[Inside]:
-    with Inside() as inside:
+def port() -> Iterator[SimS3]:
+    with SimS3() as inside:
         inside.ask("PUT", "/box")
         inside.ask("PUT", "/box/empty")
         yield inside
@@ -36,7 +36,7 @@ ETAG = hashlib.md5(b"").hexdigest()
 SOURCE = "x-amz-copy-source"
 
 
-def upload_in(port: Inside) -> str:
+def upload_in(port: SimS3) -> str:
     target = f"/box/a?uploadId={fields(port.ask('POST', '/box/a?uploads'))['UploadId']}"
     for number in (1, 2):
         port.ask("PUT", f"{target}&partNumber={number}")
@@ -48,7 +48,7 @@ def parts(*numbers: int) -> bytes:
     return f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()
 
 
-def test_errors_say_what_they_are_about(port: Inside) -> None:
+def test_errors_say_what_they_are_about(port: SimS3) -> None:
     for request, headers, expected in (
         ("GET /box/empty", {"Range": "bytes=0-7"}, {"RangeRequested": "bytes=0-7", "ActualObjectSize": "0"}),
         ("GET /box/%3Ca%01", {}, {"Key": "<a\ufffd"}),
@@ -75,13 +75,13 @@ def test_errors_say_what_they_are_about(port: Inside) -> None:
     assert fields(port.ask("POST", target, body=parts(1, 2)))["ProposedSize"] == "0"
 
 
-def test_the_end_of_an_empty_object_is_empty(port: Inside) -> None:
+def test_the_end_of_an_empty_object_is_empty(port: SimS3) -> None:
     for method in ("GET", "HEAD"):
         assert port.ask(method, "/box/empty", {"Range": "bytes=-8"})[::2] == (200, b"")
         assert port.ask(method, "/box/empty", {"Range": "bytes=-0"}).status == 416
 
 
-def test_a_date_never_continues_a_download_with_another_objects_bytes(port: Inside) -> None:
+def test_a_date_never_continues_a_download_with_another_objects_bytes(port: SimS3) -> None:
     port.ask("PUT", "/box/a", body=b"old")
     date = port.ask("HEAD", "/box/a").headers["last-modified"]
     port.ask("PUT", "/box/a", body=b"new")
@@ -89,7 +89,7 @@ def test_a_date_never_continues_a_download_with_another_objects_bytes(port: Insi
     assert (answer.headers["last-modified"], answer.body) == (date, b"new")
 
 
-def test_the_hash_of_the_body_binds_without_being_a_signed_header(port: Inside) -> None:
+def test_the_hash_of_the_body_binds_without_being_a_signed_header(port: SimS3) -> None:
     date, digest = port.date, hashlib.sha256(b"a").hexdigest()
     signature = _signature(
         date, f"PUT\n/box/a\n\nhost:{HOST}\nx-amz-date:{date}\n\nhost;x-amz-date\n{digest}"
@@ -104,7 +104,7 @@ def test_the_hash_of_the_body_binds_without_being_a_signed_header(port: Inside) 
         )
 
 
-def test_only_a_url_that_is_signed_for_sse_c_leaves_the_key_to_its_holder(port: Inside) -> None:
+def test_only_a_url_that_is_signed_for_sse_c_leaves_the_key_to_its_holder(port: SimS3) -> None:
     name = "x-amz-server-side-encryption-customer-"
     algorithm = {f"{name}algorithm": "AES256"}
     key = {
@@ -125,7 +125,7 @@ def test_only_a_url_that_is_signed_for_sse_c_leaves_the_key_to_its_holder(port: 
     assert port.ask("GET", "/box/a", algorithm | key).status == 200
 
 
-def test_start_after_skips_its_folder_and_a_marker_does_not(port: Inside) -> None:
+def test_start_after_skips_its_folder_and_a_marker_does_not(port: SimS3) -> None:
     for key in ("a/1", "a/2", "a/3/x", "b/1"):
         port.ask("PUT", f"/box/{key}")
     for query, expected in (
@@ -141,7 +141,7 @@ def test_start_after_skips_its_folder_and_a_marker_does_not(port: Inside) -> Non
 
 @pytest.mark.parametrize(("lasts_s", "code"), [(3, "NoSuchUpload"), (15, "SlowDown")])
 def test_an_abort_waits_for_a_completion(
-    port: Inside, monkeypatch: pytest.MonkeyPatch, lasts_s: int, code: str
+    port: SimS3, monkeypatch: pytest.MonkeyPatch, lasts_s: int, code: str
 ) -> None:
     target, step, begun = upload_in(port), Completion._make, asyncio.Event()
 
@@ -158,7 +158,7 @@ def test_an_abort_waits_for_a_completion(
     assert port.run(completion).status == port.ask("GET", "/box/a").status == 200
 
 
-def test_a_setting_that_atoll_lacks_can_be_set_to_what_it_is(port: Inside) -> None:
+def test_a_setting_that_atoll_lacks_can_be_set_to_what_it_is(port: SimS3) -> None:
     before = port.rows()
     for name, root, other in (
         ("requestPayment", "RequestPaymentConfiguration", "<Payer>Requester</Payer>"),
@@ -176,7 +176,7 @@ def test_a_setting_that_atoll_lacks_can_be_set_to_what_it_is(port: Inside) -> No
     assert port.rows() == before
 
 
-def test_an_acl_for_a_service_of_aws_is_private(port: Inside) -> None:
+def test_an_acl_for_a_service_of_aws_is_private(port: SimS3) -> None:
     private = port.ask("GET", "/box?acl").body
     for acl in ("public-read", "log-delivery-write"):
         assert port.ask("PUT", "/box?acl", {"x-amz-acl": acl}).status == 200
@@ -184,7 +184,7 @@ def test_an_acl_for_a_service_of_aws_is_private(port: Inside) -> None:
 
 
 def test_a_deny_by_the_version_of_tls_needs_its_level_and_binds(
-    port: Inside, monkeypatch: pytest.MonkeyPatch
+    port: SimS3, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::box/*"}
     policy = json.dumps(

@@ -1,6 +1,6 @@
 """What is harmless changes neither answer nor effect (HARMLESS-1). What is dangerous is refused (HARMLESS-2).
 
-Names and values come from botocore's model. A `Place` is deterministic, so two of them can be compared byte for byte.
+Names and values come from botocore's model. A `S3Port` is deterministic, so two of them can be compared byte for byte.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import pytest
 
 from peer.s3.harmless import STORES, TABLE, WRITES, is_harmless
 from peer.s3.routes import Operation
-from tests.support.s3.inside import HOST, Answer, Inside, presigned, request_of
+from tests.support.s3.inside import HOST, Answer, SimS3, presigned, request_of
 from tests.support.s3.members import MODEL, REQUEST, inner, shape_of
-from tests.support.s3.valid import BODIES, OPERATIONS, UPLOAD, Place, Request, valid
+from tests.support.s3.valid import BODIES, OPERATIONS, UPLOAD, Request, S3Port, valid
 
 SSE = "x-amz-server-side-encryption"
 KEY = {f"{SSE}-customer-algorithm": "AES256", f"{SSE}-customer-key": "a", f"{SSE}-customer-key-MD5": "b"}
@@ -43,7 +43,7 @@ DANGEROUS = re.compile(
 """Selectors, filters, conditions, versions, uploads and sources. It does not depend on the table."""
 
 
-def send(place: Place, request: Request, extras: Mapping[str, str], way: str = "header") -> Answer:
+def send(place: S3Port, request: Request, extras: Mapping[str, str], way: str = "header") -> Answer:
     """Send a request with more headers and ?parameters. In a presigned `url`, `x-amz-` headers are parameters."""
     request, port = place.real(request), place.port
     query, headers = dict(request.query), {}
@@ -61,7 +61,7 @@ def send(place: Place, request: Request, extras: Mapping[str, str], way: str = "
 
 def outcome(request: Request, extras: Mapping[str, str], way: str = "header") -> tuple[Answer, object]:
     """The answer of a new place, and all that it stores afterwards."""
-    with Place() as place:
+    with S3Port() as place:
         answer = send(place, request, extras, way)
         del answer.headers["date"]
         return answer, place.port.rows()
@@ -78,8 +78,8 @@ def cases(operations: list[Operation]) -> list[object]:
 
 
 @pytest.fixture(scope="module")
-def unchanged() -> Iterator[Place]:
-    with Place() as place:
+def unchanged() -> Iterator[S3Port]:
+    with S3Port() as place:
         yield place
 
 
@@ -99,7 +99,7 @@ def test_harmless_members_change_neither_answer_nor_effect(operation: Operation)
 
 
 @pytest.mark.parametrize("operation", cases([one for one in OPERATIONS if WRITES in one.traits]))
-def test_dangerous_members_are_refused_and_change_nothing(unchanged: Place, operation: Operation) -> None:
+def test_dangerous_members_are_refused_and_change_nothing(unchanged: S3Port, operation: Operation) -> None:
     """Goal: a write refuses each one that it does not obey, also an empty one, and whatever is unknown."""
     draw = random.Random(label(operation))
     for name in (*filter(DANGEROUS.match, MEMBERS), "?unheard-of", "?versionid", "x-amz-unheard-of"):
@@ -186,7 +186,7 @@ def test_what_programs_send_passes(plain: Request, sent: Request | None, extras:
     assert answer.status < 300 and (answer, rows) == outcome(plain, {})
 
 
-def test_an_empty_condition_version_upload_or_source_is_refused(unchanged: Place) -> None:
+def test_an_empty_condition_version_upload_or_source_is_refused(unchanged: S3Port) -> None:
     """Goal: also by the operations that obey them, and in XML. So is what a write could obey only elsewhere."""
     conditions = ("If-Match", "If-None-Match", "If-Unmodified-Since", "x-amz-expected-bucket-owner")
     for request, extras in (
@@ -215,14 +215,14 @@ def test_an_empty_condition_version_upload_or_source_is_refused(unchanged: Place
 @pytest.mark.parametrize(
     "span", ["bytes 5-7/8", "bytes 0-2/8", "bytes 0-2/*", "bytes 0-7/8", "bytes */3", ""]
 )
-def test_a_piece_does_not_replace_an_object(unchanged: Place, span: str) -> None:
+def test_a_piece_does_not_replace_an_object(unchanged: S3Port, span: str) -> None:
     """Goal: a put that resumes an upload, as `curl -C` does, is refused."""
     assert send(unchanged, PUT, {"Content-Range": span}).code == "InvalidArgument"
     assert unchanged.stored() == unchanged.rows
 
 
 @pytest.mark.parametrize("operation", [one for one in OPERATIONS if valid(one).body[:1] == b"<"], ids=label)
-def test_an_unknown_xml_member_is_refused(unchanged: Place, operation: Operation) -> None:
+def test_an_unknown_xml_member_is_refused(unchanged: S3Port, operation: Operation) -> None:
     """Goal: in every element but an ACL's Owner, because it may be meant to narrow a grant or a rule."""
     request = valid(operation)
     for end in re.finditer(b"</(?!Owner>|ID></Owner>)", request.body):
@@ -233,7 +233,7 @@ def test_an_unknown_xml_member_is_refused(unchanged: Place, operation: Operation
 
 def test_an_upload_begins_only_if_its_condition_holds() -> None:
     """Goal: a client that omits it from the completion does not replace the object. Only a reader may compare ETags."""
-    with Place() as place:
+    with S3Port() as place:
 
         def begin(key: str, name: str, value: str) -> int:
             return place.port.ask("POST", f"/box/{key}?uploads", {name: value}).status
@@ -248,7 +248,7 @@ def test_an_upload_begins_only_if_its_condition_holds() -> None:
         assert (begin("a", "If-None-Match", "*"), begin("b", "If-Match", etag)) == (200, 403)
 
 
-def test_encryption_without_a_master_key_stores_nothing(unchanged: Place) -> None:
+def test_encryption_without_a_master_key_stores_nothing(unchanged: S3Port) -> None:
     """Goal: not even a row of the audit log."""
     assert unchanged.port.ask("PUT", "/box?encryption", body=BODIES["encryption"].encode()).status == 501
     assert unchanged.stored() == unchanged.rows
@@ -256,7 +256,7 @@ def test_encryption_without_a_master_key_stores_nothing(unchanged: Place) -> Non
 
 def test_size_is_a_condition_of_a_deletion() -> None:
     """Goal: an object or version of another size stays; who may neither read nor list it cannot probe its size."""
-    with Place() as place:
+    with S3Port() as place:
         version = place.port.ask("HEAD", "/box/a").headers["x-amz-version-id"]
         for more in ("", f"<VersionId>{version}</VersionId>"):
             answer = send(
@@ -274,7 +274,7 @@ def test_size_is_a_condition_of_a_deletion() -> None:
 def test_enforced_ownership_takes_private_objects() -> None:
     """Goal: puts, copies and uploads may state the default, while ACLs still cannot be set."""
     private = {"x-amz-acl": "private"}
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/box", {"x-amz-object-ownership": "BucketOwnerEnforced"}).status == 200
         assert port.ask("PUT", "/box/a", private).status == 200
         assert port.ask("PUT", "/box/b", private | {"x-amz-copy-source": "box/a"}).status == 200
@@ -283,7 +283,7 @@ def test_enforced_ownership_takes_private_objects() -> None:
             assert port.ask("PUT", target, private).code == "AccessControlListNotSupported"
 
 
-def set_policy(place: Place, *statements: Mapping[str, object]) -> None:
+def set_policy(place: S3Port, *statements: Mapping[str, object]) -> None:
     common = {"Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::box", "arn:aws:s3:::box/*"]}
     body = json.dumps({"Statement": [{**common, **one} for one in statements]})
     answer = place.port.ask("PUT", "/box?policy", body=body.encode())
@@ -292,7 +292,7 @@ def set_policy(place: Place, *statements: Mapping[str, object]) -> None:
 
 def test_a_policy_is_returned_as_plain_json() -> None:
     """Goal: its type has no charset, as in other stores."""
-    with Place() as place:
+    with S3Port() as place:
         set_policy(place, {"Effect": "Allow"})
         assert place.port.ask("GET", "/box?policy").headers["content-type"] == "application/json"
 
@@ -309,7 +309,7 @@ def test_a_policy_is_returned_as_plain_json() -> None:
 def test_a_policy_does_not_see_an_ignored_header(sent: Request, name: str, value: str) -> None:
     """Goal: it neither gains an Allow nor escapes a Deny, as a header, in a presigned URL or in a form."""
     present, absent = ({"Condition": {"Null": {f"s3:{name}": null}}} for null in (False, True))
-    with Place() as place:
+    with S3Port() as place:
 
         def strangers() -> set[int]:
             headers = {"Host": HOST, "Content-Length": str(len(sent.body)), name: value}

@@ -10,7 +10,7 @@ import pytest
 
 from peer.s3 import minio
 from tests.support.documents import parse
-from tests.support.s3.inside import HOST, Answer, Inside, request_of
+from tests.support.s3.inside import HOST, Answer, SimS3, request_of
 
 LIVE = "/minio/health/live"
 ADD_KEY = "/minio/admin/v3/add-service-account"
@@ -26,13 +26,13 @@ SETTINGS = RETENTION | {
 
 
 @pytest.fixture
-def port() -> Iterator[Inside]:
-    with Inside(domain="s3.test") as inside:
+def port() -> Iterator[SimS3]:
+    with SimS3(domain="s3.test") as inside:
         assert inside.ask("PUT", "/box", {"x-amz-bucket-object-lock-enabled": "true"}).status == 200
         yield inside
 
 
-def unsigned(port: Inside, target: str, host: str = HOST) -> Answer:
+def unsigned(port: SimS3, target: str, host: str = HOST) -> Answer:
     return port.send(request_of("GET", target, {"Host": host}, b""))
 
 
@@ -40,7 +40,7 @@ def message(answer: Answer) -> str:
     return answer.body.decode().partition("<Message>")[2].partition("</Message>")[0]
 
 
-def test_a_health_check_yields_only_to_an_object_that_its_sender_may_read(port: Inside) -> None:
+def test_a_health_check_yields_only_to_an_object_that_its_sender_may_read(port: SimS3) -> None:
     """Goal: a bucket `minio` breaks no health check and loses no key, and no check reveals a private object."""
     assert unsigned(port, LIVE).status == 200
     assert unsigned(port, LIVE, "box.s3.test").status == 403
@@ -52,7 +52,7 @@ def test_a_health_check_yields_only_to_an_object_that_its_sender_may_read(port: 
     assert unsigned(port, LIVE).body == b"ours"
 
 
-def test_the_admin_api_is_refused_with_the_command_of_atoll(port: Inside) -> None:
+def test_the_admin_api_is_refused_with_the_command_of_atoll(port: SimS3) -> None:
     assert "`atoll key`" in message(port.ask("PUT", ADD_KEY))
     assert "`atoll user`" in message(port.ask("PUT", "/minio/admin/v3/add-user?accessKey=ann"))
     assert "/metrics" in message(unsigned(port, "/minio/v2/metrics/cluster"))
@@ -67,7 +67,7 @@ def test_the_named_commands_exist() -> None:
             parse([*words.split(), "--help"])
 
 
-def test_an_archive_to_unpack_is_refused(port: Inside) -> None:
+def test_an_archive_to_unpack_is_refused(port: SimS3) -> None:
     answer = port.ask("PUT", "/box/a.tar", {"X-Amz-Meta-Snowball-Auto-Extract": "true"}, b"tar")
     assert (answer.status, port.ask("HEAD", "/box/a.tar").status) == (501, 404)
 
@@ -85,7 +85,7 @@ def test_an_archive_to_unpack_is_refused(port: Inside) -> None:
     ids=lambda other: next(iter(other)),
 )
 def test_parts_and_completion_may_repeat_the_headers_of_their_upload_but_not_change_them(
-    port: Inside, other: dict[str, str]
+    port: SimS3, other: dict[str, str]
 ) -> None:
     begun = port.ask("POST", "/box/a?uploads", SETTINGS).body.decode()
     upload = "/box/a?uploadId=" + begun.partition("<UploadId>")[2].partition("<")[0]
@@ -113,7 +113,7 @@ def test_parts_and_completion_may_repeat_the_headers_of_their_upload_but_not_cha
         ("x-amz-server-side-encryption-customer-key", "secret"),
     ],
 )
-def test_the_message_names_a_refused_header(port: Inside, name: str, value: str) -> None:
+def test_the_message_names_a_refused_header(port: SimS3, name: str, value: str) -> None:
     """Goal: clients show only the message of an error."""
     told = message(port.ask("PUT", "/box/a", {name: value}))
     assert name in told and "secret" not in told

@@ -14,7 +14,7 @@ from peer.objects import pages
 from peer.objects.buckets import BucketChanged
 from peer.objects.heads import ACL, Head
 from peer.replication.registers import scan
-from tests.support.s3.inside import Inside
+from tests.support.s3.inside import SimS3
 
 PUBLIC = {"x-amz-acl": "public-read"}
 
@@ -22,7 +22,7 @@ PUBLIC = {"x-amz-acl": "public-read"}
 def test_a_bucket_with_enforced_ownership_is_not_made_public_by_an_acl() -> None:
     """Goal: a bucket with BucketOwnerEnforced cannot be created with an ACL. One that has both, because earlier versions
     allowed that, is not public."""
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/open", PUBLIC).status == 200
         assert b"true" in port.ask("GET", "/open?policyStatus").body
         refused = port.ask("PUT", "/closed", PUBLIC | {"x-amz-object-ownership": ENFORCED})
@@ -35,7 +35,7 @@ def test_a_bucket_with_enforced_ownership_is_not_made_public_by_an_acl() -> None
 def test_a_put_during_a_change_of_rights_gets_a_retryable_503() -> None:
     """Goal: a put that has read its body when the rights of its bucket change is answered with 503, so that clients send it
     again. A second attempt by the server would find the body empty."""
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/box").status == 200
         stored = port.objects.write
 
@@ -50,7 +50,7 @@ def test_a_put_during_a_change_of_rights_gets_a_retryable_503() -> None:
 
 def test_a_get_names_the_version_although_the_cached_bucket_is_outdated() -> None:
     """Goal: after versions were switched on through another peer, already the first answer names the object's version."""
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/box").status == 200
         outdated = port.objects.buckets.known("box")
         assert outdated is not None
@@ -64,7 +64,7 @@ def test_a_get_names_the_version_although_the_cached_bucket_is_outdated() -> Non
 
 def test_a_put_can_lock_its_object_although_the_cached_bucket_is_outdated() -> None:
     """Goal: after object lock was switched on through another peer, already the first put can lock its object."""
-    with Inside() as port:
+    with SimS3() as port:
         assert port.ask("PUT", "/box").status == 200
         outdated = port.objects.buckets.known("box")
         assert outdated is not None
@@ -85,7 +85,7 @@ def test_a_late_page_names_no_key_in_a_folder_that_is_seen_from_outside(
     monkeypatch.setattr(scan, "SEEKS_LEVEL", 99)  # with the index, a scan passes few deleted keys
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::box"}
     policy = {"Statement": denial | {"Condition": {"StringLike": {"s3:prefix": "shut/*"}}}}
-    with Inside() as port:
+    with SimS3() as port:
         port.run(port.objects.buckets.create("box", 1))
         for key in (*(f"shut/secret-{number:02}" for number in range(40)), "z"):
             port.ask("PUT", f"/box/{key}")
@@ -104,7 +104,7 @@ def test_a_bucket_policy_that_earlier_peers_cannot_read_waits_for_the_level(
 ) -> None:
     monkeypatch.setattr(identity, "LEVEL", 99)
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
-    with Inside() as port:
+    with SimS3() as port:
         port.ask("PUT", "/box")
         for key, status in (("s3:signatureAge", 501), ("aws:EpochTime", 204)):
             policy = {"Statement": denial | {"Condition": {"NumericGreaterThan": {key: 1}}}}

@@ -16,7 +16,7 @@ import pytest
 from peer.objects.events import DONE, EVENTS_ID, Event
 from peer.replication.keys import OBJECT, PREFIX_BYTES
 from tests.support.objects.world import Body
-from tests.support.s3.inside import Answer, Inside
+from tests.support.s3.inside import Answer, SimS3
 from tools.lab.sim.machine.disk import DiskTraits
 
 ROUND_TRIP_S = 0.041
@@ -30,7 +30,7 @@ EVENTS = (
 )
 
 
-class Distant(Inside):
+class Distant(SimS3):
     """Three peers with the bucket "box". `waited` counts the round trips of the requests made with `counted`."""
 
     def __init__(self) -> None:

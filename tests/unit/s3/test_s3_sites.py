@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from peer.objects.metadata import REDIRECT
 from peer.objects.store import Objects
-from tests.support.s3.inside import SITES, Answer, Inside, request_of
+from tests.support.s3.inside import SITES, Answer, SimS3, request_of
 
 HOST = f"box.{SITES}"
 INDEX = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>"
@@ -27,13 +27,13 @@ PUBLIC = {"x-amz-acl": "public-read"}
 
 
 @pytest.fixture
-def port() -> Iterator[Inside]:
-    with Inside(domain="s3.test") as inside:
+def port() -> Iterator[SimS3]:
+    with SimS3(domain="s3.test") as inside:
         begin(inside)
         yield inside
 
 
-def begin(port: Inside) -> None:
+def begin(port: SimS3) -> None:
     """A public website whose objects hold their keys."""
     port.ask("PUT", "/box")
     assert configure(port, INDEX + ERROR).status == 200
@@ -42,7 +42,7 @@ def begin(port: Inside) -> None:
         put(port, key)
 
 
-def configure(port: Inside, inner: str) -> Answer:
+def configure(port: SimS3, inner: str) -> Answer:
     return port.ask(
         "PUT", "/box?website", body=f"<WebsiteConfiguration>{inner}</WebsiteConfiguration>".encode()
     )
@@ -69,15 +69,15 @@ def statement(keys: str, effect: str = "Allow", **more: Any) -> dict[str, Any]:
     }
 
 
-def allow(port: Inside, *statements: dict[str, Any]) -> None:
+def allow(port: SimS3, *statements: dict[str, Any]) -> None:
     assert port.ask("PUT", "/box?policy", body=json.dumps({"Statement": statements}).encode()).status == 204
 
 
-def put(port: Inside, key: str, headers: dict[str, str] | None = None) -> None:
+def put(port: SimS3, key: str, headers: dict[str, str] | None = None) -> None:
     assert port.ask("PUT", f"/box/{quote(key)}", headers, key.encode()).status == 200
 
 
-def visit(port: Inside, target: str, method: str = "GET", **headers: str) -> Answer:
+def visit(port: SimS3, target: str, method: str = "GET", **headers: str) -> Answer:
     sent = {"Host": HOST} | {name.replace("_", "-"): value for name, value in headers.items()}
     return port.send(request_of(method, target, sent, b""))
 
@@ -97,7 +97,7 @@ def seen(answer: Answer) -> Any:
 # --- pages
 
 
-def test_folders_have_their_index_and_missing_pages_the_error_document(port: Inside) -> None:
+def test_folders_have_their_index_and_missing_pages_the_error_document(port: SimS3) -> None:
     assert visit(port, "/")[::2] == (200, b"index.html")
     assert visit(port, "/docs/?v=1&v=%zz")[::2] == (200, b"docs/index.html")
     assert visit(port, "/docs/a.css", Host=f"BOX.{SITES}.:8080")[::2] == (200, b"docs/a.css")
@@ -109,7 +109,7 @@ def test_folders_have_their_index_and_missing_pages_the_error_document(port: Ins
     assert (head.status, head.headers["content-length"], head.body) == (404, "10", b"")
 
 
-def test_conditions_and_ranges_work_for_small_and_large_objects(port: Inside) -> None:
+def test_conditions_and_ranges_work_for_small_and_large_objects(port: SimS3) -> None:
     large = bytes(range(256)) * 4096
     for key in ("docs/index.html", "sorry.html"):
         port.ask("PUT", f"/box/{key}", {"Cache-Control": "max-age=9"}, large)
@@ -128,7 +128,7 @@ def test_conditions_and_ranges_work_for_small_and_large_objects(port: Inside) ->
     assert missing[::2] == (404, large) and "cache-control" not in missing.headers
 
 
-def test_the_cors_rules_of_the_bucket_apply(port: Inside) -> None:
+def test_the_cors_rules_of_the_bucket_apply(port: SimS3) -> None:
     rule = (
         "<CORSRule><AllowedOrigin>https://a.test</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>"
     )
@@ -139,7 +139,7 @@ def test_the_cors_rules_of_the_bucket_apply(port: Inside) -> None:
             assert answer.headers.get("access-control-allow-origin") == allowed
 
 
-def test_a_site_is_never_s3(port: Inside) -> None:
+def test_a_site_is_never_s3(port: SimS3) -> None:
     """Goal: SITE-1. Not even the root key's signature lists, writes or reads old versions there."""
     allow(port, statement("index.html"))
     for method in ("PUT", "POST", "DELETE"):
@@ -151,7 +151,7 @@ def test_a_site_is_never_s3(port: Inside) -> None:
     assert port.ask("GET", "/box/index.html", {"Host": SITES}).status == 404
 
 
-def test_a_proxy_cannot_serve_a_site_at_a_name_of_the_page_or_an_address(port: Inside) -> None:
+def test_a_proxy_cannot_serve_a_site_at_a_name_of_the_page_or_an_address(port: SimS3) -> None:
     """Goal: SITE-2."""
     assert visit(port, "/", X_Forwarded_Host="blog.test:8443").status == 200
     for asked in (
@@ -165,7 +165,7 @@ def test_a_proxy_cannot_serve_a_site_at_a_name_of_the_page_or_an_address(port: I
         assert visit(port, "/", X_Forwarded_Host=asked).status == 403, asked
 
 
-def test_errors_are_pages_in_which_the_visitors_text_stays_text(port: Inside) -> None:
+def test_errors_are_pages_in_which_the_visitors_text_stays_text(port: SimS3) -> None:
     answer = visit(port, "/", Range="<script>")
     assert answer.status == 400 and b"&lt;script&gt;" in answer.body and b"<script>" not in answer.body
     assert visit(port, "/", Host=f"other.{SITES}").headers["x-amz-error-code"] == "NoSuchBucket"
@@ -186,7 +186,7 @@ SECRET = {"x-amz-tagging": "kind=secret"}
         [statement("*", Condition={"StringNotEquals": {"s3:ExistingObjectTag/kind": "secret"}})],
     ],
 )
-def test_private_objects_look_like_missing_ones(port: Inside, statements: list[dict[str, Any]]) -> None:
+def test_private_objects_look_like_missing_ones(port: SimS3, statements: list[dict[str, Any]]) -> None:
     """Goal: SITE-3, for a page, a folder's index, an object's redirect and the error document."""
     for key in ("secret", "secrets/index.html", "sorry.html"):
         put(port, key, SECRET)
@@ -198,7 +198,7 @@ def test_private_objects_look_like_missing_ones(port: Inside, statements: list[d
         assert seen(visit(port, target)) == seen(missing), target
 
 
-def test_acls_open_single_objects_and_listing_tells_what_is_missing(port: Inside) -> None:
+def test_acls_open_single_objects_and_listing_tells_what_is_missing(port: SimS3) -> None:
     port.ask("DELETE", "/box?policy")
     put(port, "docs/index.html", PUBLIC)
     assert [visit(port, target).status for target in ("/docs/", "/docs", "/", "/none")] == [
@@ -212,7 +212,7 @@ def test_acls_open_single_objects_and_listing_tells_what_is_missing(port: Inside
 
 
 @pytest.mark.parametrize("switch", ["RestrictPublicBuckets", "IgnorePublicAcls"])
-def test_the_public_access_block_closes_the_site(port: Inside, switch: str) -> None:
+def test_the_public_access_block_closes_the_site(port: SimS3, switch: str) -> None:
     if switch == "IgnorePublicAcls":
         port.ask("DELETE", "/box?policy")
         put(port, "index.html", PUBLIC)
@@ -222,7 +222,7 @@ def test_the_public_access_block_closes_the_site(port: Inside, switch: str) -> N
     assert visit(port, "/").status == 403 and seen(visit(port, "/")) == seen(visit(port, "/none"))
 
 
-def test_a_deleted_page_is_missing(port: Inside) -> None:
+def test_a_deleted_page_is_missing(port: SimS3) -> None:
     port.ask(
         "PUT",
         "/box?versioning",
@@ -233,7 +233,7 @@ def test_a_deleted_page_is_missing(port: Inside) -> None:
         assert seen(visit(port, target)) == seen(visit(port, "/none"))
 
 
-def test_an_object_under_a_clients_key_is_missing_even_for_its_key(port: Inside) -> None:
+def test_an_object_under_a_clients_key_is_missing_even_for_its_key(port: SimS3) -> None:
     key, name = bytes(32), "x-amz-server-side-encryption-customer-"
     with_key = {
         f"{name}algorithm": "AES256",
@@ -251,7 +251,7 @@ def test_an_object_under_a_clients_key_is_missing_even_for_its_key(port: Inside)
 
 def test_a_change_through_another_peer_holds_at_once() -> None:
     """Goal: no answer comes from cached settings, not even a redirect, for which no object is read."""
-    with Inside(peers=3) as port:
+    with SimS3(peers=3) as port:
         begin(port)
         other = Objects(port.world.peers[1].replica, port.stores[1].chunks, port.stores[1].pool)
         for site, target, expected in (
@@ -274,7 +274,7 @@ def test_a_change_through_another_peer_holds_at_once() -> None:
 # --- redirects
 
 
-def test_routing_rules_redirect_in_their_order(port: Inside) -> None:
+def test_routing_rules_redirect_in_their_order(port: SimS3) -> None:
     far = {"HostName": "far.test:8443", "Protocol": "https", "HttpRedirectCode": 307}
     each = rules(
         ({"KeyPrefixEquals": "old/", "HttpErrorCodeReturnedEquals": 404}, {"ReplaceKeyWith": "never"}),
@@ -301,7 +301,7 @@ def test_routing_rules_redirect_in_their_order(port: Inside) -> None:
     assert led(visit(port, "/docs/a.css?a=b")) == (301, "http://www.test/docs/a.css?a=b")
 
 
-def test_a_replacement_may_be_a_path_and_keeps_the_query(port: Inside) -> None:
+def test_a_replacement_may_be_a_path_and_keeps_the_query(port: SimS3) -> None:
     for field, text, location in (
         ("ReplaceKeyPrefixWith", "/new/", "/new/ab?q"),
         ("ReplaceKeyPrefixWith", "9%", "/9%25ab?q"),
@@ -312,13 +312,13 @@ def test_a_replacement_may_be_a_path_and_keeps_the_query(port: Inside) -> None:
         assert led(visit(port, "/5%25/ab?q")) == (301, location)
 
 
-def test_a_mistaken_rule_of_an_earlier_version_can_be_repeated(port: Inside) -> None:
+def test_a_mistaken_rule_of_an_earlier_version_can_be_repeated(port: SimS3) -> None:
     site = {"index": "a", "rules": [{"if_prefix": "/a", "key": "b"}]}
     port.run(port.objects.rights.change("box", {"website": json.dumps(site)}))
     assert configure(port, rules(({"KeyPrefixEquals": "/a"}, {"ReplaceKeyWith": "b"}))).status == 200
 
 
-def test_text_that_cannot_name_its_charset_is_utf_8(port: Inside) -> None:
+def test_text_that_cannot_name_its_charset_is_utf_8(port: SimS3) -> None:
     for kind in ("text/plain", "text/plain; Charset=latin1", "text/html", "image/png"):
         put(port, "sorry.html", {"Content-Type": kind})
         sent = {visit(port, target).headers["content-type"] for target in ("/sorry.html", "/none")}
@@ -328,7 +328,7 @@ def test_text_that_cannot_name_its_charset_is_utf_8(port: Inside) -> None:
 
 def test_no_key_leads_a_redirect_to_another_host() -> None:
     """Goal: SITE-4. The redirect is a path to the expected key, and the answer has no further header."""
-    with Inside() as port:
+    with SimS3() as port:
         begin(port)
         configure(port, rules(({"KeyPrefixEquals": "old/"}, {"ReplaceKeyPrefixWith": ""})))
 
@@ -351,7 +351,7 @@ def test_no_key_leads_a_redirect_to_another_host() -> None:
         holds()
 
 
-def test_an_object_redirects_visitors_but_not_s3_clients(port: Inside) -> None:
+def test_an_object_redirects_visitors_but_not_s3_clients(port: SimS3) -> None:
     for stored, location in (("/docs/ü?a#b", "/docs/%C3%BC?a#b"), ("https://a.test/b", "https://a.test/b")):
         put(port, "moved/index.html", {REDIRECT: stored})
         assert led(visit(port, "/moved/", If_None_Match="*")) == (301, location)
@@ -366,7 +366,7 @@ def test_an_object_redirects_visitors_but_not_s3_clients(port: Inside) -> None:
     assert port.ask("HEAD", "/box/bad").status == 404
 
 
-def test_a_copy_has_the_redirect_of_its_request_never_that_of_its_source(port: Inside) -> None:
+def test_a_copy_has_the_redirect_of_its_request_never_that_of_its_source(port: SimS3) -> None:
     put(port, "a", {REDIRECT: "/a", "x-amz-meta-b": "c", "Cache-Control": "no-cache"})
     for more, expected in (
         ({}, (None, "c", "no-cache")),
@@ -380,7 +380,7 @@ def test_a_copy_has_the_redirect_of_its_request_never_that_of_its_source(port: I
         )
 
 
-def test_a_form_stores_a_redirect(port: Inside) -> None:
+def test_a_form_stores_a_redirect(port: SimS3) -> None:
     port.ask("PUT", "/box?acl", {"x-amz-acl": "public-read-write"})
     for value, status in (("/a\r\nSet-Cookie: a", 400), ("/docs/", 204)):
         fields = {"key": "form", REDIRECT: value, "file": ""}
@@ -425,16 +425,14 @@ WRONG = [
 ]
 
 
-def test_a_wrong_website_changes_nothing(port: Inside) -> None:
+def test_a_wrong_website_changes_nothing(port: SimS3) -> None:
     assert configure(port, rules(*[({}, ANYWHERE)] * 50)).status == 200
     before = port.ask("GET", "/box?website").body
     assert [configure(port, inner).code for inner, _ in WRONG] == [code for _, code in WRONG]
     assert port.ask("GET", "/box?website").body == before
 
 
-def test_websites_and_redirects_need_their_format_level(
-    port: Inside, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_websites_and_redirects_need_their_format_level(port: SimS3, monkeypatch: pytest.MonkeyPatch) -> None:
     replica = port.world.peers[0].replica
     assert visit(port, "/").status == 200
     monkeypatch.setattr(type(replica), "epoch", replace(replica.epoch, format_level=9))

@@ -38,7 +38,7 @@ class Peer:
         }  # fmt: skip
 
 
-class World:
+class HistoryPeers:
     """Peers that answer each other at once. Only `pass_slot` advances the time."""
 
     def __init__(self, count: int) -> None:
@@ -125,7 +125,7 @@ class World:
 
 def test_a_peer_that_keeps_no_samples_returns_the_whole_hour() -> None:
     """Goal: a peer that keeps no samples returns those of the keepers, for one hour."""
-    world = World(KEEPERS + 2)
+    world = HistoryPeers(KEEPERS + 2)
     for _ in range(KEPT + 5):
         world.pass_slot()
     every = (len(world.ids), 1.0 * len(world.ids))
@@ -136,7 +136,7 @@ def test_a_peer_that_keeps_no_samples_returns_the_whole_hour() -> None:
 def test_past_samples_survive_the_death_and_restart_of_a_peer() -> None:
     """Goal: samples keep the requests of a peer that has died since. A restarted keeper gets its missing samples from the
     others."""
-    world = World(3)
+    world = HistoryPeers(3)
     for _ in range(4):
         world.pass_slot()
     world.dead = {world.ids[0]}
@@ -151,7 +151,7 @@ def test_past_samples_survive_the_death_and_restart_of_a_peer() -> None:
 def test_older_and_silent_peers_are_named() -> None:
     """Goal: the answer names peers that are silent and peers whose version reports no latencies. The requests of the latter
     count."""
-    world = World(3)
+    world = HistoryPeers(3)
     world.old, world.silent = {world.ids[1]}, {world.ids[2]}
     world.pass_slot()
     world.pass_slot()
@@ -165,7 +165,7 @@ def test_older_and_silent_peers_are_named() -> None:
 
 def test_a_follower_gets_each_sample_once_after_it_has_settled() -> None:
     """Goal: each sample is reported once, after it has settled, also by a peer that keeps none."""
-    world = World(KEEPERS + 1)
+    world = HistoryPeers(KEEPERS + 1)
     view = world.views[world.ids[-1]]
 
     def news() -> Any:

@@ -226,7 +226,7 @@ def test_disk_faults_and_their_end_are_recorded_with_the_reason() -> None:
 # --- the journals of all
 
 
-class World:
+class JournalPeers:
     """The journals of several peers, seen from the first one."""
 
     def __init__(self, count: int) -> None:
@@ -307,7 +307,7 @@ class World:
 def test_a_listing_merges_journals_by_time_and_names_missing_peers() -> None:
     """Goal: a listing has the newest entries of all peers, oldest first, and names the peers whose entries are missing, with
     the reason."""
-    world = World(5)
+    world = JournalPeers(5)
     for number in range(10):
         world.note(number % 5, str(number))
     assert world.listed(1000) == ([str(number) for number in range(10)], {})
@@ -325,7 +325,7 @@ def test_a_listing_merges_journals_by_time_and_names_missing_peers() -> None:
 )
 def test_a_malformed_answer_of_one_peer_does_not_hide_the_entries_of_others(nonsense: Any) -> None:
     """Goal: a malformed answer is reported for its peer, and the entries of all others are listed."""
-    world = World(3)
+    world = JournalPeers(3)
     for number in range(6):
         world.note(number % 3, str(number))
     world.mad = {world.ids[1]: nonsense}
@@ -337,7 +337,7 @@ def test_a_malformed_answer_of_one_peer_does_not_hide_the_entries_of_others(nons
 def test_listing_the_newest_entries_does_not_fetch_whole_journals() -> None:
     """Goal: to list the newest 1,000 entries of 100 peers, far fewer than all 100,000 are sent, also if one peer wrote all
     of the newest."""
-    world = World(100)
+    world = JournalPeers(100)
     for _ in range(KEPT):
         for peer in range(1, 100):
             world.note(peer, "old")
@@ -352,7 +352,7 @@ def test_listing_the_newest_entries_does_not_fetch_whole_journals() -> None:
 def test_a_follower_gets_each_new_entry_once_despite_restarts_and_silence() -> None:
     """Goal: a follower first gets the newest entries, then each new one once, also after peers restart or were silent. Peers
     without new entries are not asked."""
-    world = World(3)
+    world = JournalPeers(3)
     world.old = {world.ids[2]}
     for number in range(2 * FIRST):
         world.note(number % 2, str(number))
@@ -375,7 +375,7 @@ def test_a_follower_gets_each_new_entry_once_despite_restarts_and_silence() -> N
 
 
 def test_a_listed_entry_has_id_time_node_level_kind_code_and_message() -> None:
-    world = World(1)
+    world = JournalPeers(1)
     world.note(0, "drain")
     (entry,) = asyncio.run(world.view.listed(10))["events"]
     assert entry == {
@@ -396,7 +396,7 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
     members = [SimpleNamespace(id=one, name=one[0]) for one in ids]
     journal = Journal(Clock(), 1)
 
-    class Cluster:
+    class FakeView:
         alive = members
         word, skew_s = "healthy", 0.0
 
@@ -422,7 +422,7 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
                 "reasons": [{"message": f"reason {n}"} for n in range(5 * (self.word != "healthy"))],
             }
 
-    cluster = Cluster()
+    cluster = FakeView()
     writer = HealthJournal(SimpleNamespace(me=ids[1]), cluster, journal)  # type: ignore[arg-type]
 
     def look(**changes: Any) -> list[str]:

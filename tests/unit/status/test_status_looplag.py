@@ -12,7 +12,7 @@ import pytest
 from peer.status.local.looplag import BEAT_S, LATE_S, SHOWN_FOR_S, LoopLag, Standstill
 
 
-class Bench:
+class WatchedLoop:
     """An event loop and its watching thread on a simulated clock."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Bench:
 
 def test_a_lag_below_the_threshold_is_not_reported() -> None:
     """Goal: a loop that is less than LATE_S late is not reported."""
-    bench = Bench()
+    bench = WatchedLoop()
     bench.run(60)
     bench.now_s += LATE_S * 0.9
     bench.lag.check()
@@ -44,7 +44,7 @@ def test_a_lag_below_the_threshold_is_not_reported() -> None:
 
 def test_a_blocked_loop_is_logged_once_and_reported_for_a_while(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: while the loop is blocked the thread logs once where. Afterwards the duration is reported for SHOWN_FOR_S."""
-    bench = Bench()
+    bench = WatchedLoop()
     bench.run(5)
     with caplog.at_level(logging.WARNING):
         told = bench.run(3, loop=False)
@@ -65,7 +65,7 @@ def test_a_blocked_loop_is_logged_once_and_reported_for_a_while(caplog: pytest.L
 def test_a_standstill_of_loop_and_watcher_counts_as_a_stopped_process(thread_first: bool) -> None:
     """Goal: if the watching thread did not run either, the standstill counts as a stopped process, whichever of the two runs
     first."""
-    bench = Bench()
+    bench = WatchedLoop()
     bench.run(5)
     bench.now_s += 8.0
     for act in (bench.lag.check, bench.lag.beat) if thread_first else (bench.lag.beat, bench.lag.check):
@@ -103,7 +103,7 @@ def test_the_log_names_the_function_that_blocks_a_real_loop(caplog: pytest.LogCa
 
 def test_beats_are_counted_by_how_late_they_came() -> None:
     """Goal: the histogram for /metrics counts every beat. Standstills are counted by their cause."""
-    bench = Bench()
+    bench = WatchedLoop()
     bench.run(10)
     bench.now_s += 3.0
     bench.lag.check()

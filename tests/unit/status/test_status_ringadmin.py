@@ -20,7 +20,7 @@ from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from tests.support.replication import world as replication_world
 from tests.support.replication.healed import Healed
-from tests.support.replication.world import Peer, World, error_of, member, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, member, simulate
 from tests.support.waiting import until
 
 
@@ -83,7 +83,7 @@ def test_a_removal_waits_until_gossip_knows_whether_a_suspect_lives(lives: bool)
     """Goal: the removal of a suspected peer waits for gossip. If the peer is dead it is removed at once; if it lives it
     first moves its data away."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
         gossip.states[d.id] = "suspect"
@@ -101,7 +101,7 @@ def test_a_removal_waits_until_gossip_knows_whether_a_suspect_lives(lives: bool)
 def test_a_removal_treats_a_peer_that_stays_suspect_as_alive() -> None:
     """Goal: a peer that stays suspect for SUSPECT_S is asked to leave as if it lived."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
         gossip.states[d.id] = "suspect"
@@ -115,7 +115,7 @@ def test_a_removal_treats_a_peer_that_stays_suspect_as_alive() -> None:
 def test_a_peer_that_dies_while_leaving_is_removed_without_another_command() -> None:
     """Goal: a peer that dies while it leaves is removed without another command, although automatic removal is off."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         healed = Healed(world, 0)
         admin, _ = admin_of(a)
@@ -130,7 +130,7 @@ def test_a_peer_that_dies_while_leaving_is_removed_without_another_command() -> 
 def test_a_drained_peer_that_dies_stays_a_member() -> None:
     """Goal: a drained peer that dies stays a member, as it was not asked to leave. An operator can still remove it."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         healed = Healed(world, 0)
         admin, gossip = admin_of(a)
@@ -149,7 +149,7 @@ def test_more_replicas_are_refused_while_too_few_peers_live() -> None:
     """Goal: a number of replicas above that of living peers is refused, as the change would wait for the dead one. The
     message names that peer, and the ring stays as it was. With a further peer the change is accepted."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
         await world.found(a, b, c, d)
         await a.put(b"value")
         admin, gossip = admin_of(a)
@@ -173,7 +173,7 @@ def test_removing_a_dead_peer_cancels_an_increase_of_replicas_that_needs_it() ->
     """Goal: a peer dies while the replicas are raised to the number of peers. Its removal also restores the former number of
     replicas. A plan of the removal changes nothing and counts the copies to make."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
         joint = (await admin.set_replicas(4, plan=False))["epoch"]
@@ -192,7 +192,7 @@ def test_removing_a_dead_peer_cancels_an_increase_of_replicas_that_needs_it() ->
 def test_a_removal_that_another_change_overtakes_is_refused() -> None:
     """Goal: if another change of the ring comes first, a removal raises ChangeUnderWay, and the peer stays a member."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
         gossip.states[d.id] = "dead"
@@ -223,7 +223,7 @@ def test_an_abort_is_applied_only_if_the_change_was_given_up(meanwhile: str, ref
     """Goal: an abort is refused if the change completes first, and succeeds if another peer aborts it first. It never
     gives up a later change."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
         await admin.drain("p4", plan=False)
@@ -252,7 +252,7 @@ def test_a_removal_is_refused_if_a_majority_of_owners_is_dead() -> None:
     """Goal: a removal is refused if a majority of owners is dead, as their data could not be copied. A dead peer that was
     still joining can be removed."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         a = peers[0]
         await a.put(b"value")
         admin, gossip = admin_of(a)
@@ -271,7 +271,7 @@ def test_a_removal_is_refused_if_a_majority_of_owners_is_dead() -> None:
 def test_a_removal_that_would_undo_another_is_refused() -> None:
     """Goal: two dead disks of one machine cost no majority, but only one can go."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
         gossip.states = {c.id: "dead", d.id: "dead"}
@@ -289,7 +289,7 @@ def test_a_removal_that_would_undo_another_is_refused() -> None:
 def test_a_zone_that_is_not_unicode_is_invalid() -> None:
     """Goal: a zone with half of a surrogate pair, which JSON can contain, is refused as invalid."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         admin, _ = admin_of(a)
         with pytest.raises(Invalid, match="zone is not valid Unicode"):
             decode({"zone": "rack\ud800"}, NodeChange, "the body")
@@ -334,7 +334,7 @@ def test_an_invalid_change_of_a_node_is_refused(body: dict[str, Any], says: str)
 
 
 def test_a_machine_is_drained_and_undrained_in_one_change_each_but_its_dead_disk_gets_nothing() -> None:
-    async def scenario(world: World, one: Peer, two: Peer, a: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, one: Peer, two: Peer, a: Peer, *rest: Peer) -> None:
         await a.put(b"value")
         healed, (admin, gossip) = Healed(world), admin_of(a)
         planned = await admin.drain("zone-1", plan=True)
@@ -353,7 +353,7 @@ def test_a_machine_is_drained_and_undrained_in_one_change_each_but_its_dead_disk
 def test_a_machine_is_removed_with_its_living_and_its_dead_disks(dead: int) -> None:
     """Goal: the data moves in one change, and the living hand theirs over before they go."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         a = peers[2]
         await a.put(b"value")
         healed, (admin, gossip) = Healed(world, 0), admin_of(a)
@@ -372,7 +372,7 @@ def test_a_machine_is_removed_with_its_living_and_its_dead_disks(dead: int) -> N
 
 
 def test_a_name_of_a_peer_and_of_a_machine_means_the_peer_and_the_plan_says_so() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, *rest: Peer) -> None:
         admin, _ = admin_of(a)
         for peer in (a, b):
             await a.replica.change_ring(partial(revised, member_id=peer.id, zone="p1"))
@@ -397,7 +397,7 @@ def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_code_is_planned_then_set_and_a_refused_one_changes_nothing(large_chunks: None) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         admin, gossip = admin_of(a)
         before = a.replica.epoch
         gossip.states[c.id] = "dead"
@@ -435,7 +435,7 @@ def test_a_code_is_planned_then_set_and_a_refused_one_changes_nothing(large_chun
 
 
 def test_the_removal_of_a_dead_peer_warns_if_its_fragments_are_needed(large_chunks: None) -> None:
-    async def scenario(world: World, a: Peer, *others: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *others: Peer) -> None:
         admin, gossip = admin_of(a)
         await admin.set_code("4+1", plan=False)
         gossip.states[others[0].id] = "dead"

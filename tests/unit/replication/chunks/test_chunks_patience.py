@@ -12,7 +12,7 @@ from peer.replication.chunks.patience import FADE_S, MAX_WAIT_S, QUIET_S, SOUND_
 from peer.replication.selection import LastHeard
 from tests.support.replication.chunks import LARGE, Store
 from tests.support.replication.fragments import DATA, set_code, simulate_coded
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 
 
 @pytest.mark.parametrize("control", [False, True])
@@ -20,7 +20,7 @@ from tests.support.replication.world import World
 def test_equally_busy_disks_cause_no_copies_fallbacks_or_hints(
     monkeypatch: pytest.MonkeyPatch, coded: bool, control: bool
 ) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         if not coded:
             await set_code(stores, None)
         rng = random.Random(1)
@@ -44,7 +44,7 @@ def test_equally_busy_disks_cause_no_copies_fallbacks_or_hints(
 def test_a_degraded_holder_is_passed_by_unless_most_are_degraded(
     monkeypatch: pytest.MonkeyPatch, degraded: int
 ) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         a.files.append_s, b.files.append_s, c.files.append_s = 1, 1, 2.8
         members = frozenset(store.peer.id for store in (c, b, a)[:degraded])
         monkeypatch.setattr(type(a.peer.replica), "degraded", members)
@@ -57,7 +57,7 @@ def test_a_degraded_holder_is_passed_by_unless_most_are_degraded(
 
 @pytest.mark.parametrize("holder", ["sibling", "degraded sibling", "remote"])
 def test_a_sibling_that_stalls_alone_is_waited_for(monkeypatch: pytest.MonkeyPatch, holder: str) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store, d: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store, d: Store) -> None:
         a.siblings = {b.peer.id} if holder == "remote" else {b.peer.id, d.peer.id}
         if holder == "degraded sibling":
             monkeypatch.setattr(type(a.peer.replica), "degraded", frozenset({d.peer.id}))
@@ -74,7 +74,7 @@ def test_a_sibling_that_stalls_alone_is_waited_for(monkeypatch: pytest.MonkeyPat
 def test_a_peer_whose_own_disk_hangs_keeps_buffers_for_puts(
     monkeypatch: pytest.MonkeyPatch, code: str | None, peers: int, in_window: bool
 ) -> None:
-    async def scenario(world: World, a: Store, *others: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, *others: Store) -> None:
         if code is None:
             await set_code([a, *others], None)
         a.files.append_s, window, count = 100, a.chunks.window(b"attempt1", b"back"), 20
@@ -94,7 +94,7 @@ def test_a_peer_whose_own_disk_hangs_keeps_buffers_for_puts(
 
 @pytest.mark.parametrize("siblings", [False, True])
 def test_a_hung_disk_among_busy_ones_is_passed_by(siblings: bool) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         a.siblings = {b.peer.id, c.peer.id} if siblings else set()
         a.files.append_s, b.files.append_s, c.files.append_s = 1, 1, 30
         began = world.now
@@ -119,7 +119,7 @@ def test_a_hung_disk_among_busy_ones_is_passed_by(siblings: bool) -> None:
 def test_how_long_a_put_waits(
     others_s: float, ago_s: float, rate: float, sound: bool, waited_s: float
 ) -> None:
-    async def scenario(world: World, store: Store, *_: Store) -> None:
+    async def scenario(world: SimPeers, store: Store, *_: Store) -> None:
         heard, ended = LastHeard(store.peer.env), []
         load = Load(store.peer.env, heard, lambda _: sound, senders=4)
         load.prompt_holders_took(others_s)

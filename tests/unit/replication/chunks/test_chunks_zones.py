@@ -16,7 +16,7 @@ from peer.replication.chunks.timings import FALLBACK_S, FLUSH_AFTER_S
 from ring.changes import drained, joint_of
 from tests.support.replication.chunks import BYTES, LARGE, SMALL, Store, name_of, simulate_stores
 from tests.support.replication.fragments import DATA, believe_dead, simulate_coded
-from tests.support.replication.world import World, ring_of
+from tests.support.replication.world import SimPeers, ring_of
 from tests.support.waiting import until
 
 
@@ -65,7 +65,7 @@ async def put_in_window(store: Store, data: bytes, before_confirming: Callable[[
 @pytest.mark.parametrize("put", [Store.put, put_in_window])
 @pytest.mark.parametrize("fault", ["silent", "dead", "full"])
 def test_one_machine_alone_confirms_nothing(data: bytes, put, fault: str) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         here, *others = machines(stores, data)
         for store in (store for machine in others for store in machine):
             store.files.full = True
@@ -84,7 +84,7 @@ def test_one_machine_alone_confirms_nothing(data: bytes, put, fault: str) -> Non
 
 @BYTES
 def test_a_machine_that_is_cut_off_before_it_confirms_does_not_count(data: bytes) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         move_apart(*stores)
         a, b, c = machines(stores, data)
         believe_dead(world, b[1], *c)
@@ -98,7 +98,7 @@ def test_a_machine_that_is_cut_off_before_it_confirms_does_not_count(data: bytes
 
 @pytest.mark.parametrize("refuses", [True, False])
 def test_a_put_that_only_one_machine_has_stored_says_so_as_soon_as_it_knows(refuses: bool) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         move_apart(*stores)
         a, b, c = machines(stores, SMALL)
         for store in (*b, *c):
@@ -113,7 +113,7 @@ def test_a_put_that_only_one_machine_has_stored_says_so_as_soon_as_it_knows(refu
 
 
 def test_no_fallback_is_asked_on_the_only_machine_that_has_the_chunk() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, SMALL)
         for store in (*b, *c):
             world.isolate(store.peer)
@@ -128,7 +128,7 @@ def test_no_fallback_is_asked_on_the_only_machine_that_has_the_chunk() -> None:
 def test_another_machine_is_asked_although_this_one_has_filled_all_slots(answer_s: float) -> None:
     """Goal: one machine is degraded and the other full, so disks here stand in. Then the last owner refuses, or is late."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         move_apart(*stores)
         a, b, c = machines(stores, SMALL)
         a[0].peer.replica.preference.degraded = frozenset(store.peer.id for store in b)
@@ -142,7 +142,7 @@ def test_another_machine_is_asked_although_this_one_has_filled_all_slots(answer_
 
 
 def test_two_fallbacks_are_tried_on_different_machines() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, SMALL)
         a[0].peer.replica.preference.degraded = frozenset(store.peer.id for store in a[1:])
         believe_dead(world, b[0], *c)
@@ -154,7 +154,7 @@ def test_two_fallbacks_are_tried_on_different_machines() -> None:
 
 
 def test_fallbacks_whose_bytes_move_are_not_replaced() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c, _ = machines(stores, LARGE)
         for owner in (b[0], c[0]):
             world.isolate(owner.peer)
@@ -174,7 +174,7 @@ async def let_join(stores: tuple[Store, ...], *new: Store) -> None:
 
 @pytest.mark.parametrize("way", ["put", "refer"])
 def test_a_joining_owner_is_no_second_machine(way: str) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, SMALL)
         if way == "refer":
             await a[0].put(SMALL, b"earlier1")
@@ -190,7 +190,7 @@ def test_a_joining_owner_is_no_second_machine(way: str) -> None:
 
 
 def test_a_degraded_owner_writes_its_copy_at_once_if_another_owner_is_joining() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = machines(stores, SMALL)
         await let_join(stores, b[0])
         a[0].peer.replica.preference.degraded = frozenset([a[0].peer.id])
@@ -200,7 +200,7 @@ def test_a_degraded_owner_writes_its_copy_at_once_if_another_owner_is_joining() 
 
 
 def test_members_that_join_or_own_nothing_are_no_fallbacks() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, SMALL)
         await let_join(stores, b[1])
         assert set(a[0].chunks.fallbacks_of(name_of(SMALL))) == {a[1].peer.id, c[1].peer.id}
@@ -215,7 +215,7 @@ def test_members_that_join_or_own_nothing_are_no_fallbacks() -> None:
 
 @pytest.mark.parametrize("put", [Store.put, put_in_window])
 def test_a_slow_line_is_waited_for_although_another_disk_here_is_quicker(put) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         here, *_ = machines(stores, LARGE)
         slow_down(here[0], lambda member: 20 * (member != here[1].peer.id))
         await put(here[0], LARGE)
@@ -226,7 +226,7 @@ def test_a_slow_line_is_waited_for_although_another_disk_here_is_quicker(put) ->
 
 @BYTES
 def test_a_fallback_is_on_the_machine_of_its_owner_or_else_near(data: bytes) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         move_apart(*stores)
         a, b, c = machines(stores, data)
         believe_dead(world, b[0], *c)
@@ -242,7 +242,7 @@ def test_a_fallback_is_on_the_machine_of_its_owner_or_else_near(data: bytes) -> 
 
 
 def test_a_refusing_fallback_is_followed_by_another_on_another_machine() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, LARGE)
         believe_dead(world, b[0], *c)
         first = next(
@@ -256,7 +256,7 @@ def test_a_refusing_fallback_is_followed_by_another_on_another_machine() -> None
 
 
 def test_a_fourth_machine_stands_in_when_two_are_silent() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c, d = machines(stores, LARGE)
         for store in (*b, *c):
             world.isolate(store.peer)
@@ -267,7 +267,7 @@ def test_a_fourth_machine_stands_in_when_two_are_silent() -> None:
 
 
 def test_a_busy_owner_that_hangs_is_replaced_on_its_machine_while_another_is_down() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, LARGE)
         believe_dead(world, *b)
         world.isolate(c[0].peer)
@@ -279,7 +279,7 @@ def test_a_busy_owner_that_hangs_is_replaced_on_its_machine_while_another_is_dow
 
 
 def test_a_put_reports_progress_only_while_it_advances() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         reports: list[float] = []
         a.chunks.report_progress(lambda: reports.append(world.now))
         slow_down(a, lambda member: 50)
@@ -292,7 +292,7 @@ def test_a_put_reports_progress_only_while_it_advances() -> None:
 
 
 def test_owners_that_were_silent_are_tried_if_no_other_machine_can_stand_in() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, LARGE)
         for store in (*b, *c):
             a[0].chunks._shared.stragglers.late(store.peer.id)
@@ -303,7 +303,7 @@ def test_owners_that_were_silent_are_tried_if_no_other_machine_can_stand_in() ->
 
 
 def test_a_fallback_keeps_the_only_copy_on_a_second_machine() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, LARGE)
         believe_dead(world, b[0], *c)
         await a[0].put(LARGE)
@@ -327,7 +327,7 @@ def test_a_fallback_keeps_the_only_copy_on_a_second_machine() -> None:
 
 @pytest.mark.parametrize("code", ["4+2", None])
 def test_a_slow_line_carries_each_byte_once(code: str | None) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         move_apart(*stores)
         writer, reader = machines(stores, DATA)[0][0], machines(stores, DATA)[3 if code is None else 1][0]
         times = iter(range(10, 100, 10))
@@ -345,7 +345,7 @@ def test_a_slow_line_carries_each_byte_once(code: str | None) -> None:
 
 
 def test_far_owners_whose_bytes_stop_are_passed_over_as_soon_as_near_ones() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         move_apart(*stores)
         (a, _), _, _, (d, _) = machines(stores, LARGE)
         await a.put(LARGE)
@@ -369,7 +369,7 @@ def test_far_owners_whose_bytes_stop_are_passed_over_as_soon_as_near_ones() -> N
 
 
 def test_only_a_few_puts_wait_for_the_slowest_machine() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         move_apart(a, b, c)
         slow_down(a, lambda member: 50 * (member == c.peer.id))
         for turn in (1, 2):
@@ -386,7 +386,7 @@ def test_only_a_few_puts_wait_for_the_slowest_machine() -> None:
 
 
 def test_few_bytes_of_chunks_share_the_connection_for_votes_with_a_far_member() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         move_apart(a, b, c)
         for turn in (1, 2):
             await asyncio.gather(*(a.put(bytes((turn, n)) * (MAX_FAR_MESSAGE_BYTES // 4)) for n in range(5)))
@@ -398,7 +398,7 @@ def test_few_bytes_of_chunks_share_the_connection_for_votes_with_a_far_member() 
 
 @pytest.mark.parametrize(("link_s", "hints"), [(10, 0), (50, 1)])
 def test_a_completion_gives_a_far_owner_time_to_receive_the_part(link_s: float, hints: int) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         move_apart(a, b, c)
         slow_down(a, lambda member: link_s * (member == c.peer.id))
         name = await a.put(LARGE)

@@ -30,7 +30,7 @@ from tests.support.replication.fragments import (
     set_code,
     simulate_coded,
 )  # fmt: skip
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 SIZE = 12_544
 """Of a fragment of DATA, with k = 4."""
@@ -64,7 +64,7 @@ def repairs_on(stores: tuple[Store, ...]) -> list[int]:
 
 
 def test_a_whole_chunk_takes_k_fragments_with_this_peers_own() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         for through, others in ((1, [0, 2, 3]), (5, [0, 1, 2]), (6, [0, 1, 2, 3])):
             assert await read(stores[through]) == DATA
@@ -79,7 +79,7 @@ def test_a_range_takes_only_the_fragments_that_cover_it() -> None:
         range(len(DATA) - 1, len(DATA)): [3], range(SIZE, len(DATA)): [1, 2, 3], range(1, len(DATA)): [0, 1, 2, 3],
     }  # fmt: skip
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         for (wanted, indexes), through in itertools.product(cases.items(), (1, 6)):
             assert await read(stores[through], wanted) == DATA[wanted.start : wanted.stop]
@@ -94,7 +94,7 @@ def test_a_range_takes_only_the_fragments_that_cover_it() -> None:
     ("holder", "by_bulk"), [("sibling", []), ("remote", [1]), ("old", [1]), ("busy", [1])]
 )
 def test_a_small_range_of_a_sibling_needs_no_bulk_transfer(holder: str, by_bulk: list[int]) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         reader, second = stores[6], stores[1]
         reader.siblings = {store.peer.id for store in stores[: 1 if holder == "remote" else 2]}
@@ -112,7 +112,7 @@ def test_a_small_range_of_a_sibling_needs_no_bulk_transfer(holder: str, by_bulk:
 def test_ranges_do_not_fill_a_siblings_link(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("peer.replication.chunks.ranges.MAX_ASKED_BYTES", 2 * SIZE)
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         stores[6].siblings = {stores[0].peer.id}
         for _ in range(2):
@@ -123,7 +123,7 @@ def test_ranges_do_not_fill_a_siblings_link(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_siblings_late_answer_keeps_no_buffer_and_spoils_none() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         reader = stores[6]
         reader.siblings = {stores[1].peer.id}
@@ -142,7 +142,7 @@ def test_a_siblings_late_answer_keeps_no_buffer_and_spoils_none() -> None:
 
 @pytest.mark.parametrize("code", ["2+2", "3+2"])
 def test_any_m_holders_may_be_dead(code: str) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         for dead in itertools.combinations(stores, 2):
             believe_dead(world, *dead)
@@ -159,7 +159,7 @@ def test_any_m_holders_may_be_dead(code: str) -> None:
 
 @pytest.mark.parametrize("wanted", [range(len(DATA)), range(SIZE, SIZE + 9)], ids=["whole", "range"])
 def test_a_late_holder_costs_one_hedge_and_its_transfer_spoils_nothing(wanted: range) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         world.isolate(stores[1].peer)
         began = world.now
@@ -177,7 +177,7 @@ def test_a_late_holder_costs_one_hedge_and_its_transfer_spoils_nothing(wanted: r
 @pytest.mark.parametrize("wanted", [range(len(DATA)), range(SIZE, 2 * SIZE)], ids=["whole", "range"])
 @pytest.mark.parametrize("fault", ["missing", "rotten", "own", "lent", "garbled"])
 def test_a_bad_fragment_is_not_served_and_its_holder_is_told(fault: str, wanted: range) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         told, reader = repairs_on(stores), stores[1 if fault == "own" else 6]
         if fault == "missing":
@@ -196,7 +196,7 @@ def test_a_bad_fragment_is_not_served_and_its_holder_is_told(fault: str, wanted:
 
 
 def test_a_wrong_fragment_with_a_right_sum_is_found_by_the_name_and_discarded() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         told = repairs_on(stores)
         for record in stores[2].files.records.values():
@@ -210,7 +210,7 @@ def test_a_wrong_fragment_with_a_right_sum_is_found_by_the_name_and_discarded() 
 
 
 def test_another_length_than_the_heads_is_an_error() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         for length in (len(DATA) - 1, len(DATA) + 4000):
             error = await error_of(stores[0].chunks.get(NAME, length, range(5)))
@@ -224,7 +224,7 @@ def test_another_length_than_the_heads_is_an_error() -> None:
 
 @pytest.mark.parametrize(("before", "after"), [(None, "4+2"), ("4+2", None), ("4+2", "3+2"), ("2+1", "4+3")])
 def test_a_chunk_is_found_in_the_form_of_an_earlier_epoch(before: str | None, after: str | None) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await set_code(stores, before)
         await stored(stores)
         told = repairs_on(stores)
@@ -243,7 +243,7 @@ def test_a_chunk_is_found_in_the_form_of_an_earlier_epoch(before: str | None, af
 
 
 def test_a_peer_that_has_not_heard_of_the_code_finds_the_fragments() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await set_code(stores, None)
         await set_code(stores[:6], "4+2")
         await stores[0].put(DATA)
@@ -253,7 +253,7 @@ def test_a_peer_that_has_not_heard_of_the_code_finds_the_fragments() -> None:
 
 
 def test_a_copy_on_this_peers_slow_disk_is_hedged() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         small = await a.put(b"small")
         a.files.read_s, began = 3, world.now
         assert await a.get(small) == b"small"
@@ -263,7 +263,7 @@ def test_a_copy_on_this_peers_slow_disk_is_hedged() -> None:
 
 
 def test_two_fragments_on_this_peer_both_count() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         await stored((a, b, c))
         await rebuild(a, fragment_name(2, 2, NAME), b"attempt1")
         believe_dead(world, b, c)
@@ -275,7 +275,7 @@ def test_two_fragments_on_this_peer_both_count() -> None:
 def test_a_late_notice_does_not_make_a_holder_read_again_what_it_has_just_rebuilt() -> None:
     """Two new disks rebuild a chunk at once, and each tells the other that it lacks its fragment."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         holder = stores[0]
         await discard(holder, 4, 0)
@@ -291,7 +291,7 @@ def test_a_late_notice_does_not_make_a_holder_read_again_what_it_has_just_rebuil
 
 
 def test_a_chunk_is_lost_only_if_every_member_says_so() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         for index in (0, 3, 5):
             await discard(stores[index], 4, index)
@@ -307,7 +307,7 @@ def test_a_chunk_is_lost_only_if_every_member_says_so() -> None:
 
 
 def test_too_many_silent_holders_end_a_get_in_time() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         for store in (stores[0], stores[4], stores[5]):
             world.isolate(store.peer)
@@ -319,7 +319,7 @@ def test_too_many_silent_holders_end_a_get_in_time() -> None:
 
 
 def test_a_search_that_misses_moving_bytes_is_repeated() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await set_code(stores, None)
         await stored(stores)
         await set_code(stores, "2+2")
@@ -339,7 +339,7 @@ def test_a_search_that_misses_moving_bytes_is_repeated() -> None:
 
 
 def test_a_cancelled_get_gives_its_buffers_back() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         with world.lost(BULK):
             reading = asyncio.ensure_future(read(stores[5]))
@@ -356,7 +356,7 @@ def test_a_cancelled_get_gives_its_buffers_back() -> None:
 
 @pytest.mark.parametrize("index", [1, 5])
 def test_a_fragment_is_rebuilt_by_a_copy_if_there_is_one_and_else_from_k_others(index: int) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stored(stores)
         name, holder, other = fragment_name(4, index, NAME), stores[index], stores[6]
         (original,) = (bytes(record.data) for record in holder.files.records.values())

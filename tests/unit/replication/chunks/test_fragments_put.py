@@ -27,7 +27,7 @@ from tests.support.replication.fragments import (
     set_code,
     simulate_coded,
 )  # fmt: skip
-from tests.support.replication.world import World, error_of
+from tests.support.replication.world import SimPeers, error_of
 
 ALL = [[(4, index)] for index in range(6)]
 
@@ -38,7 +38,7 @@ def hinted(store: Store) -> set[str]:
 
 @pytest.mark.parametrize("through", [0, 5, 6], ids=["data", "parity", "no seat"])
 def test_a_put_stores_one_fragment_on_each_holder_and_no_copy(through: int) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         with world.when(lambda: None, ADD_FRAGMENT_REFS) as asked:
             await stores[through].put(DATA)
         assert asked.hits == (6 if through == 6 else 0), "a holder knows that the chunk is new"
@@ -51,7 +51,7 @@ def test_a_put_stores_one_fragment_on_each_holder_and_no_copy(through: int) -> N
 
 
 def test_the_padding_is_zeros_whatever_the_buffer_held() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stores[0].put(b"small")
         await asyncio.sleep(1)
         await stores[0].put(DATA)
@@ -63,7 +63,7 @@ def test_the_padding_is_zeros_whatever_the_buffer_held() -> None:
 
 
 def test_a_chunk_of_the_least_length_keeps_its_copies() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         small, large = await stores[0].put(DATA[:LEAST]), await stores[0].put(DATA[: LEAST + 1])
         await asyncio.sleep(1)
         assert (holding(stores, DATA[:LEAST]), holding(stores, DATA[: LEAST + 1])) == (3, 0)
@@ -73,7 +73,7 @@ def test_a_chunk_of_the_least_length_keeps_its_copies() -> None:
 
 
 def test_an_equal_chunk_is_sent_only_to_holders_that_lack_it_and_are_needed() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stores[0].put(DATA)
         await asyncio.sleep(1)
         await stores[1].put(DATA, b"attempt2")
@@ -90,7 +90,7 @@ def test_an_equal_chunk_is_sent_only_to_holders_that_lack_it_and_are_needed() ->
 
 @pytest.mark.parametrize("fault", ["dead", "silent", "full"])
 def test_one_holder_that_takes_nothing_gets_a_hint_and_delays_nothing(fault: str) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         if fault == "dead":
             believe_dead(world, stores[2])
         elif fault == "silent":
@@ -107,7 +107,7 @@ def test_one_holder_that_takes_nothing_gets_a_hint_and_delays_nothing(fault: str
 
 @pytest.mark.parametrize("fault", ["dead", "silent", "full", "slow"])
 def test_with_only_k_holders_a_put_stores_copies_and_the_next_does_not_try_fragments(fault: str) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         if fault == "dead":
             believe_dead(world, c)
         elif fault == "silent":
@@ -126,7 +126,7 @@ def test_with_only_k_holders_a_put_stores_copies_and_the_next_does_not_try_fragm
 
 
 def test_holders_that_are_all_slow_get_fragments() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         for at, store in enumerate(stores):
             store.files.append_s = 3 + at / 10
         await stores[0].put(DATA)
@@ -136,7 +136,7 @@ def test_holders_that_are_all_slow_get_fragments() -> None:
 
 
 def test_five_fragments_are_too_few_if_one_machine_has_two_of_them() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         stores[3].files.full = True
         await stores[0].put(DATA)
         assert holding(stores, DATA) >= 2
@@ -145,7 +145,7 @@ def test_five_fragments_are_too_few_if_one_machine_has_two_of_them() -> None:
 
 
 def test_a_put_fails_in_time_and_says_why() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         b.files.full = c.files.full = True
         assert isinstance(await error_of(a.put(DATA)), Full)
         b.files.full = c.files.full = False
@@ -163,7 +163,7 @@ def test_a_put_fails_in_time_and_says_why() -> None:
 
 @pytest.mark.parametrize("code", ["4+2", "3+2", None])
 def test_a_put_that_meets_a_newer_epoch_begins_again_under_it(code: str | None) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await set_code(stores[2:], code)
         await stores[0].put(DATA)
         await asyncio.sleep(1)
@@ -177,7 +177,7 @@ def test_a_put_that_meets_a_newer_epoch_begins_again_under_it(code: str | None) 
 
 
 def test_a_put_of_copies_that_meets_the_first_code_begins_again() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         await set_code([a, b, c], None)
         await set_code([b, c], "2+1")
         await a.put(LARGE)
@@ -187,7 +187,7 @@ def test_a_put_of_copies_that_meets_the_first_code_begins_again() -> None:
 
 
 def test_many_clients_share_one_parity_buffer() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         for store in stores:
             store.chunks._shared.parity_pool = BufferPool(1, name="parity", chunk_bytes=CHUNK_BYTES)
             store.chunks._shared.encoding_pool = store.chunks._shared.parity_pool
@@ -208,7 +208,7 @@ def test_many_clients_share_one_parity_buffer() -> None:
 
 
 def test_references_go_to_fragments_or_copies_and_move_no_bytes() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         small = await stores[0].put(b"small")
         await stores[0].put(DATA)
         await asyncio.sleep(1)
@@ -224,7 +224,7 @@ def test_references_go_to_fragments_or_copies_and_move_no_bytes() -> None:
 
 @pytest.mark.parametrize("fault", ["dead", "silent"])
 def test_a_reference_that_only_k_holders_can_take_moves_the_bytes(fault: str) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         datas = [DATA[start:] for start in range(4)]
         names = [await a.put(data) for data in datas]
         world.isolate(c.peer)
@@ -240,7 +240,7 @@ def test_a_reference_that_only_k_holders_can_take_moves_the_bytes(fault: str) ->
 
 
 def test_fragments_and_a_copy_do_not_add_up() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         with await a.pool.take(1) as lease:
             lease.fill(DATA)
             await a.chunks.fragments.spread(lease, NAME, b"attempt1", b"back", [0, 1])
@@ -258,7 +258,7 @@ def test_fragments_and_a_copy_do_not_add_up() -> None:
 
 
 def test_confirm_tells_holders_that_lack_from_those_that_do_not_say() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stores[0].put(DATA)
         await asyncio.sleep(1)
         await discard(stores[1], 4, 1)
@@ -274,7 +274,7 @@ def test_confirm_tells_holders_that_lack_from_those_that_do_not_say() -> None:
 
 
 def test_a_holder_that_is_being_removed_confirms_nothing() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await stores[0].put(DATA)
         await asyncio.sleep(1)
         base = stores[0].peer.replica.epoch
@@ -287,7 +287,7 @@ def test_a_holder_that_is_being_removed_confirms_nothing() -> None:
 
 
 def test_spread_sends_the_named_fragments_and_tells_who_had_no_room() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         stores[4].files.full = True
         failures: dict[str, object] = {}
         with await stores[1].pool.take(1) as lease:

@@ -22,7 +22,7 @@ from tests.support.replication.chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication.world import World
+from tests.support.replication.world import SimPeers
 from tests.support.waiting import until
 
 
@@ -31,7 +31,7 @@ from tests.support.waiting import until
 def test_a_cancelled_put_gives_its_buffer_back(data: bytes, after_ms: float) -> None:
     """Goal (P8): if a put is cancelled at any moment, its buffer is released once, after its last use."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         put = asyncio.ensure_future(a.put(data))
         await asyncio.sleep(after_ms / 1000)
         put.cancel()
@@ -46,7 +46,7 @@ def test_a_cancellation_in_the_turn_of_a_result_loses_no_buffer() -> None:
     """Goal (P8): no buffer is lost if a put or get is cancelled in the same turn of the event loop in which its result
     arrives."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: holding((a, b, c), SMALL) == 3 and a.released == 1)
 
@@ -74,7 +74,7 @@ def test_a_cancellation_in_the_turn_of_a_result_loses_no_buffer() -> None:
 def test_a_put_cancelled_just_before_its_hash_arrives_releases_once() -> None:
     """Goal (P8): if the hash arrives after a put was cancelled and before its task resumes, the buffer is released once."""
 
-    async def scenario(world: World, a: Store) -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
         hashing: list[Callable[[bytes], None]] = []
         a.chunks.store.name_of = lambda buffer, length, done: hashing.append(done)  # type: ignore[method-assign]
         put = asyncio.ensure_future(a.put(LARGE))
@@ -88,7 +88,7 @@ def test_a_put_cancelled_just_before_its_hash_arrives_releases_once() -> None:
 
 
 def test_the_buffer_of_a_cancelled_put_stays_lent_while_it_is_hashed() -> None:
-    async def scenario(world: World, a: Store) -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
         hashing: list[Callable[[bytes], None]] = []
         a.chunks.store.name_of = lambda buffer, length, done: hashing.append(done)  # type: ignore[method-assign]
         put = asyncio.ensure_future(a.put(LARGE))
@@ -105,7 +105,7 @@ def test_the_buffer_of_a_cancelled_put_stays_lent_while_it_is_hashed() -> None:
 def test_a_cancelled_get_gives_its_buffers_back(after_ms: float) -> None:
     """Goal (P8): a cancelled get releases all its buffers, hedged or not."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(LARGE)
         await until(lambda: holding((a, b, c), LARGE) == 3)
         await until(lambda: a.lent == 0)
@@ -130,7 +130,7 @@ def test_a_put_keeps_its_buffer_for_a_silent_owner_only_for_a_limited_time(
 ) -> None:
     """Goal: after a majority has stored the chunk, a put keeps its buffer for a silent owner for at most STRAGGLE_S."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(data))
         store = ordered[0] if coordinator == "owner" else ordered[-1]
         ordered[2].peer.env.pause()
@@ -148,7 +148,7 @@ def test_puts_release_their_buffers_early_once_an_owner_is_known_to_be_silent() 
     release their buffers soon after the majority, apart from an occasional try. Once the owner answers, it gets its copies
     again."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         async def put(number: int) -> float:
             """Put a chunk. Return how long its buffer was kept after the majority."""
             released = a.released
@@ -178,7 +178,7 @@ def test_an_owner_that_asks_after_the_buffer_was_released_gets_a_hint_and_no_byt
     """Goal: if an owner asks for the bytes after the put has released its buffer, no transfer starts, and a hint is kept for
     the owner."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(LARGE))
         outsider = ordered[-1]
         with (
@@ -195,7 +195,7 @@ def test_an_owner_that_asks_after_the_buffer_was_released_gets_a_hint_and_no_byt
 
 
 def test_a_put_keeps_its_buffer_for_the_fallback_of_the_last_owner_to_answer() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         first, _, last, fallback = owners_first(stores, name_of(LARGE))
         last.files.full, last.files.append_s = True, STRAGGLE_S / 4
         await first.put(LARGE)
@@ -208,7 +208,7 @@ def test_a_put_keeps_its_buffer_for_the_fallback_of_the_last_owner_to_answer() -
 def test_reads_wait_for_a_buffer_while_all_are_lent() -> None:
     """Goal (P8): while all buffers are lent, reads wait for one, and all of them succeed."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(LARGE)
         await until(lambda: holding((a, b, c), LARGE) == 3)
         await until(lambda: a.lent == 0)

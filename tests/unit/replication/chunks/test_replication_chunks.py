@@ -29,7 +29,7 @@ from tests.support.replication.chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication.world import POWER, World, error_of
+from tests.support.replication.world import POWER, SimPeers, error_of
 from tests.support.waiting import until
 
 # --- storing
@@ -39,7 +39,7 @@ from tests.support.waiting import until
 def test_a_put_is_durable_at_a_majority_and_read_through_any_peer(data: bytes) -> None:
     """Goal (P2): when a put returns, two of three owners have the bytes and the reference on disk. Soon all three have."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         name = await stores[0].put(data)
         assert name == name_of(data)
         assert holding(stores, data) >= 2
@@ -57,7 +57,7 @@ def test_a_put_keeps_a_hint_with_one_owner_down_and_fails_with_two(data: bytes) 
     """Goal: with one of three owners missing a put succeeds and keeps a hint. With two missing it raises Unavailable and
     releases its buffer."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         world.isolate(c.peer)
         await a.put(data)
         assert holding((a, b), data) == 2
@@ -76,7 +76,7 @@ def test_a_put_keeps_a_hint_with_one_owner_down_and_fails_with_two(data: bytes) 
 def test_equal_chunks_are_stored_and_sent_once(data: bytes) -> None:
     """Goal: a second put of the same bytes adds references and sends no bytes."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(data, b"attempt1")
         await until(lambda: holding((a, b, c), data) == 3)
         with world.lost(BULK, STORE_CHUNK) as transfers:
@@ -95,7 +95,7 @@ def test_a_coordinator_that_is_no_owner_sends_bytes_only_to_owners_that_lack_the
     """Goal: a coordinator that does not own the chunk sends its bytes only to owners that lack them, and else only
     references."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(data))
         outsider = ordered[-1]
         name = await outsider.put(data, b"attempt1")
@@ -112,7 +112,7 @@ def test_a_coordinator_that_is_no_owner_sends_bytes_only_to_owners_that_lack_the
 def test_a_put_succeeds_with_one_full_owner_and_raises_full_with_two() -> None:
     """Goal: a put succeeds if one of three owners is full, and raises Full if two are."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         c.files.full = True
         await a.put(SMALL)
         await a.put(LARGE)
@@ -127,7 +127,7 @@ def test_an_extent_is_abandoned_if_a_full_disk_refuses_the_row_of_its_chunk() ->
     """Goal (CHUNK-1): if a chunk's row cannot be committed, its extent is abandoned and the owner does not report the chunk
     as stored."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         c.peer.disk.full = True
         name = await a.put(LARGE)
         await until(lambda: c.files.states(name) == ["abandoned"])
@@ -142,7 +142,7 @@ def test_an_extent_is_abandoned_if_a_full_disk_refuses_the_row_of_its_chunk() ->
 def test_the_row_of_a_chunk_is_written_after_the_sync() -> None:
     """Goal (CHUNK-1): a chunk's row is written only after its bytes are durable."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for store in (a, b, c):
             store.files.append_s = 0.5
         put = asyncio.ensure_future(a.put(LARGE))
@@ -157,7 +157,7 @@ def test_the_row_of_a_chunk_is_written_after_the_sync() -> None:
 def test_bytes_without_a_row_do_not_count_as_a_chunk() -> None:
     """Goal (CHUNK-1): bytes without a row do not count as a chunk."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         extent = await a.append(SMALL)
         assert a.chunks.store.find(name_of(SMALL)) is None
         assert await a.peer.ask(ADD_REF, name_of(SMALL), b"attempt1", b"back") == (MISSING,)
@@ -173,7 +173,7 @@ def test_bytes_without_a_row_do_not_count_as_a_chunk() -> None:
 def test_concurrent_puts_of_one_chunk_leave_one_copy(data: bytes) -> None:
     """Goal (CHUNK-2): concurrent puts of the same bytes leave one copy on each owner, with all references."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         puts = [store.put(data, b"attempt%d" % n) for n, store in enumerate((*stores, stores[0]))]
         assert set(await asyncio.gather(*puts)) == {name_of(data)}
         for store in stores:
@@ -186,7 +186,7 @@ def test_concurrent_puts_of_one_chunk_leave_one_copy(data: bytes) -> None:
 def test_a_reference_waits_for_the_pending_row_of_its_chunk() -> None:
     """Goal (CHUNK-2): ADD_REF is answered only when the pending commit of the chunk's row has ended."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         a.peer.rows.traits.commit_s = 0.3
         put = asyncio.ensure_future(a.put(SMALL))
         await until(lambda: a.files.states(name_of(SMALL)) == ["synced"])
@@ -203,7 +203,7 @@ def test_a_waiting_reference_is_refused_if_the_row_of_its_chunk_fails() -> None:
     """Goal (CHUNK-2): if the commit of a chunk's row fails on a full disk, an ADD_REF that waited for it is refused and
     leaves no reference."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         a.peer.rows.traits.commit_s = 0.3
         a.peer.disk.full = True
         put = asyncio.ensure_future(a.put(SMALL))
@@ -237,7 +237,7 @@ def test_a_commit_that_meets_a_damaged_page_abandons_its_extent_and_can_be_repea
     """Goal: if a damaged page keeps a chunk's row from being written, its extent is abandoned, and a later write of the same
     chunk succeeds."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name, told = name_of(SMALL), list[AtollError | None]()
         for number, table in enumerate(("refs", "chunks"), 1):
             extent = Extent(1, number << 20, len(SMALL))
@@ -262,7 +262,7 @@ def test_an_owner_with_a_damaged_page_reports_it_and_the_others_store_the_chunk(
     """Goal (P5, P8): an owner with a damaged page reports that at once, for references, for bytes, and as the coordinator.
     No buffer stays lent, and the two other owners store the chunk."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         with damaged_page(c, table):
             reply = await asyncio.wait_for(c.peer.ask(ADD_REF, name_of(data), b"attempt0", b"back"), 1)
             assert reply == (FAILED, "Corrupt", "a damaged page")
@@ -286,7 +286,7 @@ def test_each_operation_that_waited_for_a_commit_gets_the_error_of_unreadable_ro
     """Goal (CHUNK-2): several operations wait for the commit of a chunk's row, then cannot read the rows. Each of them gets
     the error."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         a.peer.rows.traits.commit_s = 0.3
         put = asyncio.ensure_future(a.put(SMALL))
         name, holder = name_of(SMALL), a.chunks.store
@@ -312,7 +312,7 @@ def test_each_operation_that_waited_for_a_commit_gets_the_error_of_unreadable_ro
 def test_a_read_ends_with_an_error_whenever_the_rows_become_unreadable(kind: type[AtollError]) -> None:
     """Goal: a read calls `done` if the rows cannot be read at its start, or when its damaged chunk is to be quarantined."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name, told = await a.put(SMALL), list[Any]()
         await until(lambda: a.holds(name))
         a.files.rot(name)
@@ -329,7 +329,7 @@ def test_a_read_ends_with_an_error_whenever_the_rows_become_unreadable(kind: typ
 def test_a_coordinator_whose_rows_are_unavailable_has_the_others_store_the_chunk() -> None:
     """Goal: a put succeeds on the two other owners while its coordinator cannot read its own rows."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         with damaged_page(a, "chunks", Unavailable):
             for data in (SMALL, LARGE):
                 name = await a.put(data)
@@ -344,7 +344,7 @@ def test_unreadable_hints_stall_neither_a_fallback_copy_nor_its_delivery(kind: t
     """Goal (CHUNK-6): a chunk is stored with its hint although the hints cannot be read. The deletion of a hint ends, too,
     and keeps the chunk, which another hint may name."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name, holder, told = name_of(SMALL), a.chunks.store, list[AtollError | None]()
         delivered: list[bytes] = []
         holder.hints.on_chunk_delivered = lambda target, reference: delivered.append(reference)
@@ -366,7 +366,7 @@ def test_unreadable_hints_stall_neither_a_fallback_copy_nor_its_delivery(kind: t
 def test_missing_bytes_count_as_lost_only_once_that_is_recorded_on_disk() -> None:
     """Goal: bytes that a start finds missing are counted as lost only once that is recorded on disk."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: a.holds(name))
         holder = a.chunks.store
@@ -387,7 +387,7 @@ def test_a_put_refused_by_full_write_queues_stores_nothing_and_can_be_repeated(d
     """Goal (CHUNK-2, ROW-8): if the owners' write queues are full, a put is refused and leaves nothing behind, so that the
     same bytes can be stored later."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         for store in stores:
             store.peer.rows.traits.queue_hard = 0
         error = await error_of(stores[0].put(data))
@@ -409,7 +409,7 @@ def test_a_damaged_copy_is_never_served_and_is_quarantined(data: bytes) -> None:
     """Goal (P5): a read that finds a damaged local copy returns the bytes of another owner, and quarantines the damaged
     copy."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(data)
         await until(lambda: holding((a, b, c), data) == 3)
         a.files.rot(name)
@@ -433,7 +433,7 @@ def test_a_chunk_whose_bytes_are_gone_is_stored_anew() -> None:
     """Goal (P2): a row that names a lost segment does not count as a copy. The chunk is stored again, and the lost extent is
     never released."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: holding((a, b, c), SMALL) == 3)
         extent = a.chunks.store.find(name)
@@ -455,7 +455,7 @@ def test_bytes_damaged_on_the_way_are_not_served() -> None:
     """Goal (P5): bytes from another peer are checked against the chunk's hash. If they are wrong, the next owner is
     asked."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(LARGE))
         outsider = ordered[-1]
         name = await ordered[0].put(LARGE)
@@ -472,7 +472,7 @@ def test_bytes_damaged_on_the_way_are_not_served() -> None:
 def test_a_read_raises_an_error_if_all_copies_are_damaged() -> None:
     """Goal (P5): if all copies are damaged, a read raises an error and returns no bytes."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: holding((a, b, c), SMALL) == 3)
         for store in (a, b, c):
@@ -485,7 +485,7 @@ def test_a_read_raises_an_error_if_all_copies_are_damaged() -> None:
 def test_damage_in_a_former_extent_quarantines_nothing() -> None:
     """Goal (CHUNK-3): damage found in a former extent of a chunk does not quarantine the present one."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: a.holds(name))
         a.chunks.store.quarantine(name, Extent(77, 0, len(SMALL)))
@@ -500,7 +500,7 @@ def test_a_put_during_a_quarantine_stores_its_bytes_anew() -> None:
     """Goal (CHUNK-2, CHUNK-3): while the quarantine of a damaged copy is being committed, a put of the same bytes stores
     them anew. If it relied on the damaged copy, it would be acknowledged without any copy here."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: holding((a, b, c), SMALL) == 3)
         a.files.rot(name)
@@ -519,7 +519,7 @@ def test_a_put_during_a_quarantine_stores_its_bytes_anew() -> None:
 def test_a_damaged_chunk_row_counts_as_missing() -> None:
     """Goal (ACC-4): a chunk whose row has a wrong checksum counts as missing, and its bytes are stored again."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: a.holds(name))
         key = chunk_key(name, POWER)
@@ -552,7 +552,7 @@ def test_a_chunk_counts_as_lost_only_if_every_owner_lacks_it() -> None:
     """Goal (CHUNK-4): if all owners lack a chunk, a read raises Corrupt. If one of them is silent, it may have the chunk,
     and the read raises Unavailable."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = name_of(b"never stored")
         error = await error_of(a.get(name))
         assert isinstance(error, Corrupt)
@@ -567,7 +567,7 @@ def test_a_chunk_counts_as_lost_only_if_every_owner_lacks_it() -> None:
 def test_a_copy_on_any_one_owner_is_found() -> None:
     """Goal: a read succeeds if one of three owners has the chunk."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(LARGE)
         await until(lambda: holding((a, b, c), LARGE) == 3)
         for store in (a, b):
@@ -580,7 +580,7 @@ def test_a_copy_on_any_one_owner_is_found() -> None:
 def test_a_copy_on_a_former_fallback_is_found() -> None:
     """Goal (CHUNK-4): if neither owners nor fallbacks have a chunk, the other members are asked before it counts as lost."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         reader, name = stores[0], name_of(SMALL)
         expected = {*reader.chunks.owners_of(name), *reader.chunks.fallbacks_of(name), reader.peer.id}
         other = next(store for store in stores if store.peer.id not in expected)
@@ -600,7 +600,7 @@ def test_a_read_from_a_slow_owner_is_hedged_to_the_next_one(slow: str) -> None:
     """Goal: if an owner is slow, a read asks the next one after a hedge delay. The late bytes are dropped and their buffer
     is released."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a = stores[0]
         name = await a.put(LARGE)
         await until(lambda: holding(stores, LARGE) == 3)
@@ -623,7 +623,7 @@ def test_only_the_late_owner_is_remembered_as_late() -> None:
     """Goal: after a slow read only the owner that was slow is asked last, not the peer that answered at once that it lacks
     the chunk."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a = stores[0]
         name = await a.put(LARGE)
         await until(lambda: holding(stores, LARGE) == 3)
@@ -640,7 +640,7 @@ def test_only_the_late_owner_is_remembered_as_late() -> None:
 def test_a_read_follows_an_extent_that_moved(is_punched: bool) -> None:
     """Goal: if a chunk moves to another extent after its row was read, the read follows it and succeeds."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name = await a.put(SMALL)
         await until(lambda: holding((a, b, c), SMALL) == 3)
         old = a.chunks.store.find(name)

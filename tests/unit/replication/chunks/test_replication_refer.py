@@ -25,7 +25,7 @@ from tests.support.replication.chunks import (
     simulate_stores,
 )
 from tests.support.replication.collected import collected
-from tests.support.replication.world import KEY, World, error_of
+from tests.support.replication.world import KEY, SimPeers, error_of
 from tests.support.waiting import until
 
 
@@ -34,7 +34,7 @@ from tests.support.waiting import until
 def test_owners_that_have_a_chunk_get_a_reference_and_no_bytes(data: bytes, through: str) -> None:
     """Goal: adding a reference to a stored chunk sends none of its bytes, whichever peer coordinates it."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         *owners, stranger = owners_first(stores, name_of(data))
         name = await owners[0].put(data)
         await until(lambda: holding(stores, data) == 3)
@@ -53,7 +53,7 @@ def test_one_owner_without_the_chunk_gets_a_hint(data: bytes) -> None:
     """Goal: a reference needs a majority of owners that hold the chunk. A third owner that lacks it or is away gets a
     hint."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         world.isolate(c.peer)
         name = await a.put(data)
         await until(lambda: a.chunks.hints.counts["kept"] == 1)
@@ -75,7 +75,7 @@ def test_adding_a_reference_copies_the_chunk_if_too_few_owners_hold_it(data: byt
     """Goal (P2): if only one of three owners holds the chunk, it is copied until two have chunk and reference. If that is
     not possible the call raises Unavailable."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         first, second, third, stranger = owners_first(stores, name_of(data))
         name = await first.put(data)
         await until(lambda: holding(stores, data) == 3)
@@ -111,7 +111,7 @@ def referring(stores: tuple[Store, ...], name: bytes, attempt: bytes) -> int:
 def test_many_references_are_sent_and_committed_in_batches() -> None:
     """Goal: references to 300 chunks take two messages to each other owner and two commits there, and send no bytes."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         names = await stored_by(*stores)
         commits = stores[1].rows.sequence
         with world.lost(BULK, STORE_CHUNK, ADD_REF) as others, world.when(lambda: None, ADD_REFS) as batches:
@@ -128,7 +128,7 @@ def test_many_references_are_sent_and_committed_in_batches() -> None:
 def test_an_owner_that_is_away_gets_a_hint_for_each_reference_of_a_batch(away: str) -> None:
     """Goal: many references succeed with one of three owners away, and a hint is kept for each of them."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         names = await stored_by(a, b, c)
         world.isolate(c.peer)
         if away == "believed dead":
@@ -144,7 +144,7 @@ def test_a_batch_of_references_copies_only_the_chunks_that_too_few_owners_hold()
     """Goal (P2): of many chunks two of three owners have lost one. Only its bytes are sent again. Without a majority the
     whole call raises Unavailable."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         names = await stored_by(a, b, c)
         for store in (b, c):
             extent = store.chunks.store.find(names[7])
@@ -165,7 +165,7 @@ def test_a_batch_of_references_copies_only_the_chunks_that_too_few_owners_hold()
 def test_at_format_level_1_references_are_sent_one_at_a_time() -> None:
     """Goal: at format level 1 references are sent one by one, as owners may not know the message for many."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         await world.found(level=1)
         name = await a.put(SMALL)
         await until(lambda: holding((a, b, c), SMALL) == 3)
@@ -180,7 +180,7 @@ def test_many_references_wait_for_a_commit_under_way() -> None:
     """Goal (CHUNK-2, CHUNK-7): an owner answers a request for many references only after the pending commit of one of the
     chunks."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         there = await a.put(LARGE)
         await until(lambda: a.holds(there))
         a.peer.rows.traits.commit_s = 0.3
@@ -201,7 +201,7 @@ def test_a_put_that_moves_to_a_new_bucket_moves_no_bytes(content: bytes) -> None
     """Goal: if a bucket is deleted and created again during a put, the put refers to the chunks that it has stored and sends
     none twice."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         here, there = (Objects(one.peer.replica, one.chunks, one.pool) for one in (a, b))
         await here.buckets.create("bucket")
         await there.buckets.delete("bucket")
@@ -221,7 +221,7 @@ def test_all_references_and_chunks_of_a_failed_put_are_removed(failing: str) -> 
     """Goal: a large put fails because its bucket is gone, or while it moves to the new bucket of that name. All its chunks
     are removed soon, also those that its manifests list."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         here = Objects(a.peer.replica, a.chunks, a.pool, garbage=peers[0].garbage)
         there = Objects(b.peer.replica, b.chunks, b.pool)
@@ -257,7 +257,7 @@ def _fail_at_reference(store: Store, number: int) -> None:
 def test_chunks_of_a_failed_put_stay_while_a_head_may_name_them(kind: int) -> None:
     """Goal (GARBAGE-1): a put whose outcome was unknown turns out to have succeeded. None of its chunks is removed."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
         with a.peer.replica.attempts.one() as attempt:
             listed = await peers[0].put(b"listed" * 100, attempt)

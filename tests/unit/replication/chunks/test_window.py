@@ -23,7 +23,7 @@ from peer.replication.messages import CONFIRM, STALE, ConfirmOk
 from peer.rpc.bulksocket import FRAGMENT_KINDS
 from tests.support.replication.chunks import Store, name_of, owners_first, simulate_stores
 from tests.support.replication.fragments import DATA, believe_dead, set_code, simulate_coded
-from tests.support.replication.world import World, next_of
+from tests.support.replication.world import SimPeers, next_of
 
 ATTEMPT = b"attempt1"
 FORMS = {"messages": (3, None, 2000), "transfers": (3, None, SMALL_BYTES + 1), "fragments": (4, "2+2", 2000)}
@@ -33,7 +33,7 @@ FORMS = {"messages": (3, None, 2000), "transfers": (3, None, SMALL_BYTES + 1), "
 class Request:
     """A window of the first store."""
 
-    def __init__(self, world: World, stores: Sequence[Store], size: int = 2000) -> None:
+    def __init__(self, world: SimPeers, stores: Sequence[Store], size: int = 2000) -> None:
         self.world, self.stores, self._size = world, stores, size
         self.window = stores[0].chunks.window(ATTEMPT, b"back")
         self.names: list[bytes] = []
@@ -73,7 +73,7 @@ def in_each_form(scenario: Callable[[Request], Awaitable[None]]) -> Callable[[st
     def test(form: str) -> None:
         peers, code, size = FORMS[form]
 
-        async def run(world: World, *stores: Store) -> None:
+        async def run(world: SimPeers, *stores: Store) -> None:
             if code:
                 await set_code(stores, code)
             await scenario(Request(world, stores, size))
@@ -253,7 +253,7 @@ async def test_writes_of_an_earlier_epoch_are_flushed_and_counted_anew(request: 
 
 
 def test_nothing_is_confirmed_if_the_epoch_changes_during_the_flush() -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         request = Request(world, [store])
         await request.write()
         slow_down(store, 0.5)
@@ -265,7 +265,7 @@ def test_nothing_is_confirmed_if_the_epoch_changes_during_the_flush() -> None:
 
 
 def test_the_window_is_bounded() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         request = Request(world, stores)
         with world.late(3.0, CONFIRM):
             writing = asyncio.ensure_future(request.write(2 * window.MAX_CHUNKS))
@@ -278,7 +278,7 @@ def test_the_window_is_bounded() -> None:
 
 
 def test_the_newer_half_of_a_full_window_is_confirmed_in_the_end() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         request = Request(world, stores)
         with patch.object(window, "MAX_CHUNKS", 4):
             await request.write(4)
@@ -292,7 +292,7 @@ def test_the_newer_half_of_a_full_window_is_confirmed_in_the_end() -> None:
 def test_fragments_are_confirmed_only_if_they_survive_the_loss_of_a_machine() -> None:
     """Goal (FRAG-2): k + 1 fragments are too few if one machine has two of them."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         receipt = Seating(stores[0].chunks._shared, name_of(DATA)).receipt()
         ordered = [store.peer.id for store in sorted(stores, key=lambda store: store.peer.member.zone)]
         assert receipt.enough({one: one for one in ordered[1:]})
@@ -302,7 +302,7 @@ def test_fragments_are_confirmed_only_if_they_survive_the_loss_of_a_machine() ->
 
 
 def test_a_repair_lists_the_fragments_to_confirm_and_has_an_earlier_peer_sync() -> None:
-    async def scenario(world: World, first: Store, earlier: Store, newer: Store) -> None:
+    async def scenario(world: SimPeers, first: Store, earlier: Store, newer: Store) -> None:
         world.network.earlier.add(earlier.peer.id)
         fragments, unconfirmed = first.chunks.fragments, list[Written]()
         with await first.pool.take(30) as lease:
@@ -335,7 +335,7 @@ def test_one_write_that_syncs_passes_the_queue_while_only_deferred_ones_run() ->
 
 
 def test_fallbacks_confirm_with_their_hints() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         request = Request(world, owners_first(stores, name_of(random.Random(0).randbytes(2000))))
         believe_dead(world, *request.stores[1:3])
         await request.write(1)
@@ -347,7 +347,7 @@ def test_fallbacks_confirm_with_their_hints() -> None:
 
 
 def test_a_confirmation_says_why_it_fails_and_adds_no_reference() -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         name = await store.put(b"bytes", ATTEMPT)
         good = Written(store.peer.id, store.peer.replica.tag, name, ATTEMPT)
         old, other = good._replace(tag=good.tag - 1), good._replace(attempt=b"attempt2")
@@ -368,7 +368,7 @@ def test_written_fragments_get_the_threads_and_buffers_of_fragments() -> None:
 
 @pytest.mark.parametrize("deleted", ["reference", "chunk"])
 def test_rows_that_are_being_deleted_confirm_nothing(deleted: str) -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         name, held = await store.put(b"bytes", ATTEMPT), store.chunks.store
         assert await held.are_durable([(name, ATTEMPT)]) == [True]
         if deleted == "reference":

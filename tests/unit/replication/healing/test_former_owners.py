@@ -13,14 +13,14 @@ from ring.changes import joint_of
 from tests.support.replication.chunks import SMALL, Store, name_of, owners_first, simulate_stores
 from tests.support.replication.collected import collected
 from tests.support.replication.healers import Healers
-from tests.support.replication.world import KEY, World, member, ring_of
+from tests.support.replication.world import KEY, SimPeers, member, ring_of
 from tests.support.waiting import until
 
 
 def test_a_disk_whose_first_epoch_is_joint_remembers_the_owners_before_it() -> None:
     """`atoll serve` stores that epoch without installing it."""
 
-    async def scenario(world: World, store: Store, *_: Store) -> None:
+    async def scenario(world: SimPeers, store: Store, *_: Store) -> None:
         first = ring_of(member(9))
         joint = joint_of(first, replace(ring_of(*map(member, range(5, 10))), number=2))
         writes, _kept = Earlier(store.rows).replaced(joint, replace(ring_of(*joint.members), number=3))
@@ -31,7 +31,7 @@ def test_a_disk_whose_first_epoch_is_joint_remembers_the_owners_before_it() -> N
 
 
 def test_a_chunk_that_no_owner_knows_of_is_handed_to_them() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         healers = Healers(world, *stores)
         *owners, stranger = collected(*owners_first(stores, name_of(SMALL)))
         with stranger.peer.replica.attempts.one() as attempt:

@@ -23,7 +23,7 @@ from peer.replication.keys import partition_in
 from tests.support.replication.chunks import Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected, collected
 from tests.support.replication.healers import keys
-from tests.support.replication.world import KEY, SPACE, World, rot
+from tests.support.replication.world import KEY, SPACE, SimPeers, rot
 from tools.lab.sim.machine.disk import SimCache
 from tools.lab.sim.machine.scratch import MemoryScratch
 
@@ -42,7 +42,7 @@ def test_one_scan_yields_digests_usage_and_tombstones(monkeypatch: pytest.Monkey
     candidates = (SPACE.row_key(b"%d" % number) for number in count())
     some = list(islice((key for key in candidates if partition_in(key) == partition), 10))
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number, key in enumerate(some):
             await a.peer.plant(b"value" if number % 2 else None, world.ballot(), key)
         replica = a.peer.replica
@@ -73,7 +73,7 @@ def test_scrub_reads_inline_bodies_in_their_order(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(sorting, "RUN_BYTES", 500)
     monkeypatch.setattr(scrub, "COLLECT_S", 0 if trouble == "slow" else 900)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for key in KEYS:
             await a.peer.put(b"head", key, b"body")
         await asyncio.sleep(1)
@@ -112,7 +112,7 @@ def test_scrub_ends_although_no_process_lives_to_check_all_bodies(monkeypatch: p
     monkeypatch.setattr(scrub, "ROWS_A_STEP", 3)
     monkeypatch.setattr(scrub, "KEEP_EVERY_S", 0)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for key in KEYS:
             await a.peer.put(b"head", key, b"body")
         await asyncio.sleep(1)
@@ -129,7 +129,7 @@ def test_scrub_ends_although_no_process_lives_to_check_all_bodies(monkeypatch: p
 
 
 def test_an_answer_has_few_inline_bodies() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for key in KEYS:
             await a.peer.plant(b"head", world.ballot(), key, b"body")
         assert len(a.peer.replica.register_dataset.fetch(KEYS)) == 32
@@ -145,7 +145,7 @@ def test_of_many_lacking_references_a_sample_is_looked_up(
     monkeypatch.setattr(chunksync, "MANY", 12)
     monkeypatch.setattr(chunksync, "SAMPLE", 2)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         source, _, new = collected(a, b, c, walks=False)
         await new.workers.pause(["garbage"])
         world.isolate(c.peer)
@@ -173,7 +173,7 @@ def test_of_many_lacking_references_a_sample_is_looked_up(
 
 
 def test_adoption_commits_many_rows_at_once() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number in range(20):
             await a.put(b"%d" % number * 100)
         await asyncio.sleep(1)

@@ -28,7 +28,7 @@ from peer.storage.segments import Limits
 from tests.support.effort import few
 from tests.support.replication.chunks import Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected
-from tests.support.replication.world import KEY, World
+from tests.support.replication.world import KEY, SimPeers
 from tools.lab.sim.machine.scratch import MemoryScratch
 
 ATTEMPT = bytes(20)
@@ -83,7 +83,7 @@ def simulate(monkeypatch: pytest.MonkeyPatch) -> Callable:
     monkeypatch.setattr(sorting, "BLOCK_BYTES", 150)
 
     def run(scenario: Callable) -> None:
-        async def filled(world: World, a: Store, b: Store, c: Store) -> None:
+        async def filled(world: SimPeers, a: Store, b: Store, c: Store) -> None:
             disk = Disk(a)
             await durable(a.peer.env, lambda done: a.rows.commit([], done, FRAGMENTS_FORMAT))
             for number in range(RECORDS):

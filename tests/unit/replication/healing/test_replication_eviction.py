@@ -13,14 +13,14 @@ from ring.changes import Arrival, admitted, drained, joined, with_replicas
 from ring.eviction import PAUSE_S, STALLED_S, TURN_S
 from ring.members import ACTIVE
 from tests.support.replication.healed import AFTER_S, Healed
-from tests.support.replication.world import KEY, Peer, World, member, simulate
+from tests.support.replication.world import KEY, Peer, SimPeers, member, simulate
 from tests.support.waiting import until
 
 
 def test_a_member_dead_for_the_set_time_is_removed_and_its_data_is_copied() -> None:
     """Goal: one of four members dies. After the set time one peer removes it, and the three others hold all data."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world)
         await a.put(b"value")
         dead = next(peer for peer in world.owners(KEY) if peer is not a)
@@ -40,7 +40,7 @@ def test_a_member_dead_for_the_set_time_is_removed_and_its_data_is_copied() -> N
 def test_no_member_is_removed_if_too_few_would_be_left_and_the_worker_says_why() -> None:
     """Goal: no member is removed if fewer members than replicas would be left. The worker reports that as its reason."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         healed = Healed(world)
         healed.dies(c)
         await asyncio.sleep(3 * AFTER_S)
@@ -56,7 +56,7 @@ def test_no_member_is_removed_if_too_few_would_be_left_and_the_worker_says_why()
 def test_a_member_that_is_dead_by_gossip_but_answers_a_call_is_not_removed() -> None:
     """Goal (REMOVE-1): a member that gossip considers dead but that answers a call is not removed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world)
         healed.dead.add(d.id)
         del healed.workers[d.id]
@@ -70,7 +70,7 @@ def test_a_member_that_is_dead_by_gossip_but_answers_a_call_is_not_removed() -> 
 def test_a_join_is_aborted_if_the_joiner_stays_dead() -> None:
     """Goal: if a joining peer never comes back, the joint epoch is given up and the former ring restored."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         a, b, c = peers
         await a.put(b"value")
         healed = Healed(world)
@@ -88,7 +88,7 @@ def test_a_join_is_aborted_if_the_joiner_stays_dead() -> None:
 def test_only_voters_ask_whether_a_change_is_done() -> None:
     """Goal: during a joint epoch only voters ask members whether they have merged, and only those members that have not."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await peers[0].put(b"value")
         Healed(world)
         asking: set[str] = set()
@@ -116,7 +116,7 @@ def test_a_join_completes_without_a_member_that_dies_during_it() -> None:
     """Goal: one of three members dies while a fourth joins. In the end the ring has the two others and the new one, and
     these hold all data."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         healed = Healed(world)
         healed.dies(c)
@@ -126,7 +126,7 @@ def test_a_join_completes_without_a_member_that_dies_during_it() -> None:
         await until(lambda: healed.members(a, b, d) == [{a.id, b.id, d.id}] * 3, AFTER_S + 40)
         assert [peer.holds() for peer in (a, b, d)] == [b"value"] * 3
 
-    async def founded(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def founded(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await world.found(a, b, c)
         await scenario(world, a, b, c, d)
 
@@ -136,7 +136,7 @@ def test_a_join_completes_without_a_member_that_dies_during_it() -> None:
 def test_raising_the_replicas_is_aborted_if_a_death_leaves_too_few_members() -> None:
     """Goal: one of four members dies while the replicas are raised to four. In the end three members hold three replicas."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         healed = Healed(world)
         await a.replica.change_ring(lambda base: with_replicas(base, 4))
@@ -152,7 +152,7 @@ def test_a_drain_is_aborted_if_the_death_of_another_member_leaves_too_few(leave:
     """Goal: another member dies during a drain. As too few would be left without both, the dead one is removed and the drain
     is given up."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         healed = Healed(world)
         dead, drained_one, *rest = world.owners(KEY)[::-1]
@@ -171,7 +171,7 @@ def test_a_leaving_member_that_dies_is_waited_for_only_if_it_may_have_the_only_c
     """Goal: a member dies while it leaves. With three replicas the two others hold all acknowledged data, so it is removed
     soon. With two it may have the only copy, and gets the full time until automatic removal to come back."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world)
         if replicas != 3:
             await a.replica.change_ring(lambda base: with_replicas(base, replicas))
@@ -191,7 +191,7 @@ def test_a_replacement_is_aborted_if_the_new_peer_dies_before_it_has_merged() ->
     """Goal: if the new peer of a `--replace` dies before it has merged, the former ring is restored, so that another peer
     can replace the dead one."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         a, b, c, d = peers
         await world.found(a, b, c)
         await a.put(b"value")
@@ -213,7 +213,7 @@ def test_a_replacement_is_aborted_if_the_new_peer_dies_before_it_has_merged() ->
 def test_a_drained_member_that_dies_is_removed() -> None:
     """Goal: a dead member that was drained is removed, as it owns nothing and the replicas do not need it."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world)
         await a.replica.change_ring(lambda base: drained(base, d.id))
         await until(lambda: len(healed.members(a, b, c)[0]) == 4 and a.replica.epoch.kind == "final")
@@ -227,7 +227,7 @@ def test_a_drained_member_that_dies_is_removed() -> None:
 def test_a_peer_that_was_cut_off_removes_nobody_when_it_is_back() -> None:
     """Goal: a peer that was cut off, and so considered all others dead, removes none of them when it is back."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed = Healed(world)
         lonely = healed.workers[peers[0].id]
         lonely._seen = lambda who: False
@@ -247,7 +247,7 @@ def test_a_peer_that_was_cut_off_removes_nobody_when_it_is_back() -> None:
 def test_a_pause_of_the_process_resets_how_long_members_count_as_dead() -> None:
     """Goal: after a pause of its process a peer measures again from 0 how long a member has been dead."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world)
         healed.dead.add(d.id)
         await asyncio.sleep(AFTER_S / 2)
@@ -265,7 +265,7 @@ def test_a_failed_removal_is_reported_and_retried_without_a_new_wait() -> None:
     """Goal: a removal that finds no majority is reported and tried again. The time for which the member was dead is not
     reset."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed = Healed(world)
         dead = peers[4]
         healed.dies(dead)
@@ -282,7 +282,7 @@ def test_a_failed_removal_is_reported_and_retried_without_a_new_wait() -> None:
 def test_a_removal_time_of_0_turns_automatic_removal_off() -> None:
     """Goal: with the time set to 0 no member is removed, and the worker says that automatic removal is off."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world, 0)
         healed.dies(d)
         await asyncio.sleep(300)
@@ -295,7 +295,7 @@ def test_a_removal_time_of_0_turns_automatic_removal_off() -> None:
 def test_a_removal_decided_under_a_replaced_epoch_changes_nothing() -> None:
     """Goal (REMOVE-2): a removal decided for an epoch that has been replaced since changes nothing."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         a, b = peers[:2]
         await a.put(b"value")  # without data the ring would change in one step
         base = a.replica.epoch
@@ -315,7 +315,7 @@ def test_a_paused_worker_removes_no_member_and_status_says_so() -> None:
     """Goal: while an operator pauses the worker, no member is removed, and status names the command that resumes it. After
     that a dead member gets the full time again."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed = Healed(world)
         healed.dies(peers[3])
         await asyncio.sleep(AFTER_S / 2)
@@ -345,7 +345,7 @@ def test_a_dead_machine_leaves_whole_or_not_at_all(machines: int, late_s: float)
     """Goal (EVICT-2, EVICT-5, REMOVE-1): also if gossip notices the death of its second disk later, even after the time
     of the first is up."""
 
-    async def scenario(world: World, one: Peer, two: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, one: Peer, two: Peer, *rest: Peer) -> None:
         await rest[0].put(b"value")
         healed, number = Healed(world), rest[0].replica.epoch.number
         healed.dies(one)
@@ -370,7 +370,7 @@ def test_a_dead_machine_leaves_whole_or_not_at_all(machines: int, late_s: float)
 def test_a_dead_disk_stays_until_its_machine_has_the_room() -> None:
     """Goal (EVICT-7): the worker asks the owners how much they hold, and asks again."""
 
-    async def scenario(world: World, dead: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, dead: Peer, *rest: Peer) -> None:
         report = {"used_bytes": 6 * 10**11}
         for peer in rest:
             peer.replica.serve(Info, lambda _, reply: reply((OK, report)), votes=False)
@@ -387,7 +387,7 @@ def test_a_dead_disk_stays_until_its_machine_has_the_room() -> None:
 def test_one_disk_goes_on_alone_if_the_three_that_join_it_never_start() -> None:
     """Goal (VOTE-1, EVICT-4): long before the set time, as no request is answered meanwhile."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         await a.put(b"value")
         healed, ghosts = Healed(world, 900), [member(at) for at in (7, 8, 9)]
         healed.dead |= {ghost.id for ghost in ghosts}

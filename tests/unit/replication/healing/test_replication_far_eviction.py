@@ -12,7 +12,7 @@ from peer.replication.messages import OK, Info
 from ring import eviction as rules
 from ring.changes import joined, joint_of
 from tests.support.replication.healed import AFTER_S, Healed
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 from tests.support.ring_samples import member
 from tests.support.waiting import until
 
@@ -26,7 +26,7 @@ def shortened(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "FAR_AFTER_S", DAY_S)
 
 
-def apart(world: World, home: Collection[Peer], after_s: float | None = None) -> Healed:
+def apart(world: SimPeers, home: Collection[Peer], after_s: float | None = None) -> Healed:
     """These peers share a LAN, and the others another."""
     ids = {peer.id for peer in home}
     for peer in world.peers:
@@ -36,7 +36,7 @@ def apart(world: World, home: Collection[Peer], after_s: float | None = None) ->
     return Healed(world, after_s)
 
 
-async def until_removed(healed: Healed, world: World) -> float:
+async def until_removed(healed: Healed, world: SimPeers) -> float:
     began_s = world.peers[0].env.now()
     await until(healed.removed, 2 * DAY_S)
     return world.peers[0].env.now() - began_s
@@ -49,7 +49,7 @@ async def until_removed(healed: Healed, world: World) -> float:
 def test_all_peers_give_a_far_machine_a_day_unless_the_time_is_set(
     in_its_home: int, after_s: float | None, is_far: bool
 ) -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed = apart(world, peers[-in_its_home:], after_s)
         healed.dies(peers[-1])
         await asyncio.sleep(5)
@@ -62,7 +62,7 @@ def test_all_peers_give_a_far_machine_a_day_unless_the_time_is_set(
 
 
 def test_peers_that_never_reached_the_machine_learn_its_distance() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         report = {"round_trips_s": {peers[-1].id: 0.04}}
         peers[0].replica.serve(Info, lambda _, reply: reply((OK, report)), votes=False)
         healed = Healed(world, None)
@@ -73,7 +73,7 @@ def test_peers_that_never_reached_the_machine_learn_its_distance() -> None:
 
 
 def test_a_disk_has_the_usual_time_from_when_its_machine_returns() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed, (disk, sibling) = apart(world, peers[-2:]), peers[-2:]
         healed.dies(disk)
         healed.dead.add(sibling.id)
@@ -85,7 +85,7 @@ def test_a_disk_has_the_usual_time_from_when_its_machine_returns() -> None:
 
 
 def test_a_machine_that_shares_its_zone_is_given_a_day() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed = apart(world, peers[-2:])
         for worker in healed.workers.values():
             worker.host_of = lambda member: member
@@ -96,7 +96,7 @@ def test_a_machine_that_shares_its_zone_is_given_a_day() -> None:
 
 
 def test_a_disk_that_died_before_its_machine_moved_has_the_usual_time() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed, disk = apart(world, peers[-2:]), peers[-1]
         joined_at = disk.replica.epoch.member(disk.id).host
         for worker in healed.workers.values():
@@ -108,7 +108,7 @@ def test_a_disk_that_died_before_its_machine_moved_has_the_usual_time() -> None:
 
 
 def test_a_member_that_is_only_joining_is_not_said_to_be_removed() -> None:
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         replica, new = peers[0].replica, member(9)
         worker = eviction.Eviction(replica, lambda one: one != new.id)
         replica.epochs.current = joint_of(replica.epoch, joined(replica.epoch, new))

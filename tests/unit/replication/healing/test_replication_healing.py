@@ -34,7 +34,7 @@ from tests.support.replication.chunks import (
     simulate_stores,
 )
 from tests.support.replication.datasets import dataset_of, watch
-from tests.support.replication.world import KEY, POWER, Peer, World, ring_of, simulate
+from tests.support.replication.world import KEY, POWER, Peer, SimPeers, ring_of, simulate
 from tests.support.waiting import until
 
 
@@ -48,7 +48,7 @@ def partition_of(name: bytes) -> int:
 def test_a_pull_brings_missed_chunks_with_all_their_references() -> None:
     """Goal: one pull brings all bytes and references that an owner missed, and nothing that it already holds."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for store in (a, b, c):
             dataset_of(store)
         shared = await a.put(SMALL, b"attempt0")
@@ -77,7 +77,7 @@ def test_concurrent_fetches_of_one_chunk_transfer_its_bytes_once() -> None:
     """Goal: if several fetches want the same chunk at once, as hints and anti-entropy may, its bytes are transferred
     once."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         side = [dataset_of(store) for store in (a, b, c)][2]
         world.isolate(c.peer)
         name = await a.put(LARGE, b"attempt1")
@@ -93,7 +93,7 @@ def test_concurrent_fetches_of_one_chunk_transfer_its_bytes_once() -> None:
 def test_a_quarantined_chunk_is_fetched_again() -> None:
     """Goal (P5, P7): a read quarantines a damaged copy, and the next pull replaces it."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for store in (a, b, c):
             dataset_of(store)
         name = await a.put(LARGE)
@@ -113,7 +113,7 @@ def test_a_quarantined_chunk_is_fetched_again() -> None:
 def test_a_pull_fetches_a_bounded_number_of_chunks_at_once_and_uses_no_client_buffer() -> None:
     """Goal: a pull fetches at most AT_ONCE chunks at a time, and uses none of the buffers for clients."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for store in (a, b, c):
             dataset_of(store)
         world.isolate(c.peer)
@@ -142,7 +142,7 @@ def test_a_pull_completes_although_the_digests_of_its_source_are_dropped_repeate
     """Goal: references that change under load drop a digest again and again. A pull waits for such a digest, and still
     brings all chunks of the batch."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         side, *_ = [dataset_of(store) for store in (a, b, c)]
         world.isolate(c.peer)
         names = [await a.put(b"%d " % number * 60_000) for number in range(10)]
@@ -167,7 +167,7 @@ def test_an_unfetched_chunk_counts_as_missing_until_it_arrives_or_is_no_longer_w
     """Goal: a chunk that could not be fetched counts as missing until it is here, or until a later full comparison no longer
     asks for it."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         side = [dataset_of(store) for store in (a, b, c)][2]
         world.isolate(c.peer)
         names = [await a.put(SMALL), await a.put(LARGE)]
@@ -191,7 +191,7 @@ def test_an_unfetched_chunk_counts_as_missing_until_it_arrives_or_is_no_longer_w
 def test_a_chunk_without_a_good_copy_does_not_stop_the_pull_of_others() -> None:
     """Goal: a chunk that no owner can give counts as missing, and all others are fetched."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         sides = {store: dataset_of(store) for store in (a, b, c)}
         world.isolate(c.peer)
         lost, kept = await a.put(SMALL), await a.put(LARGE)
@@ -227,7 +227,7 @@ def test_a_read_that_meets_a_damaged_copy_has_it_replaced(data: bytes) -> None:
     """Goal: a read that finds a damaged copy returns the bytes of a good one, and the damaged copy is replaced soon after,
     on this peer or another."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         workers = repairing(*stores)
         ordered = owners_first(stores, name_of(data))
         name = await ordered[0].put(data)
@@ -249,7 +249,7 @@ def test_a_read_that_meets_a_damaged_copy_has_it_replaced(data: bytes) -> None:
 def test_a_read_that_meets_a_missing_copy_has_it_restored(data: bytes = LARGE) -> None:
     """Goal: an owner that missed a chunk gets it, with its references, soon after a client reads it."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         workers = repairing(*stores)
         reader = owners_first(stores, name_of(data))[4]
         await until(lambda: all(worker.compared_s is not None for worker in workers), 60)
@@ -277,7 +277,7 @@ def test_a_returning_peer_is_behind_until_it_has_pulled_what_it_missed() -> None
     """Goal (P7): a peer that was cut off is behind from its return until it has compared its data with a majority. By then
     it has what it missed, without any read."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         alive = {a.id, b.id, c.id}
         watched = {peer: watch(peer, alive)[1] for peer in (a, b, c)}
         await until(lambda: not any(worker.behind for worker in watched.values()), 60)
@@ -303,7 +303,7 @@ def test_a_peer_that_was_frozen_for_long_is_behind_until_it_has_compared(stood_s
     although gossip never considered it dead. After a short freeze it is not behind. The others are not behind in either
     case."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         alive = {a.id, b.id, c.id}
         watched = {peer: watch(peer, alive)[1] for peer in (a, b, c)}
         assert all(worker.behind for worker in watched.values()), "nothing was compared yet"
@@ -331,7 +331,7 @@ def test_a_peer_that_was_frozen_for_long_is_behind_until_it_has_compared(stood_s
 def test_a_drained_peer_is_not_behind_after_an_absence() -> None:
     """Goal: a drained peer is not behind after it was away, as it has nothing to compare."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         epoch = a.replica.epochs.current
         assert epoch is not None
         without = replace(epoch, table=place(epoch.table, epoch.members[:3], 3, POWER))
@@ -347,7 +347,7 @@ def test_gained_partitions_are_compared_first_and_count_as_fetching_until_then()
     """Goal: a peer that becomes the owner of partitions compares these first, with all their other owners. Until that is
     done they count as being fetched."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         for store in stores:
             dataset_of(store)
         a, d = stores[0].peer, stores[3].peer
@@ -378,7 +378,7 @@ def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_
     """Goal: the count of partitions to fetch falls with each comparison and includes the one in progress, so that a former
     owner is kept until the last batch has arrived."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         for store in stores:
             dataset_of(store)
         d = stores[3].peer
@@ -414,7 +414,7 @@ def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_
 def test_a_difference_without_a_hint_is_repaired_within_two_passes() -> None:
     """Goal: a difference without a hint is found within two passes."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         alive = {a.id, b.id, c.id}
         workers = [watch(peer, alive)[1] for peer in (a, b, c)]
         await until(lambda: all(worker.compared_s is not None for worker in workers), 60)
@@ -429,7 +429,7 @@ def test_a_difference_without_a_hint_is_repaired_within_two_passes() -> None:
 def test_a_dead_member_does_not_block_comparisons_with_the_living() -> None:
     """Goal: while one member is dead, comparisons with the living go on. Those with the dead one wait until it is back."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         alive = {a.id, b.id}
         workers, worker = watch(a, alive)
@@ -447,7 +447,7 @@ def test_a_dead_member_does_not_block_comparisons_with_the_living() -> None:
 def test_the_living_are_compared_again_while_one_is_dead() -> None:
     """Goal: living owners are compared again in every pass while a third one is dead."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         alive = {a.id, b.id}
         workers = [watch(peer, alive)[1] for peer in (a, b)]
@@ -467,7 +467,7 @@ def test_the_living_are_compared_again_while_one_is_dead() -> None:
 def test_a_paused_worker_stays_paused_after_a_restart() -> None:
     """Goal (WORK-3): a paused worker stays paused after a restart, and goes on at once when it is resumed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         workers, worker = watch(a, {a.id, b.id, c.id})
         await until(lambda: worker.compared_s is not None, 60)
         await workers.pause(["anti-entropy"])
@@ -483,7 +483,7 @@ def test_a_paused_worker_stays_paused_after_a_restart() -> None:
 def test_concurrent_pauses_resumptions_and_limits_of_workers_are_all_stored() -> None:
     """Goal (WORK-3): of pauses, resumptions and limits that wait for the disk together, none undoes another."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         workers = Workers(a.env, a.replica.notes, a.replica.throttle)
         await workers.pause(["one"])
         await asyncio.gather(
@@ -527,7 +527,7 @@ class Limited(Worker):
 def test_a_worker_reports_an_unexpected_error_and_tries_again() -> None:
     """Goal (WORK-2): after an unexpected error a worker reports it and tries again."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         workers = Workers(a.env, a.replica.notes, a.replica.throttle)
         worker = Broken(a.env)
         workers.add(worker)
@@ -558,7 +558,7 @@ def test_the_time_left_of_a_pass_is_estimated_from_the_fraction_done() -> None:
 def test_a_worker_reports_whether_its_limit_or_clients_slow_it() -> None:
     """Goal: a worker reports whether its own limit or clients slow it. It reports nothing while it is paused."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         busy = False
         workers = Workers(a.env, a.replica.notes, Throttle(a.env, busy=lambda: busy))
         worker = Limited(a.env)
@@ -580,7 +580,7 @@ def test_the_rate_of_a_worker_after_a_long_rest_counts_only_its_new_work() -> No
     """Goal: after a long rest a worker's rate is computed from its new work alone, so that estimates are not off by
     hours."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         worker = Broken(a.env)
         for _ in range(10):
             worker.did(3)
@@ -600,7 +600,7 @@ def test_the_rate_of_a_worker_after_a_long_rest_counts_only_its_new_work() -> No
 def test_the_throttle_bounds_bytes_over_time() -> None:
     """Goal (WORK-4): the throttle lets no more bytes pass than its rate allows, whatever the size of the pieces."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         throttle = Throttle(a.env, bytes_per_s=1_000_000)
         began_s = a.env.now()
         for _ in range(100):
@@ -613,7 +613,7 @@ def test_the_throttle_bounds_bytes_over_time() -> None:
 def test_a_merge_reports_its_bytes() -> None:
     """Goal: a merge returns how many bytes it has fetched, which the transition worker shows."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ballot = world.ballot()
         for peer in (a, b):
             await peer.plant(bytes(500), ballot)
@@ -626,7 +626,7 @@ def test_a_merge_reports_its_bytes() -> None:
 def test_a_peer_that_has_gained_nothing_has_nothing_to_fetch_before_its_first_step() -> None:
     """Goal: neither a founder nor a restarted member reports `chunks_moving`."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a = stores[0].peer
         for ring in (ring_of(a.member), a.replica.epoch):
             assert (
@@ -644,7 +644,7 @@ def test_a_peer_that_has_gained_nothing_has_nothing_to_fetch_before_its_first_st
 def test_a_chunk_stays_missing_when_the_list_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("peer.replication.healing.chunksync.MISSING_MOST", 1)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         side = [dataset_of(store) for store in (a, b, c)][2]
         world.isolate(c.peer)
         name = await a.put(SMALL)

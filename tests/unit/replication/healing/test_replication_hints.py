@@ -26,7 +26,7 @@ from tests.support.replication.chunks import (
     simulate_stores,
 )
 from tests.support.replication.healers import Healers, handing_off, keys
-from tests.support.replication.world import KEY, World, error_of, ring_of
+from tests.support.replication.world import KEY, SimPeers, error_of, ring_of
 from tests.support.waiting import until
 
 # --- registers
@@ -35,7 +35,7 @@ from tests.support.waiting import until
 def test_an_owner_pulls_the_registers_it_missed() -> None:
     """Goal: an owner that returns gets every change it missed by hints alone, and the hints are deleted."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         for key in keys(700):
@@ -55,7 +55,7 @@ def test_an_owner_pulls_the_registers_it_missed() -> None:
 def test_a_write_missed_just_after_a_start_or_a_change_of_the_ring_is_fetched_soon(event: str) -> None:
     """Goal: the owner has just asked in vain when the hint is written, as in a new cluster. Time is virtual."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         if event == "ring":
             await asyncio.sleep(100)
@@ -69,7 +69,7 @@ def test_a_write_missed_just_after_a_start_or_a_change_of_the_ring_is_fetched_so
 
 
 def test_an_owner_at_rest_is_told_of_a_hint_that_was_handed_over() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         Healers(world, a, b, c)
         await asyncio.sleep(200)
         ballot = (await a.peer.put(b"missed")).ballot
@@ -83,7 +83,7 @@ def test_an_owner_at_rest_is_told_of_a_hint_that_was_handed_over() -> None:
 def test_an_owner_stops_asking_at_rest_and_gets_a_new_hint_as_soon(keeper: str) -> None:
     """Goal: within the longest pause of a peer that keeps asking. A keeper of an earlier version is still asked."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         world.network.earlier |= {a.peer.id} if keeper == "earlier" else set()
         healers = Healers(world, a, b, c)
         await asyncio.sleep(60)
@@ -104,7 +104,7 @@ def test_an_owner_stops_asking_at_rest_and_gets_a_new_hint_as_soon(keeper: str) 
 def test_without_a_fault_no_hint_is_written() -> None:
     """Goal: while all owners answer, no hint is written."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         for key in keys(20):
             await a.peer.put(b"all", key)
@@ -120,7 +120,7 @@ def test_an_accept_refused_for_a_higher_ballot_leaves_no_hint() -> None:
     """Goal: an owner that refuses an accept because it promised a higher ballot gets no hint: the coordinator with that
     ballot brings the value."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         await asyncio.gather(*(store.peer.put(b"race") for store in (a, b, c) for _ in range(5)))
         await asyncio.sleep(3)
@@ -133,7 +133,7 @@ def test_a_restarted_owner_gets_the_writes_that_it_refused() -> None:
     """Goal: an owner that has just restarted refuses ballots that it may have promised before. It gets these writes by
     hints, as they were accepted, and not under new ballots."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number in range(20):  # raise the bound of c's promises above the clock
             await a.peer.put(b"before", keys(20)[number])
         await c.peer.restart()
@@ -151,7 +151,7 @@ def test_an_owner_stores_no_missed_row_while_it_installs_an_epoch() -> None:
     """Goal (EPOCH-3): an owner that begins to install a newer epoch while it fetches a row that it missed stores the row
     only afterwards."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         await a.peer.put(b"v")
@@ -185,7 +185,7 @@ def test_a_hint_that_a_coordinator_keeps_for_itself_is_delivered() -> None:
     """Goal: a coordinator with a full disk misses its own write and drops the hint. Once it has room, a hint that it
     keeps for itself brings the value."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         a.peer.disk.full = True
         put = asyncio.ensure_future(a.peer.put(b"v"))
@@ -202,7 +202,7 @@ def test_a_hint_that_a_coordinator_keeps_for_itself_is_delivered() -> None:
 def test_a_full_owner_gets_a_hint() -> None:
     """Goal: an owner that refused a write because its disk was full gets a hint."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         c.peer.disk.full = True
         await a.peer.put(b"v")
@@ -219,7 +219,7 @@ def test_a_disk_that_has_room_again_is_healed_at_once() -> None:
     """Goal: when a full disk has room again, `try_again` ends the worker's back-off, and the owner gets what it missed
     within seconds."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         c.peer.disk.full = True
         await a.peer.put(b"v")
@@ -240,7 +240,7 @@ def test_hints_survive_a_restart_of_their_holder_and_are_delivered_without_traff
     """Schedule 9 (a hint holder restarts without traffic): its hints survive the restart, are counted again and
     delivered."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         for key in keys(30):
@@ -261,7 +261,7 @@ def test_a_draining_peer_hands_its_hints_to_other_peers() -> None:
     """Schedule 9 (a hint holder drains): before it leaves, it hands its hints for a dead owner to other peers, and these
     deliver them."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         away, leaver = owners_first(stores, name_of(LARGE))[1:3]
         members = [store.peer.member for store in stores if store is not leaver]
         healers = Healers(world, *stores)
@@ -290,7 +290,7 @@ def test_a_draining_peer_hands_its_hints_to_other_peers() -> None:
 def test_a_hint_for_a_member_that_left_goes_to_the_present_owners() -> None:
     """Goal: hints for an owner that was replaced are delivered to the new owner."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, gone, new = stores
         await world.found(a.peer, b.peer, gone.peer)
         healers = Healers(world, *stores)
@@ -316,7 +316,7 @@ def test_hints_on_a_member_that_left_the_ring_are_not_waited_for(monkeypatch: py
 
     monkeypatch.setattr(ChunkDataset, "is_wanted", undecided)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         await a.put(SMALL)
@@ -334,7 +334,7 @@ def test_hints_on_a_member_that_left_the_ring_are_not_waited_for(monkeypatch: py
 def test_confirming_an_older_change_does_not_delete_the_hint_about_a_newer_one() -> None:
     """Goal (HINT-2): an owner that confirms an older change does not delete the hint about a newer one."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         first = await a.peer.put(b"first")
@@ -355,7 +355,7 @@ def test_a_stale_hint_does_not_resurrect_a_deleted_value() -> None:
     """Schedule 7, before the purge (HINT-1): a hint about a value that was deleted since delivers the tombstone, not the
     value."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         old = await a.peer.put(b"old")
@@ -375,7 +375,7 @@ def test_a_stale_hint_does_not_resurrect_a_deleted_value() -> None:
 def test_hints_are_delivered_no_faster_than_the_limit_of_the_worker() -> None:
     """Goal: a returning owner pulls no faster than the worker's limit allows."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         for key in keys(600):
@@ -398,7 +398,7 @@ def test_an_owner_pulls_the_chunks_it_missed(data: bytes) -> None:
     """Goal: in a ring of three there is no fallback. The owner that was away pulls the chunks it missed, with all
     references."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         name = await a.put(data, b"attempt1")
@@ -416,7 +416,7 @@ def test_a_fallback_keeps_the_bytes_of_an_owner_that_is_away(data: bytes) -> Non
     """Goal: while an owner is away a fallback keeps the third copy. The owner pulls it on its return, and the fallback
     deletes its own."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(data))
         healers = Healers(world, *stores)
         away = ordered[2]
@@ -439,7 +439,7 @@ def test_fallbacks_store_and_serve_a_chunk_while_most_owners_are_away(data: byte
     """Goal: with two of three owners away, fallbacks store and serve their copies. Without enough fallbacks a put raises
     Unavailable."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(data))
         healers = Healers(world, *stores)
         healers.lose(ordered[0], ordered[1])
@@ -459,7 +459,7 @@ def test_an_owner_that_falls_silent_gets_a_fallback(data: bytes) -> None:
     """Goal: if owners fall silent before gossip notices, a put goes to fallbacks after a short delay instead of failing at
     its deadline."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(data))
         Healers(world, *stores)
         world.silence(ordered[1].peer)
@@ -475,7 +475,7 @@ def test_an_owner_that_falls_silent_gets_a_fallback(data: bytes) -> None:
 def test_a_fallback_without_room_for_a_chunk_is_replaced_by_the_next_one() -> None:
     """Goal (P8): a fallback whose room for others' chunks is used up refuses, and the next fallback is asked."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(LARGE))
         healers = Healers(world, *stores)
         away = ordered[2]
@@ -492,7 +492,7 @@ def test_a_fallback_without_room_for_a_chunk_is_replaced_by_the_next_one() -> No
 def test_a_hint_is_durable_before_the_put_counts_it() -> None:
     """Goal (CHUNK-6): a fallback counts for a put only after the chunk's row, the reference and the hint are committed."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(SMALL))
         healers = Healers(world, *stores)
         healers.lose(ordered[0], ordered[1])
@@ -506,7 +506,7 @@ def test_a_hint_is_durable_before_the_put_counts_it() -> None:
 def test_a_request_for_hints_under_an_older_epoch_is_refused() -> None:
     """Goal (MSG-1): a request for hints under an older epoch is refused."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         Healers(world, a, b, c)
         reply = await a.peer.ask(HINTS, c.peer.id, b"", 10, tag=0)
         assert reply[0] != 0
@@ -519,7 +519,7 @@ def test_hints_stay_in_memory_until_a_read_only_disk_is_writable_again() -> None
     """Goal: while a peer's disk is read-only its hints stay in memory. They are written once the disk accepts writes, and
     none is dropped."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         hints = a.chunks.hints
@@ -539,7 +539,7 @@ def test_a_hint_that_is_stored_twice_counts_once() -> None:
     """Goal: a hint that arrives twice, or again while its first commit is pending, counts once. After it is forgotten the
     count is 0."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         hints, holder = a.chunks.hints, a.chunks.store
         name = await a.put(SMALL)
         told: list[object] = []
@@ -561,7 +561,7 @@ def test_a_hint_that_is_stored_twice_counts_once() -> None:
 def test_the_count_of_hints_for_an_owner_includes_those_not_yet_durable() -> None:
     """Goal: the number of hints owed to a target includes those that are not durable yet."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         hints = a.chunks.hints
         assert not hints.count_some()
         hints.missed(c.peer.id, KEY, world.ballot())

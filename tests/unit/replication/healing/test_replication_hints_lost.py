@@ -18,7 +18,7 @@ from tests.support.replication.chunks import (
 )
 from tests.support.replication.datasets import watch
 from tests.support.replication.healers import Healers, keys
-from tests.support.replication.world import World, ring_of
+from tests.support.replication.world import SimPeers, ring_of
 from tests.support.waiting import until
 
 
@@ -27,7 +27,7 @@ def test_bytes_kept_for_an_owner_that_left_go_to_its_successor(data: bytes) -> N
     """Goal: a dead owner is removed for good. Its successors get all chunks and registers from the hints kept for it, and
     then no hint is left."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         healers = Healers(world, *stores)
         gone, writer, *_ = owners_first(stores, name_of(data))
         healers.lose(gone)
@@ -60,7 +60,7 @@ def test_dropped_hints_are_counted_and_covered_by_anti_entropy(monkeypatch: pyte
     and anti-entropy brings the rest."""
     monkeypatch.setattr(hints_module, "KEYS_MOST", 5)
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
         healers.lose(c)
         for key in keys(20):

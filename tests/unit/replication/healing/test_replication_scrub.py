@@ -16,7 +16,7 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
 from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected
-from tests.support.replication.world import KEY, POWER, SPACE, World, rot
+from tests.support.replication.world import KEY, POWER, SPACE, SimPeers, rot
 from tests.support.waiting import until
 
 EVERY_S = 30.0
@@ -41,7 +41,7 @@ async def named(one: Collected, data: bytes, attempt: bytes) -> bytes:
 def test_a_damaged_chunk_is_quarantined_and_replaced_from_another_owner() -> None:
     """Goal (P5, P7): scrub quarantines a damaged chunk, and replaces it once another owner can be reached."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = [Collected(store, walks=False) for store in (a, b, c)]
         with a.peer.replica.attempts.one() as attempt:
             name = await named(peers[0], LARGE, attempt)
@@ -64,7 +64,7 @@ def test_a_damaged_copy_of_a_dropped_chunk_is_removed_and_not_repaired() -> None
     """Goal (P7): an owner missed that a chunk was dropped, and its copy is damaged. The copy is removed soon and no longer
     counts as damage to repair."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = [Collected(store, walks=False) for store in (a, b, c)]
         with b.peer.replica.attempts.one() as attempt:
             name = await named(peers[1], LARGE, attempt)
@@ -87,7 +87,7 @@ def test_a_damaged_copy_of_a_dropped_chunk_is_removed_and_not_repaired() -> None
 def test_a_chunk_whose_row_is_damaged_is_fetched_again() -> None:
     """Goal: if the row that says where a chunk's bytes are is damaged, the chunk is fetched again."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = [Collected(store, walks=False) for store in (a, b, c)]
         with a.peer.replica.attempts.one() as attempt:
             name = await named(peers[0], SMALL, attempt)
@@ -103,7 +103,7 @@ def test_a_damaged_reference_comes_back_from_another_owner() -> None:
     """Goal: a damaged reference is restored from another owner. If no owner has it, it is dropped, but only after all were
     asked."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = [Collected(store, walks=False) for store in (a, b, c)]
         with a.peer.replica.attempts.one() as attempt:
             name = await named(peers[0], SMALL, attempt)
@@ -128,7 +128,7 @@ def test_a_reference_that_scrub_cannot_repair_is_restored_by_the_next_comparison
     """Goal (P7): if a damaged reference cannot be repaired at once, it no longer counts as a copy. So the next comparison
     with another owner restores it, and not only the next pass."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = [Collected(store, walks=False) for store in (a, b, c)]
         with a.peer.replica.attempts.one() as attempt:
             name = await named(peers[0], SMALL, attempt)
@@ -151,7 +151,7 @@ def test_a_reference_that_scrub_cannot_repair_is_restored_by_the_next_comparison
 def test_damaged_rows_and_inline_bytes_are_restored_from_other_owners() -> None:
     """Goal (ACC-4): damaged rows and damaged inline bytes are replaced from the other owners."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         one = Collected(a, walks=False)
         other = SPACE.row_key(b"other")
         await a.peer.put(b"value")
@@ -170,7 +170,7 @@ def test_damaged_rows_and_inline_bytes_are_restored_from_other_owners() -> None:
 def test_a_damaged_row_that_a_request_finds_is_counted_and_repaired_before_the_next_pass() -> None:
     """Goal: a damaged row that a request finds is counted at once, and repaired without waiting for the next pass."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         one = Collected(a, walks=False)
         await a.peer.put(b"value")
         await until(lambda: world.holding(b"value") == 3)
@@ -190,7 +190,7 @@ def test_a_damaged_row_that_a_request_finds_is_counted_and_repaired_before_the_n
 
 
 def test_a_row_that_is_damaged_on_all_owners_is_tried_ever_more_seldom_and_delays_no_other() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         other = SPACE.row_key(b"other")
         await a.peer.put(b"value")
         await a.peer.put(b"value", other)
@@ -212,7 +212,7 @@ def test_a_row_that_is_damaged_on_all_owners_is_tried_ever_more_seldom_and_delay
 def test_a_damaged_chunk_row_is_counted_until_it_is_repaired() -> None:
     """Goal: damaged rows of chunks are counted until another owner can be reached and they are repaired."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         one = Collected(a, walks=False)
         name = await named(one, LARGE, b"attempt1" + bytes(12))
         key = chunk_key(name, POWER)
@@ -230,7 +230,7 @@ def test_a_pass_resumes_after_a_restart_and_keeps_to_its_rate_and_interval() -> 
     """Goal: a pass continues at its position after a restart, reads no faster than its limit, and begins no earlier than
     `every_s` after the last one."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         one = Collected(a, walks=False)
         for number in range(40):
             await a.put(b"%d" % number * 3000)
@@ -256,7 +256,7 @@ def test_a_pass_resumes_after_a_restart_and_keeps_to_its_rate_and_interval() -> 
 def test_a_pass_reads_as_fast_as_its_limit_allows() -> None:
     """Goal: a pass rests only as long as its limit demands, in simulated time."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number in range(40):
             await a.put(b"%d" % number * 3000)
         scrub = scrubbing(Collected(a, walks=False))
@@ -271,7 +271,7 @@ def test_a_pass_reads_as_fast_as_its_limit_allows() -> None:
 def test_progress_is_the_part_of_the_chunks_that_was_read() -> None:
     """Goal: after half of the chunks a pass reports that it is about half done."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number in range(64):
             await a.put(b"%d" % number * 3000)
         scrub = scrubbing(Collected(a, walks=False))
@@ -287,7 +287,7 @@ def test_a_manual_start_during_a_pass_keeps_its_elapsed_time_and_queues_the_next
     """Goal: if an operator starts scrub during a pass, that pass still reports how long it has taken, and the next one
     follows at once."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         for number in range(64):
             await a.put(b"%d" % number * 3000)
         scrub = scrubbing(Collected(a, walks=False), every_s=3600)
@@ -307,7 +307,7 @@ def test_a_manual_start_during_a_pass_keeps_its_elapsed_time_and_queues_the_next
 def test_a_pass_whose_first_read_fails_is_retried_after_a_back_off(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (WORK-2): if the first read of a pass fails, it is repeated after a back-off, not when the next pass is due."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         await a.put(LARGE)
         await until(lambda: a.holds(name_of(LARGE)))
         with monkeypatch.context() as patch:
@@ -325,7 +325,7 @@ def test_a_pass_whose_first_read_fails_is_retried_after_a_back_off(monkeypatch: 
 def test_the_rate_lets_a_pass_end_in_a_tenth_of_30_days_unless_one_is_given(
     held: float, given: float | None, days: float
 ) -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         one, storage = Collected(a, walks=False), Storage(a.rows, a.files, a.pool, lambda: int(held))
         scrub = Scrub(a.peer.replica, storage, a.chunks.store, one.dataset, print, bytes_per_s=given)
         assert scrub.pass_every_s == 30 * 86_400
@@ -335,7 +335,7 @@ def test_the_rate_lets_a_pass_end_in_a_tenth_of_30_days_unless_one_is_given(
 
 
 def test_a_restart_before_the_first_pass_does_not_begin_it() -> None:
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         scrubbing(Collected(a, walks=False))
         await a.put(SMALL)
         again = scrubbing(Collected(a, walks=False))
@@ -349,7 +349,7 @@ def test_a_restart_before_the_first_pass_does_not_begin_it() -> None:
 def test_a_pass_shows_a_row_that_has_vanished_to_anti_entropy() -> None:
     """Goal (P7): digests outlive restarts, so a pass must build them anew."""
 
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         await a.peer.put(b"value")
         await until(lambda: world.holding(b"value") == 3)
         await asyncio.sleep(1)

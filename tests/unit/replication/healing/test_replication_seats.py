@@ -14,7 +14,7 @@ from ring.changes import drained, rebalanced, removed, revised, undrained, with_
 from ring.code import Code
 from ring.eviction import obstacles
 from tests.support.replication.healed import AFTER_S, Healed
-from tests.support.replication.world import Peer, World, simulate
+from tests.support.replication.world import Peer, SimPeers, simulate
 from tests.support.ring_samples import TB, coded_ring, disks, ids, machines, members
 from tests.support.waiting import until
 
@@ -29,7 +29,7 @@ async def set_code(peer: Peer, code: Code | None) -> None:
 def test_an_epoch_is_settled_only_when_every_member_has_its_fragments_in_place(busy: int) -> None:
     """Goal (SEAT-5): a first code needs no further epoch."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed, a = Healed(world), peers[0]
         await set_code(a, Code(2, 1))
         coded = a.replica.epoch
@@ -49,7 +49,7 @@ def test_an_epoch_is_settled_only_when_every_member_has_its_fragments_in_place(b
 def test_seats_take_their_next_step_once_no_holder_is_fetching() -> None:
     """Goal: also in a ring without rows, whose changes have no joint epoch."""
 
-    async def scenario(world: World, a: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *rest: Peer) -> None:
         late = [peer.id for peer in rest[2:]]
         await a.replica.change_ring(lambda base: drained(base, *late))
         await set_code(a, Code(2, 1))
@@ -70,7 +70,7 @@ def test_seats_take_their_next_step_once_no_holder_is_fetching() -> None:
 def test_a_leaving_member_stays_while_it_holds_a_fragment(leaver: int) -> None:
     """Goal (FRAG-7)."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         healed, going, b = Healed(world), peers[leaver], peers[1]
         await b.put(b"value")
         await set_code(b, Code(2, 1))
@@ -87,7 +87,7 @@ def test_a_leaving_member_stays_while_it_holds_a_fragment(leaver: int) -> None:
 def test_a_dead_leaving_member_waits_for_automatic_removal() -> None:
     """Goal (FRAG-7): without a code it would go at once."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world, 3 * LONG_S)
         await set_code(a, Code(2, 1))
         healed.holding[d.id] = Holding(some=True, misplaced=True)
@@ -103,7 +103,7 @@ def test_a_dead_leaving_member_waits_for_automatic_removal() -> None:
 def test_a_dead_holder_stays_while_its_fragments_are_missed_or_have_no_room() -> None:
     """Goal (EVICT-7, EVICT-8): by the reports of the living members."""
 
-    async def scenario(world: World, dead: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, dead: Peer, *rest: Peer) -> None:
         healing: dict[str, Any] = {"missing": 1, "coding": {"held_bytes": 6 * TB // 10}}
         report = {"used_bytes": 6 * TB // 10, "healing": healing}
         for peer in rest:
@@ -124,7 +124,7 @@ def test_a_dead_holder_stays_while_its_fragments_are_missed_or_have_no_room() ->
 def test_a_report_of_missing_chunks_counts_for_as_long_as_a_death() -> None:
     """Goal (EVICT-8): a member reports none while it tries again, restarts or is slow to answer."""
 
-    async def scenario(world: World, dead: Peer, *rest: Peer) -> None:
+    async def scenario(world: SimPeers, dead: Peer, *rest: Peer) -> None:
         answers = itertools.cycle([1, 0, 0])
         rest[0].replica.serve(
             Info, lambda _, reply: reply((OK, {"healing": {"missing": next(answers)}})), votes=False

@@ -28,7 +28,7 @@ from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.value import encode_row, encode_side, wrap
 from tests.support.effort import examples
 from tests.support.replication.digests import slices
-from tests.support.replication.world import KEY, POWER, SPACE, Peer, World, ballot_at, rot, simulate
+from tests.support.replication.world import KEY, POWER, SPACE, Peer, SimPeers, ballot_at, rot, simulate
 from tests.support.waiting import until
 
 PARTITION = partition_in(KEY)
@@ -61,7 +61,7 @@ def digest_by_hand(peer: Peer) -> bytes:
 def test_a_pull_succeeds_if_its_digest_is_dropped_while_it_waits_for_an_answer(asked: int) -> None:
     """Goal: if the digest is dropped during a pull, it is built again and the pull succeeds."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(sender=a, to=c):
             await write(a, KEY, b"missed")
         digests = dataset_of(c).digests
@@ -128,7 +128,7 @@ def test_a_digest_built_during_commits_matches_the_final_rows(
 
 
 def test_a_digest_that_is_dropped_while_it_is_built_is_begun_anew() -> None:
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         await write(a, KEY, b"value")
         digests = dataset_of(a).digests
         building = asyncio.ensure_future(digests.make_ready(PARTITION, a.env, a.rows))
@@ -144,7 +144,7 @@ def test_a_digest_that_is_dropped_while_it_is_built_is_begun_anew() -> None:
 def test_digests_follow_every_commit() -> None:
     """Goal: after any writes and deletions each owner's digest agrees with its rows."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         for peer in peers:
             await peer.replica.copies.build(dataset_of(peer), [PARTITION])
         for number, key in enumerate(keys(30)):
@@ -163,7 +163,7 @@ def test_digests_follow_every_commit() -> None:
 def test_a_commit_that_failed_leaves_the_digest_as_it_was() -> None:
     """Goal (DIGEST-1): a full disk changes no row and no digest."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await write(a, KEY, b"one")
         await asyncio.sleep(1)
         await c.replica.copies.build(dataset_of(c), [PARTITION])
@@ -187,7 +187,7 @@ def test_a_pull_transfers_only_the_rows_that_were_missed() -> None:
     """Goal: an owner that missed ten keys of 400 gets exactly these, with inline bytes and tombstones. For the others only
     digests are sent."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for key in keys(400):
             await write(a, key, b"x" * 50)
         await asyncio.sleep(1)
@@ -214,7 +214,7 @@ def test_a_write_during_a_digest_rebuild_is_seen_by_the_next_exchange() -> None:
     """Schedule 12: an owner misses writes that are committed before and after the scan's position while another owner
     rebuilds its digest. The next comparison brings them, and then the digests are equal."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         ordered = sorted(keys(3 * SLICE_ROWS))
         await asyncio.gather(*(write(a, key, b"old") for key in ordered))
         await c.replica.copies.pull(REGISTERS, a.id, [PARTITION])
@@ -239,7 +239,7 @@ def test_a_write_during_a_digest_rebuild_is_seen_by_the_next_exchange() -> None:
 
 
 def test_an_owner_that_stays_behind_has_a_digest_rebuilt_once_but_a_wrong_one_is_still_corrected() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(sender=a, to=c):
             await write(a, KEY, b"missed")
             await asyncio.sleep(60)
@@ -263,7 +263,7 @@ def test_an_owner_that_stays_behind_has_a_digest_rebuilt_once_but_a_wrong_one_is
 def test_a_pull_from_an_owner_with_older_rows_changes_nothing() -> None:
     """Goal (COPY-1): a pull from an owner with older rows changes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await write(a, KEY, b"old")
         await asyncio.sleep(1)
         world.isolate(c)
@@ -279,7 +279,7 @@ def test_a_pulled_row_below_a_promise_is_settled() -> None:
     """Goal (COPY-2): if a pulled row is below a promise, it is not stored directly. The register is settled instead, and all
     owners agree."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         await write(a, KEY, b"chosen without c")
         world.join_up()
@@ -294,7 +294,7 @@ def test_a_pulled_row_below_a_promise_is_settled() -> None:
 def test_a_damaged_row_is_pulled_from_the_other_owners() -> None:
     """Goal (COPY-3): if the source's row is damaged, the puller gets the value from the other owners."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         await write(a, KEY, b"chosen")
         world.join_up()
@@ -324,7 +324,7 @@ def test_copies_of_long_keys_and_large_values_fit_into_messages() -> None:
     shard = Space(SYSTEM, b"copying!", 1, POWER)
     rows = [shard.row_key(b"k" * 1018 + b"%06d" % number) for number in range(1100)]
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for peer in (a, c):
             writes: list[tuple[str, Any, bytes]] = []
             for number, key in enumerate(rows, 1):
@@ -345,7 +345,7 @@ def test_copies_of_long_keys_and_large_values_fit_into_messages() -> None:
 
 
 def test_writes_under_way_do_not_have_a_large_partition_listed_but_a_missed_row_is_still_fetched() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for peer in (a, b, c):
             for key in keys(1200):
                 peer.disk.tables["rows"][key] = encode_row(key, ballot_at(5), 0, wrap(b"v", b"", b"12345678"))

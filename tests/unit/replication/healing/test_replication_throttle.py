@@ -8,7 +8,7 @@ import pytest
 from peer.errors import Unavailable
 from peer.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from peer.replication.selection import AVOIDED, TRIAL_S, Lateness
-from tests.support.replication.world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 
 class Work:
@@ -34,7 +34,7 @@ def test_background_work_halves_its_concurrency_while_clients_are_busy() -> None
     """Goal (WORK-4): background work runs up to its limit of items at once. While clients are busy it runs half as many, and
     only for a share of the time."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for busy, most in ((False, 4), (True, 2)):
             throttle = Throttle(a.env, busy=lambda busy=busy: busy)  # type: ignore[misc]
             work = Work(a)
@@ -55,7 +55,7 @@ def test_background_work_halves_its_concurrency_while_clients_are_busy() -> None
 def test_an_error_stops_new_items_and_is_raised_once_the_running_ones_have_ended() -> None:
     """Goal: after an error no further item begins. The error is raised once the running ones have ended."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         throttle, work = Throttle(a.env), Work(a)
         assert isinstance(await error_of(throttle.each([1, 2, -1, 3, 4, 5, 6], work, 4)), Unavailable)
         assert set(work.done) <= {1, 2, 3, 4} and work.now == 0
@@ -66,7 +66,7 @@ def test_an_error_stops_new_items_and_is_raised_once_the_running_ones_have_ended
 def test_the_rest_after_a_long_item_has_an_upper_limit() -> None:
     """Goal (WORK-4): the rest after a long item lasts at most REST_MOST_S."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         throttle = Throttle(a.env, busy=lambda: True)
         began_s = a.env.now()
         await throttle.give_way(60.0)
@@ -78,7 +78,7 @@ def test_the_rest_after_a_long_item_has_an_upper_limit() -> None:
 def test_a_peer_counts_as_busy_by_its_requests_per_second() -> None:
     """Goal: a peer counts as busy by its requests per second, and no longer when they stop."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         asked = 0
         busy = Activity(a.env, lambda: asked)
         assert not busy()
@@ -96,7 +96,7 @@ def test_a_peer_counts_as_busy_by_its_requests_per_second() -> None:
 
 
 def test_one_client_is_enough_to_hold_workers_back_while_reads_wait_for_the_disk() -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         asked = 0
         throttle: Throttle = Throttle(
             a.env, busy=Activity(a.env, lambda: asked, lambda: throttle.disk_waits())
@@ -116,7 +116,7 @@ def test_one_client_is_enough_to_hold_workers_back_while_reads_wait_for_the_disk
 def test_changes_count_as_activity_on_every_owner() -> None:
     """Goal: requests for rows count as activity on every owner, not only on the coordinator."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         before = [peer.replica.asked for peer in (a, b, c)]
         for _ in range(5):
             await a.put(b"x")
@@ -129,7 +129,7 @@ def test_a_late_peer_is_avoided_with_back_off_and_tried_by_one_request_at_a_time
     """Goal: a late peer is avoided for a second, then one request tries it. If it is late again, the time doubles up to
     AVOIDED.most_s. If not, it counts as prompt."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         lateness = Lateness(a.env)
         assert not lateness.avoided("b")
         lateness.late("b")
@@ -156,7 +156,7 @@ def test_only_a_few_of_many_reads_wait_for_a_silent_owner() -> None:
     """Goal: if an owner is frozen but alive by gossip, only a few of many reads wait for it. Once it answers
     again, it is no longer asked last."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"x")
         world.silence(b)
         before = a.counts["hedges"]

@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 from peer.replication.copying.reconcile import CopyFailed
 from peer.replication.healing.transition import RETRY_S, SHUN_S, Transition
 from peer.replication.keys import TABLES, ranges_of
-from tests.support.replication.world import Peer, World, member, ring_of, simulate
+from tests.support.replication.world import Peer, SimPeers, member, ring_of, simulate
 
 
 def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> None:
     """Goal: a peer that replaces a disk may never hear that the old one is dead."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         old = ring_of(b.member, c.member, member(9))
         joint = replace(a.replica.epoch, kind="joint", previous=old.table, previous_members=old.members)
         for failing, again in ((member(9).id, False), (b.id, True)):
@@ -41,7 +41,7 @@ def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> N
 def test_a_source_that_failed_once_is_preferred_to_one_that_keeps_failing(
     partition: int, stays: bool
 ) -> None:
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         late, dead = b.member if stays else member(8), member(9)
         old = ring_of(late, c.member, dead)
         joint = replace(a.replica.epoch, kind="joint", previous=old.table, previous_members=old.members)

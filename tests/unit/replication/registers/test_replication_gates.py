@@ -18,7 +18,7 @@ from peer.replication.registers.gates import BEHIND, CLOSED, OPEN, GateRefused, 
 from peer.replication.registers.scan import answer_scan
 from peer.replication.value import encode_row, payload_of, wrap
 from tests.support.replication.owner import Owner
-from tests.support.replication.world import POWER, Peer, World, ballot_at, error_of, simulate
+from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, simulate
 from tests.support.waiting import until
 
 SPACE = Space(OBJECT, b"bucket-1", 1, POWER)
@@ -80,7 +80,7 @@ def test_a_scan_behind_a_closing_gate_waits_for_pending_commits() -> None:
 def test_a_missing_gate_refuses_prepares_accepts_reads_and_scans() -> None:
     """Goal: a missing gate refuses prepares, accepts, reads and scans of its shard. Rows without a gate are served."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         requests: list[tuple[Any, ...]] = [
             (PREPARE, KEY, world.ballot(), 1, False),
             (ACCEPT, KEY, world.ballot(), b"\0v", None, 1),
@@ -222,7 +222,7 @@ def test_a_bucket_is_created_once_and_can_be_deleted_only_when_empty() -> None:
     """Goal: a bucket is created once and found through every peer. Its deletion is refused while it holds a key, and
     succeeds after that."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         bucket, created = await buckets_of(a).create("photos", 4)
         again, created_again = await buckets_of(b).create("photos", 9)
         assert (created, created_again) == (True, False)
@@ -243,7 +243,7 @@ def test_racing_creators_get_one_bucket() -> None:
     """Goal (P3): if all peers create the same bucket at once, exactly one reports that it created it, and all return the
     same bucket."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         results = await asyncio.gather(*(buckets_of(peer).create("photos", 2) for peer in peers))
         assert sum(created for _, created in results) == 1
         assert len({bucket.id for bucket, _ in results}) == 1
@@ -255,7 +255,7 @@ def test_racing_creators_get_one_bucket() -> None:
 def test_a_recreated_bucket_has_a_new_id_and_writes_to_the_old_one_are_refused() -> None:
     """Goal: a bucket that is created again has another id. Writes by a peer that has the former one cached are refused."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         old, _ = await buckets_of(a).create("photos", 2)
         await buckets_of(a).delete("photos")
         new, created = await buckets_of(b).create("photos", 2)
@@ -271,7 +271,7 @@ def test_a_recreated_bucket_has_a_new_id_and_writes_to_the_old_one_are_refused()
 def test_the_generation_of_a_gate_only_rises() -> None:
     """Goal (BUCKET-1): a delayed peer that sets an older generation changes no gate."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         bucket, _ = await buckets_of(a).create("photos", 2)
         await write(a, bucket)
         decides = buckets_of(a)
@@ -292,7 +292,7 @@ def test_nothing_is_written_while_a_bucket_is_checked_for_deletion() -> None:
     """Goal (BUCKET-2): while a deletion checks behind closed gates whether the bucket is empty, all writes are refused, also
     by peers that have the bucket cached."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         bucket, _ = await buckets_of(a).create("photos", 2)
         refused = []
 
@@ -325,7 +325,7 @@ def test_a_put_that_races_with_a_deletion_is_kept_or_refused(late_ms: int) -> No
     """Goal (BUCKET-2): a put races with the deletion of its bucket. Either the put succeeds and the bucket stays, or the put
     is refused and the bucket is deleted."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         bucket, _ = await buckets_of(a).create("photos", 2)
         deleting = asyncio.ensure_future(buckets_of(a).delete("photos"))
         await asyncio.sleep(late_ms / 1000)
@@ -348,7 +348,7 @@ def test_a_value_on_one_owner_is_settled_and_prevents_the_deletion_of_its_bucket
     """Goal: a dead coordinator left a value on one owner. A deletion of the bucket finds and completes it, and is then
     refused."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         bucket, _ = await buckets_of(a).create("photos", 1)
         left = (ACCEPT, row_in(bucket), world.ballot(), b"\0left", None, bucket.generation)
         assert await a.ask(*left) == (OK,)
@@ -364,7 +364,7 @@ def test_a_deletion_whose_peer_died_is_finished_by_another() -> None:
     """Goal: a peer dies during the deletion of a bucket. For a while requests get 503, then another peer finishes the
     deletion."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await buckets_of(a).create("photos", 2)
         dying = buckets_of(a)
 
@@ -392,7 +392,7 @@ def test_a_bucket_deletion_skips_thousands_of_tombstones_in_one_page() -> None:
     """Goal: a deletion skips thousands of tombstones with one message to each owner. It first looks through open gates, so
     that a bucket that is not empty is not disturbed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         bucket, _ = await buckets_of(a).create("photos", 4)
         space = bucket.objects(POWER)
         keys = [space.row_key(b"%05d" % number) for number in range(6_000)]
@@ -420,7 +420,7 @@ def test_an_owner_that_missed_the_creation_of_a_bucket_gets_its_gates_by_healing
     """Goal: an owner that was away when a bucket was created gets the gates when they are healed, and can then serve the
     bucket with one other owner."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         bucket, _ = await buckets_of(a).create("photos", 2)
         world.join_up()
@@ -434,7 +434,7 @@ def test_an_owner_that_missed_the_creation_of_a_bucket_gets_its_gates_by_healing
 
 
 def test_a_list_of_buckets_may_begin_after_a_text_of_any_length() -> None:
-    async def scenario(world: World, peer: Peer) -> None:
+    async def scenario(world: SimPeers, peer: Peer) -> None:
         buckets = buckets_of(peer)
         for name in ("a" * 63, "bbb"):
             await buckets.create(name, 1)

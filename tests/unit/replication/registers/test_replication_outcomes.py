@@ -19,7 +19,7 @@ from tests.support.replication.world import (
     KEY,
     POWER,
     Peer,
-    World,
+    SimPeers,
     appended,
     ballot_at,
     create,
@@ -40,7 +40,7 @@ def test_an_unanswered_accept_is_found_by_its_operation_id() -> None:
         judged.append(current.payload)
         return Assign((current.payload or b"") + b"x")
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.when(lambda: world.silence(b), ACCEPT, to=b), world.when(c.crash, ACCEPT, to=c):
             task = asyncio.ensure_future(a.change(judge))
             await until(lambda: b.holds() == b"x")
@@ -56,7 +56,7 @@ def test_a_change_that_others_followed_is_found_in_the_history() -> None:
     """Goal (REG-3): if others changed the key afterwards, the coordinator finds its operation id in the history and reports
     success."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         task = await _unanswered(world, a, b"mine,")
         await b.change(appended(b"theirs"))
         world.join_up()
@@ -69,7 +69,7 @@ def test_a_change_that_others_followed_is_found_in_the_history() -> None:
 def test_after_sixteen_later_changes_the_outcome_is_unknown() -> None:
     """Goal (REG-3): the history keeps 16 ids. If the coordinator's id may have been dropped, it raises UnknownOutcome."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         task = await _unanswered(world, a, b"mine,")
         for _ in range(16):
             await b.change(appended(b"x"))
@@ -82,7 +82,7 @@ def test_after_sixteen_later_changes_the_outcome_is_unknown() -> None:
     simulate(scenario)
 
 
-async def _unanswered(world: World, a: Peer, payload: bytes) -> asyncio.Task[Current]:
+async def _unanswered(world: SimPeers, a: Peer, payload: bytes) -> asyncio.Task[Current]:
     """Start a change through `a` that `b` and `c` accept, and lose their answers. On return `a` is cut off."""
     b, c = world.peers[1:]
     with world.when(lambda: world.isolate(a), ACCEPT, to=c):
@@ -95,7 +95,7 @@ def test_a_full_history_alone_does_not_make_the_outcome_unknown() -> None:
     """Goal (REG-3): the coordinator remembers the operation that preceded its own. So it can tell that its change did not
     happen although the history is full, and repeats it."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for number in range(20):
             await b.put(b"%d," % number)
         await until(lambda: world.holding(b"19,") == 3)
@@ -113,7 +113,7 @@ def test_a_full_history_alone_does_not_make_the_outcome_unknown() -> None:
 def test_racing_changes_of_a_key_with_a_full_history_all_succeed() -> None:
     """Goal (REG-3): if three coordinators race for a key with a full history, every change succeeds and is applied once."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         for _ in range(20):
             await peers[0].change(appended(b"x"))
 
@@ -132,7 +132,7 @@ def test_a_change_that_only_its_coordinator_accepted_is_proposed_again() -> None
     """Goal (REG-3): if only the coordinator itself accepted its change and another one followed, the change is proposed
     again on the new value."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(ACCEPT, sender=a):
             task = asyncio.ensure_future(a.change(appended(b"mine,")))
             await until(lambda: a.holds() == b"mine,")
@@ -149,7 +149,7 @@ def test_without_answers_to_an_accept_the_outcome_is_unknown() -> None:
     """Goal (REG-3): if no owner answers after an accept was sent, the coordinator raises UnknownOutcome, as its own copy may
     be chosen later."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.when(lambda: world.isolate(a), ACCEPT, sender=a):
             error = await error_of(a.put(b"v"))
         assert isinstance(error, UnknownOutcome)
@@ -163,7 +163,7 @@ def test_without_a_majority_for_the_prepare_nothing_changed() -> None:
     """Goal (REG-3): without a majority for the prepare, the coordinator raises Unavailable within 5 s and reports that
     nothing changed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(a)
         start_s = world.now
         error = await error_of(a.put(b"v"))
@@ -180,7 +180,7 @@ def test_a_lost_accept_cannot_be_chosen_after_a_refusal() -> None:
     older value, for which the change must be refused. Before the coordinator raises Conflict it sends an accept with a
     higher ballot, so that its first accept can never be chosen."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         first, second, third = world.owners(KEY)
         outsider = next(peer for peer in peers if peer not in (first, second, third))
         for _ in range(20):  # a full history: its ids do not show whether our accept was chosen
@@ -205,7 +205,7 @@ def test_a_refusal_needs_no_further_accept_if_a_higher_ballot_is_chosen() -> Non
     """Goal (REG-3): if a majority agrees on a value with a higher ballot than the lost accept, the coordinator raises
     Conflict without a further accept."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         first, second, third = world.owners(KEY)
         outsider = next(peer for peer in peers if peer not in (first, second, third))
         with world.lost(ACCEPT, sender=outsider, to=second), world.lost(ACCEPT, sender=outsider, to=third):
@@ -229,7 +229,7 @@ async def put_head(peer: Peer, payload: bytes | None = b"v") -> Current:
     return await peer.replica.registers.change(HEAD, lambda _: Assign(payload), gate=1)
 
 
-async def with_room_for_promises(world: World) -> None:
+async def with_room_for_promises(world: SimPeers) -> None:
     """Create a bucket, and give every owner a durable bound that covers the next second's ballots."""
     await world.peers[0].put(gate_payload(OPEN, 1), gate_key_of(HEAD))
     await asyncio.sleep(0.1)
@@ -245,7 +245,7 @@ def test_if_all_owners_are_full_nothing_changed() -> None:
     """Goal (REG-3, ACC-5): if all owners are full, the coordinator soon raises Full and reports that nothing changed. That
     stays true when there is room again. To be certain it waits for the third owner's answer."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await with_room_for_promises(world)
         with world.late(0.05, ACCEPT, to=peers[2]):
             fill(*peers)
@@ -267,7 +267,7 @@ def test_if_one_owner_had_room_the_outcome_is_unknown() -> None:
     """Goal (REG-3): if two owners are full and the third accepted the value, the outcome is unknown, as the value may still
     be chosen. The next change is refused before an accept is sent, with a certain outcome."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         fill(b, c)
         assert type(await error_of(put_head(a, b"first"))) is UnknownOutcome
@@ -283,7 +283,7 @@ def test_if_one_owner_had_room_the_outcome_is_unknown() -> None:
 def test_if_one_owner_is_silent_and_two_are_full_the_outcome_is_unknown() -> None:
     """Goal (REG-3): if two owners are full and the third accepted but did not answer, the outcome is unknown."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         fill(a, b)
         with world.when(lambda: world.silence(c), ACCEPT, to=c):
@@ -297,7 +297,7 @@ def test_a_refusal_by_all_owners_does_not_settle_an_earlier_accept() -> None:
     """Goal (REG-3): the first accept was not answered, and a second one was refused by all owners as full. The outcome is
     unknown, as the first may still be chosen."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         world.network.doubted |= {(a.id, c.id)}
         with (
@@ -327,7 +327,7 @@ def test_with_a_full_disk_a_lost_accept_stays_in_doubt_unless_a_higher_ballot_wo
             return Assign(b"mine")
         return Keep if keep else Conflict("it is there")
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         first, second, third = world.owners(HEAD)
         outsider = next(peer for peer in peers if peer not in (first, second, third))
         await with_room_for_promises(world)
@@ -359,7 +359,7 @@ def test_full_disks_do_not_keep_a_majority_from_being_read() -> None:
     """Goal (REG-2, P2): two of three owners hold an acknowledged value, and all disks are full. Reads through any peer
     return the value, although the third owner cannot be repaired."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         with world.lost(ACCEPT, to=c):
             await put_head(a, b"acknowledged")
@@ -377,7 +377,7 @@ def test_reads_and_refusals_succeed_without_a_repair_while_two_owners_are_full()
     Reads and refusals succeed without a repair. If only one owner accepted a repair, the value would have two ballots and a
     majority for neither."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         with world.lost(ACCEPT, to=b):
             await put_head(a, b"acknowledged")
@@ -398,7 +398,7 @@ def test_a_put_stores_nothing_on_the_third_owner_if_two_are_full() -> None:
     """Goal (REG-3): if two of three owners are full, a put raises Full and stores nothing on the third. Otherwise one owner
     would hold a value that no majority has, and reads of the key would wait for room."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         await put_head(a, b"small")
         await until(lambda: world.holding(b"small", HEAD) == 3)
@@ -415,7 +415,7 @@ def test_nearly_full_disks_refuse_puts_and_copies_but_accept_deletions_and_gates
     """Goal: while disks have room only for deletions, puts raise Full and leave no row, and copies between owners are
     refused. Deletions and gates are accepted. With room again puts succeed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         await put_head(a, b"big")
         for peer in (a, b, c):
@@ -447,7 +447,7 @@ def test_after_a_full_disk_deletions_and_gates_succeed_sooner_than_puts() -> Non
     """Goal: after an owner refused a put as full, it still promises. Deletions and gates succeed as soon as the disk has
     room, while puts are refused for FULL_FOR_S."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await with_room_for_promises(world)
         await put_head(a, b"big")
         fill(a, b, c)
@@ -468,7 +468,7 @@ def test_after_a_full_disk_deletions_and_gates_succeed_sooner_than_puts() -> Non
 def test_a_change_succeeds_although_the_coordinator_s_own_copy_fails() -> None:
     """Goal (REG-3): if the coordinator's own copy raises an error, the change succeeds with the two other owners."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         def fail(message: object, reply: object) -> None:
             raise Unavailable("the local owner failed")
 
@@ -483,7 +483,7 @@ def test_if_the_queues_of_all_owners_are_full_nothing_changed() -> None:
     """Goal (REG-3): if the write queues of all owners are full, the coordinator raises Unavailable, and nothing has
     changed."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         def saturate() -> None:
             for peer in peers:
                 peer.rows.traits.queue_hard = 0
@@ -505,7 +505,7 @@ def test_a_change_that_another_coordinator_repeated_is_applied_once() -> None:
     """Goal (REG-4): a client repeats a write through another coordinator and then writes another value. When the first
     coordinator continues, the old write is not applied again. The same holds for a deletion."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for first, again in ((b"old", b"new"), (None, b"newer")):
             operation = bytes(7) + (b"\1" if first else b"\2")
             await b.change(lambda _, first=first: Assign(first), operation=operation)  # type: ignore[misc]
@@ -521,7 +521,7 @@ def test_an_operation_that_the_history_dropped_is_not_applied_again() -> None:
     """Goal (REG-4): a repeated operation that the history has dropped raises UnknownOutcome and changes nothing. An
     operation that follows the newest one in the history is applied."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         changes, operation = a.replica.registers, b"complete"
         first = await judged(a)
         done = await changes.change(KEY, appended(b"x"), operation=operation, follows=first.newest)
@@ -551,7 +551,7 @@ async def judged(peer: Peer) -> Current:
 def test_a_change_sees_the_ballot_of_its_accept_which_is_above_the_requested_minimum() -> None:
     """Goal: the ballot that a judge sees is the one under which its value is accepted. It is above the requested minimum."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await b.put(b"before")
         told: list[Current] = []
 
@@ -570,7 +570,7 @@ def test_a_change_sees_the_ballot_of_its_accept_which_is_above_the_requested_min
 def test_an_operation_sent_through_several_coordinators_is_applied_once() -> None:
     """Goal (REG-4): one operation that is sent through three peers at once is applied once."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         tasks = [
             asyncio.ensure_future(one.change(appended(b"x"), operation=b"the same")) for one in (a, b, c)
         ]

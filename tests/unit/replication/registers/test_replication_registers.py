@@ -14,7 +14,17 @@ from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, REA
 from peer.replication.registers import coordinator
 from peer.replication.registers.coordinator import Keep
 from peer.replication.value import encode_side
-from tests.support.replication.world import KEY, SPACE, Peer, World, appended, create, error_of, rot, simulate
+from tests.support.replication.world import (
+    KEY,
+    SPACE,
+    Peer,
+    SimPeers,
+    appended,
+    create,
+    error_of,
+    rot,
+    simulate,
+)
 from tests.support.waiting import until
 
 # --- the plain case
@@ -24,7 +34,7 @@ def test_a_value_can_be_written_read_and_deleted_through_any_peer() -> None:
     """Goal: a value, with its inline bytes, can be read through any peer, and is gone after a deletion. All owners agree in
     the end."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         assert await a.get() is None
         await a.put(b"one", side=b"inline")
         found = await b.replica.registers.read(KEY, want_side=True)
@@ -41,7 +51,7 @@ def test_a_value_can_be_written_read_and_deleted_through_any_peer() -> None:
 def test_a_read_takes_one_round_and_writes_nothing_if_the_owners_agree() -> None:
     """Goal: if the owners agree, a read takes one round and writes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         await until(lambda: world.holding(b"v") == 3)
         with world.lost(PREPARE, ACCEPT, READ):
@@ -57,7 +67,7 @@ def test_a_read_takes_one_round_and_writes_nothing_if_the_owners_agree() -> None
 def test_a_change_starts_from_the_value_with_the_highest_ballot() -> None:
     """Goal (REG-1): a change starts from the value with the highest ballot that a majority returns."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         low, high = world.ballot(-2 * SECOND_US), world.ballot(-SECOND_US)
         await a.plant(b"high,", high)
         await b.plant(b"low,", low)
@@ -74,7 +84,7 @@ def test_racing_increments_are_all_counted(seed_key: int) -> None:
     """Goal (REG-1): concurrent changes of one key through several coordinators are all applied."""
     key = SPACE.row_key(b"counter %d" % seed_key)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.late(0.003, ACCEPT, to=world.peers[seed_key]):
             await asyncio.gather(*(peer.change(appended(b"x"), key) for peer in (a, b, c) * 4))
         assert await a.get(key) == b"x" * 12
@@ -88,7 +98,7 @@ def test_racing_increments_are_all_counted(seed_key: int) -> None:
 def test_a_value_on_one_owner_is_stored_by_a_majority_before_it_is_read() -> None:
     """Goal (REG-2): a read that finds a value on only one owner has a majority store it before it returns the value."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.plant(b"left behind", world.ballot())
         world.isolate(a)
         assert await b.get() is None
@@ -106,7 +116,7 @@ def test_a_value_on_one_owner_is_stored_by_a_majority_before_it_is_read() -> Non
 def test_a_read_repairs_an_owner_that_lacks_the_value() -> None:
     """Goal (REG-2): if one of two owners that answer lacks the value, the read repairs it there."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(ACCEPT, to=c):
             await a.put(b"v", side=b"inline")
         world.isolate(a)
@@ -122,7 +132,7 @@ def test_a_read_repairs_an_owner_that_lacks_the_value() -> None:
 def test_a_read_that_cannot_repair_returns_no_value() -> None:
     """Goal (REG-2): if the owners disagree and the repair fails, the read raises Unavailable and returns neither value."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.plant(b"left behind", world.ballot())
         world.isolate(c)
         with world.lost(ACCEPT):
@@ -136,7 +146,7 @@ def test_a_read_that_cannot_repair_returns_no_value() -> None:
 def test_a_creation_is_refused_only_after_a_majority_holds_the_value() -> None:
     """Goal (REG-2): a creation is refused with Conflict only after a majority holds the existing value."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.plant(b"left behind", world.ballot())
         world.isolate(c)
         with pytest.raises(Conflict):
@@ -151,7 +161,7 @@ def test_a_creation_is_refused_only_after_a_majority_holds_the_value() -> None:
 def test_a_creation_that_cannot_settle_the_existing_value_is_unavailable() -> None:
     """Goal (REG-2): if no majority can store the existing value, the creation raises Unavailable instead of Conflict."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.plant(b"left behind", world.ballot())
         world.isolate(c)
         with world.lost(ACCEPT):
@@ -165,7 +175,7 @@ def test_a_creation_that_cannot_settle_the_existing_value_is_unavailable() -> No
 def test_a_refusal_on_a_chosen_value_needs_no_second_round() -> None:
     """Goal: if a majority already agrees on the existing value, a refused creation writes nothing."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         await until(lambda: world.holding(b"v") == 3)
         with world.lost(ACCEPT) as accepts, pytest.raises(Conflict):
@@ -181,7 +191,7 @@ def test_a_refusal_on_a_chosen_value_needs_no_second_round() -> None:
 def test_a_damaged_row_is_outvoted_and_replaced_by_the_next_change() -> None:
     """Goal (ACC-4): reads succeed although one owner's row is damaged, and the next change replaces that row."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         await until(lambda: world.holding(b"v") == 3)
         a.crash()
@@ -203,7 +213,7 @@ def test_lost_inline_bytes_of_an_unchosen_value_do_not_block_a_change() -> None:
     """Goal: one owner has the highest ballot, of a value that was never chosen, and has lost its inline bytes. It abstains,
     and the change goes on from the majority's value in time."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"chosen", side=b"bytes")
         await until(lambda: world.holding(b"chosen") == 3)
         await a.plant(b"left behind", world.ballot(), side=b"lost")
@@ -226,7 +236,7 @@ def test_a_silent_owner_delays_only_the_first_request(first: str) -> None:
     """Goal: an owner that is frozen but alive by gossip delays the first request by less than 0.5 s, and later ones hardly
     at all."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"v")
         silent = next(p for p in world.peers if p.id == a.replica.prefer(o.id for o in world.owners(KEY))[1])
         silent.env.pause()
@@ -243,7 +253,7 @@ def test_a_silent_owner_delays_only_the_first_request(first: str) -> None:
 def test_a_read_gets_the_value_from_another_owner_if_the_first_does_not_answer() -> None:
     """Goal: if the owner that was asked for the value does not answer, a read gets the value from another one."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await peers[0].put(b"v")
         owners = world.owners(KEY)
         reader = next(peer for peer in peers if peer not in owners)
@@ -260,7 +270,7 @@ def test_a_read_gets_the_value_from_another_owner_if_the_first_does_not_answer()
 def test_any_peer_can_coordinate_a_key_but_only_its_owners_store_it() -> None:
     """Goal: any peer can coordinate a key, but only its owners store the row."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         owners = world.owners(KEY)
         for peer in peers:
             await peer.change(appended(b"x"))
@@ -277,7 +287,7 @@ def test_changes_of_a_key_through_one_coordinator_run_in_order_of_arrival() -> N
     """Goal: concurrent changes of one key through one coordinator run one after the other, in the order in which they
     came."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await asyncio.gather(*(a.change(appended(b"%d" % n)) for n in range(10)))
         assert await b.get() == b"0123456789"
         assert a.counts["conflicts"] == 0
@@ -289,7 +299,7 @@ def test_changes_beyond_the_queue_limit_of_a_key_get_slow_down(monkeypatch: pyte
     """Goal (P8): if too many changes of one key wait, further ones get SlowDown at once. Other keys are not affected."""
     monkeypatch.setattr(coordinator, "QUEUE_MOST", 4)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         tasks = [asyncio.ensure_future(a.change(appended(b"x"))) for _ in range(7)]
         other = asyncio.ensure_future(a.put(b"v", SPACE.row_key(b"other")))
         results = await asyncio.gather(*tasks, return_exceptions=True)
@@ -304,7 +314,7 @@ def test_changes_beyond_the_queue_limit_of_a_key_get_slow_down(monkeypatch: pyte
 def test_time_in_the_queue_counts_towards_the_deadline_of_a_change() -> None:
     """Goal: time in the queue counts towards a change's 5 s."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(a)
         first = asyncio.ensure_future(a.put(b"1"))
         await asyncio.sleep(0.1)
@@ -323,7 +333,7 @@ def test_time_in_the_queue_counts_towards_the_deadline_of_a_change() -> None:
 def test_a_waiter_that_times_out_just_as_the_key_is_released_gets_slow_down() -> None:
     """Goal: the release takes it from the queue before it wakes up to leave the queue itself."""
 
-    async def scenario(world: World, a: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
         locks = coordinator.KeyLocks(a.env)
         await locks.acquire(KEY, 1.0)
         a.env.call_later(2.0, lambda: locks.release(KEY))
@@ -338,7 +348,7 @@ def test_a_waiter_that_times_out_just_as_the_key_is_released_gets_slow_down() ->
 def test_a_cancelled_change_does_not_block_its_key() -> None:
     """Goal: a cancelled change, running or queued, does not block the key."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         running, queued, last = (asyncio.ensure_future(a.change(appended(b"%d" % n))) for n in range(3))
         await asyncio.sleep(0)
         queued.cancel()
@@ -355,7 +365,7 @@ def test_a_cancelled_change_does_not_block_its_key() -> None:
 def test_a_prepare_on_a_pending_commit_waits_for_it() -> None:
     """Goal (ACC-2): a change that meets a pending commit waits for it and builds on its value."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         a.rows.traits.commit_s = 0.2
         accept = asyncio.ensure_future(a.plant(b"first,", world.ballot()))
         await asyncio.sleep(0.01)
@@ -369,7 +379,7 @@ def test_a_prepare_on_a_pending_commit_waits_for_it() -> None:
 def test_duplicates_of_every_message_change_nothing() -> None:
     """Goal: if every message is delivered twice, each change is still applied once."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.network.weather.duplicate = 1.0
         await asyncio.gather(*(peer.change(appended(b"x")) for peer in (a, b, c) * 3))
         world.network.weather.duplicate = 0.0
@@ -381,7 +391,7 @@ def test_duplicates_of_every_message_change_nothing() -> None:
 def test_late_accepts_of_a_dead_coordinator_do_not_undo_what_followed() -> None:
     """Goal: accepts that arrive after a newer value was chosen are refused."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         old = world.ballot(-SECOND_US)
         await b.put(b"went on")
         value = b"\x01op-id-99late"
@@ -398,7 +408,7 @@ def test_the_ballot_of_an_owner_with_damaged_inline_bytes_still_confirms_a_read(
     """Goal: one owner is cut off and another has damaged inline bytes. Its ballot still confirms the third owner's value, so
     a read succeeds without a repair."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         a, b, c = peers
         await a.put(b"v", side=b"inline")
         await until(lambda: world.holding(b"v") == 3)

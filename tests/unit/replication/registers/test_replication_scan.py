@@ -20,7 +20,7 @@ from peer.replication.registers.scan import DIGEST, ROWS, Page, digest_of
 from peer.replication.value import encode_row, wrap
 from ring.epoch import Epoch
 from tests.support.effort import examples, only
-from tests.support.replication.world import POWER, Peer, World, ballot_at, error_of, rot, simulate
+from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, rot, simulate
 from tests.support.waiting import until
 
 THREE = Space(SYSTEM, b"scanning", 3, POWER)
@@ -92,7 +92,7 @@ def test_pages_hold_exactly_the_live_keys(
     changes."""
     space = Space(SYSTEM, b"scanning", shards, POWER)
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         live: dict[bytes, bytes] = {}
         for number, (name, exists, missing) in enumerate(steps):
             key, payload = b"key %02d" % name, b"%d" % number
@@ -117,7 +117,7 @@ def test_pages_hold_exactly_the_live_keys(
 def test_a_listing_reads_no_single_keys_if_the_owners_agree() -> None:
     """Goal: if the owners agree, one sends rows and another a digest, and no key is read by itself."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         names = [b"%02d" % number for number in range(20)]
         for name in names:
             await put(a, name)
@@ -134,7 +134,7 @@ def test_a_listing_reads_no_single_keys_if_the_owners_agree() -> None:
 def test_a_scan_of_one_shard_returns_only_its_keys() -> None:
     """Goal: a scan of one shard returns only the keys of that shard."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         mine, others = in_shard(1, b"n", 3), in_shard(2, b"n", 2)
         for name in mine + others:
             await put(a, name)
@@ -147,7 +147,7 @@ def test_a_scan_of_one_shard_returns_only_its_keys() -> None:
 def test_a_page_includes_its_start_excludes_its_end_and_stops_at_its_limit() -> None:
     """Goal: `start` is inclusive and `end` exclusive. An empty `end` means no end. A full page says where it ends."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for letter in b"abcdef":
             await put(a, bytes([letter]))
         assert [key for key, _ in (await page(b, b"b", b"e")).entries] == [b"b", b"c", b"d"]
@@ -166,7 +166,7 @@ def test_a_page_includes_its_start_excludes_its_end_and_stops_at_its_limit() -> 
 def test_a_key_that_one_owner_missed_is_listed() -> None:
     """Goal (SCAN-1): an acknowledged key that one owner missed is listed, whichever two owners answer."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(ACCEPT, to=c):
             await put(a, b"key")
         for peer in (a, b, c):
@@ -178,7 +178,7 @@ def test_a_key_that_one_owner_missed_is_listed() -> None:
 def test_a_deleted_key_is_not_listed_although_one_owner_missed_the_deletion() -> None:
     """Goal (SCAN-1): a deleted key is not listed, although one owner missed the deletion."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await put(a, b"key")
         await asyncio.sleep(0.1)
         with world.lost(ACCEPT, to=c):
@@ -194,7 +194,7 @@ def test_a_deleted_key_is_not_listed_although_one_owner_missed_the_deletion() ->
 def test_a_key_on_one_owner_is_stored_by_a_majority_before_it_is_listed() -> None:
     """Goal (SCAN-1): a value that only one owner holds is stored by a majority before it is listed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.plant(b"left behind", world.ballot(), THREE.row_key(b"key"))
         world.isolate(c)
         assert (await page(b)).entries == [(b"key", b"left behind")]
@@ -209,7 +209,7 @@ def test_a_key_on_one_owner_is_stored_by_a_majority_before_it_is_listed() -> Non
 def test_a_key_that_a_majority_lacks_is_listed_only_if_it_can_be_read_afterwards() -> None:
     """Goal (SCAN-1): that two owners answer without the key proves a tombstone on the third, but no value."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await a.plant(b"left behind", world.ballot(), THREE.row_key(b"key"))
         listed = dict((await page(a)).entries)
         a.crash()
@@ -221,7 +221,7 @@ def test_a_key_that_a_majority_lacks_is_listed_only_if_it_can_be_read_afterwards
 def test_a_listing_returns_the_values_with_the_highest_ballots() -> None:
     """Goal (SCAN-1): a listing returns the newest value, also if the owner that sends rows has an older one."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await put(a, b"key", b"old")
         await asyncio.sleep(0.1)
         with world.lost(ACCEPT, to=c):
@@ -237,7 +237,7 @@ def test_keys_that_exist_all_the_time_are_listed_while_others_change() -> None:
     stable = [b"stable %02d" % number for number in range(0, 20, 2)]
     absent = [b"stable %02d" % number for number in range(1, 20, 2)]
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         for name in stable:
             await put(peers[0], name)
         for name in absent:
@@ -263,7 +263,7 @@ def test_keys_that_exist_all_the_time_are_listed_while_others_change() -> None:
 def test_a_damaged_row_is_listed_from_a_good_owner() -> None:
     """Goal (ACC-4, P5): a key whose row is damaged on one owner is listed with the value of the others."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for name in (b"a", b"b", b"c"):
             await put(a, name, b"payload of " + name)
         await asyncio.sleep(0.1)
@@ -284,7 +284,7 @@ def test_a_page_ends_where_a_truncated_answer_ends(monkeypatch: pytest.MonkeyPat
     later pages."""
     monkeypatch.setattr(scan, "WALK_ROWS", 45)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         dead = in_shard(0, b"a", 40)
         late = in_shard(0, b"b", 1)[0]
         other = in_shard(1, b"z", 1)[0]
@@ -304,7 +304,7 @@ def test_a_page_ends_where_a_truncated_answer_ends(monkeypatch: pytest.MonkeyPat
 def test_a_page_ends_at_the_smallest_key_at_which_an_answer_was_cut_off() -> None:
     """Goal (SCAN-2): if two answers are cut off at different keys, the page ends at the smaller one."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         names = in_shard(0, b"a", 60)
         with world.lost(ACCEPT, to=c):
             for name in names[::2]:
@@ -324,7 +324,7 @@ def test_a_page_ends_at_the_smallest_key_at_which_an_answer_was_cut_off() -> Non
 def test_without_a_majority_there_is_no_page() -> None:
     """Goal (SCAN-3): without a majority a listing raises Unavailable and returns no partial page."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await put(a, b"key")
         world.isolate(a)
         assert isinstance(await error_of(page(a)), Unavailable)
@@ -335,7 +335,7 @@ def test_without_a_majority_there_is_no_page() -> None:
 def test_a_listing_succeeds_with_one_silent_owner() -> None:
     """Goal: a listing succeeds with any one of three owners silent."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await put(peers[0], b"key")
         await asyncio.sleep(0.1)
         for silent in peers:
@@ -352,7 +352,7 @@ def test_a_listing_succeeds_with_one_silent_owner() -> None:
 def test_a_silent_owner_delays_only_the_first_page_by_one_hedge(which: int) -> None:
     """Goal: an owner that is silent but alive by gossip delays a page by HEDGE_S. Later pages ask it last."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         await put(peers[0], b"key")
         await asyncio.sleep(0.1)
         silent = peers[which]
@@ -372,7 +372,7 @@ def test_a_hedged_page_is_complete_although_an_owner_missed_changes() -> None:
     """Goal (SCAN-1): a page is complete also if the owner that replaces a silent one, or the other one, has missed a key."""
     for which in range(3):
 
-        async def scenario(world: World, *peers: Peer, which: int = which) -> None:
+        async def scenario(world: SimPeers, *peers: Peer, which: int = which) -> None:
             lagging, silent, asker = peers[which], peers[(which + 1) % 3], peers[(which + 2) % 3]
             await put(asker, b"seen by all")
             with world.lost(ACCEPT, to=lagging):
@@ -388,7 +388,7 @@ def test_a_hedged_page_is_complete_although_an_owner_missed_changes() -> None:
 def test_the_late_answer_of_a_slow_owner_is_used_if_no_other_is_left() -> None:
     """Goal: if no other owner is left to ask, the late answer of a slow one is used."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await put(a, b"key")
         await asyncio.sleep(0.1)
         world.silence(c)
@@ -405,7 +405,7 @@ def test_listings_are_complete_with_more_peers_than_replicas() -> None:
     space = Space(SYSTEM, b"scanning", 16, POWER)
     names = [b"%03d" % number for number in range(60)]
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         for number, name in enumerate(names):
             await put(peers[number % 6], name, space=space)
         world.isolate(peers[5])
@@ -419,7 +419,7 @@ def test_requests_of_a_page_are_batched_for_each_peer() -> None:
     """Goal: a page over 16 shards takes at most two requests to other peers in all."""
     space = Space(SYSTEM, b"scanning", 16, POWER)
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for number in range(30):
             await put(a, b"%d" % number, space=space)
         await asyncio.sleep(0.1)
@@ -462,7 +462,7 @@ def test_answers_with_rows_and_with_digests_cover_the_same_range(
     }
     live = [(key, rows[key]) for key, size in zip(keys, sizes, strict=True) if size is not None]
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await hold(a, rows)
         start, found = b"", []
         while True:
@@ -488,7 +488,7 @@ def test_from_format_level_2_a_page_skips_thousands_of_tombstones_in_one_round(l
     """Goal: at format level 2 a page skips thousands of tombstones in one round, without sending them. At level 1 it takes
     many rounds."""
 
-    async def scenario(world: World, *peers: Peer) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
         space = Space(SYSTEM, b"scanning", 16, POWER)
         dead = [space.row_key(b"%05d" % number) for number in range(6_000)]
         last = space.row_key(b"99999")
@@ -507,7 +507,7 @@ def test_from_format_level_2_a_page_skips_thousands_of_tombstones_in_one_round(l
 def test_a_row_that_a_flipped_bit_made_a_tombstone_is_listed() -> None:
     """Goal (SCAN-6): a flipped bit makes a live row look like a tombstone on one owner. The key is still listed."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for name in (b"a", b"b", b"c"):
             await put(a, name)
         await asyncio.sleep(0.1)
@@ -524,7 +524,7 @@ def test_a_row_that_a_flipped_bit_made_a_tombstone_is_listed() -> None:
 def test_owners_that_disagree_about_one_shard_do_not_shorten_the_page(level: int) -> None:
     """Goal: if the owners of one shard disagree about a key, the page covers as much as it would otherwise."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         space = Space(SYSTEM, b"scanning", 16, POWER)
         rows = {
             key: stored(key, None) for key in (space.row_key(b"%05d" % number) for number in range(3_000))
@@ -546,7 +546,7 @@ def test_no_single_key_is_read_if_two_owners_agree_against_the_third(purged: boo
     """Goal: if one owner missed many deletions, or purged its tombstones first, the agreement of the two others is enough.
     No key is read by itself, which would write each tombstone again."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         keys = [THREE.row_key(b"%03d" % number) for number in range(300)]
         for peer in (a, b):
             await hold(peer, {key: stored(key, None, 2) for key in keys})
@@ -565,7 +565,7 @@ def test_no_single_key_is_read_if_two_owners_agree_against_the_third(purged: boo
 def test_a_page_does_not_wait_for_a_silent_owner_if_the_two_others_disagree() -> None:
     """Goal: if two owners disagree and the third is silent, a page still takes less than HEDGE_S."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await put(a, b"key")
         await asyncio.sleep(0.1)
         world.silence(c)
@@ -585,7 +585,7 @@ def test_a_key_with_a_tombstone_on_one_owner_is_listed_if_a_read_finds_it() -> N
     """Goal (SCAN-1): a tombstone that only one owner holds does not hide the key by itself: the key is read, and listed if
     it exists."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(ACCEPT, to=a):
             await put(b, b"key")
         await asyncio.sleep(0.1)
@@ -631,7 +631,7 @@ def test_a_digest_depends_only_on_keys_and_ballots(rows: list[tuple[bytes, int]]
 def test_a_page_has_at_most_1001_rows_whatever_limit_is_requested(limit: int) -> None:
     """Goal (P8): a page holds at most 1,001 rows, whatever limit is requested."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         prefix = ONE.prefix(0)
         rows = [(prefix + b"%05d" % n, wrap(b"v", b"", b"op-id-01")) for n in range(1200)]
         for peer in world.peers:
@@ -668,7 +668,7 @@ def test_answers_with_long_keys_and_much_metadata_fit_into_messages(shards: int,
     space = Space(SYSTEM, b"scanning", shards, POWER)
     keys = [LONG + b"%06d" % number for number in range(1500)]
 
-    async def scenario(world: World, a: Peer, *others: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, *others: Peer) -> None:
         await fill(world.peers, space, keys, value_bytes)
         assert await listing(a, 1000, space) == keys
         assert scan_counts(a)["doubtful_shards"] == 0
@@ -682,7 +682,7 @@ def test_answers_fit_into_messages_if_the_owners_disagree() -> None:
     space = Space(SYSTEM, b"scanning", 64, POWER)
     keys = [LONG + b"%06d" % number for number in range(800)]
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await fill([a, b, c], space, keys, 8_000)
         for number in range(0, 800, 100):
             row = space.row_key(keys[number])

@@ -30,7 +30,7 @@ from ring.levels import SEEKS_LEVEL, TOMBSTONES_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
-from tests.support.replication.world import POWER, Peer, World, ballot_at, error_of, rot, simulate
+from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, rot, simulate
 from tools.lab.sim.judges.listing import is_indexed
 from tools.lab.sim.machine.disk import SimRows
 
@@ -108,7 +108,7 @@ KEYS = st.lists(st.sampled_from([b"a", b"b", b"/", b"/", b"\0", "é".encode()]),
 def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
     steps, views, limit, peers, versions, passed
 ):
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [], 5)
         if versions:
             await objects.buckets.set_versioning("bucket", ENABLED)
@@ -164,7 +164,7 @@ def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
 def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, peers, level):
     """Goal (INDEX-6)."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await world.found(level=level)
         objects, current, env = await bucket(stores, [], 3), set(), stores[0].peer.env
         through, views = objects_of(stores[-1]), [(b"", b"/"), (b"a/", b"")]
@@ -186,7 +186,7 @@ def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, p
 
 
 def test_a_deleted_tree_is_read_once_while_other_keys_change_and_the_cache_is_bounded() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, gone := [b"gone/%0200d" % number for number in range(40)])
         for key in gone:
             await objects.delete("bucket", key)
@@ -210,7 +210,7 @@ def test_a_deleted_tree_is_read_once_while_other_keys_change_and_the_cache_is_bo
 def test_a_tombstone_that_one_owner_has_is_settled_before_a_listing_omits_the_key() -> None:
     """Goal (SEEK-5): the second owner lacks the key, and the third, which has its value, is silent at first."""
 
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, (first, second, third) = await bucket(stores, []), (store.peer for store in stores)
         with world.lost(ACCEPT, to=second):
             await put(objects, b"a", b"x")
@@ -226,7 +226,7 @@ def test_a_tombstone_that_one_owner_has_is_settled_before_a_listing_omits_the_ke
 
 @pytest.mark.parametrize("peers", [3, 6])
 def test_a_folder_costs_each_owner_one_seek_and_no_row(peers: int) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         keys = [b"%d/%03d" % (folder, number) for folder in range(5) for number in range(60)]
         objects = await bucket(stores, [*keys, b"readme"], 64)
         await objects.buckets.set_versioning("bucket", ENABLED)
@@ -252,7 +252,7 @@ def test_a_folder_costs_each_owner_one_seek_and_no_row(peers: int) -> None:
 
 
 def test_a_folder_that_only_a_stale_owner_has_is_not_listed_and_costs_few_pages() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         gone = [b"gone/%03d" % number for number in range(100)]
         objects = await bucket(stores, [b"a/1", *gone, b"z/1"])
         with world.lost(ACCEPT, to=stores[1].peer):
@@ -266,7 +266,7 @@ def test_a_folder_that_only_a_stale_owner_has_is_not_listed_and_costs_few_pages(
 
 @pytest.mark.parametrize("peers", [1, 3])
 def test_a_rotten_entry_hides_no_key_and_has_the_index_made_anew(peers: int) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, peer = await bucket(stores, [b"a/1", b"b", b"c"]), stores[0].peer
         rot(peer.disk, INDEX_TABLE, peer.disk.tables[INDEX_TABLE].keys()[0])
         assert await listed(objects) == [b"a/", b"b", b"c"]
@@ -280,7 +280,7 @@ def test_a_rotten_entry_hides_no_key_and_has_the_index_made_anew(peers: int) -> 
 @pytest.mark.parametrize("bit", [0x80, 1], ids=["later", "earlier"])
 @pytest.mark.parametrize("finder", ["listing", "check"])
 def test_an_entry_that_is_out_of_order_goes_with_the_whole_table(bit: int, finder: str) -> None:
-    async def scenario(world: World, store: Store) -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
         keys = [b"%02d" % number for number in range(21)]
         objects, peer = await bucket((store,), keys), store.peer
         table = peer.disk.tables[INDEX_TABLE]
@@ -300,7 +300,7 @@ def test_an_entry_that_is_out_of_order_goes_with_the_whole_table(bit: int, finde
 
 
 def test_lost_and_stray_entries_change_no_listing_and_a_check_mends_them() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, peer = await bucket(stores, [b"a/1", b"b", b"c", b"d/1"]), stores[0].peer
         table = peer.disk.tables[INDEX_TABLE]
         before = dict(table.items())
@@ -319,7 +319,7 @@ def test_lost_and_stray_entries_change_no_listing_and_a_check_mends_them() -> No
 
 
 def test_a_check_of_a_sound_index_leaves_it_in_use_and_writes_no_entry() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, peer = await bucket(stores, [b"%03d" % number for number in range(50)]), stores[0].peer
         peer.replica.acceptor.index.check()
         worker, number = Indexing(peer.replica, peer.rows), 0
@@ -334,7 +334,7 @@ def test_a_check_of_a_sound_index_leaves_it_in_use_and_writes_no_entry() -> None
 
 
 def test_an_upgraded_disk_builds_its_index_beside_writes_and_over_a_crash() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await world.found(level=SEEKS_LEVEL - 1)
         keys = [b"%d/%02d" % (number % 3, number) for number in range(60)]
         objects, peer = await bucket(stores, keys), stores[1].peer
@@ -374,7 +374,7 @@ def plant(peer: Peer, keys: list[bytes], payload: bytes = b"v") -> None:
 def test_a_pass_does_not_bring_back_the_entry_of_a_row_whose_deletion_is_queued() -> None:
     """Goal (INDEX-4)."""
 
-    async def scenario(world: World, peer: Peer) -> None:
+    async def scenario(world: SimPeers, peer: Peer) -> None:
         plant(peer, [b"a", b"b"])
         compare = indexing.differences
 
@@ -393,7 +393,7 @@ def test_a_pass_does_not_bring_back_the_entry_of_a_row_whose_deletion_is_queued(
 def test_a_pass_indexes_a_row_whose_change_failed_beside_it() -> None:
     """Goal (INDEX-4): the commit that should have written the entry is no reason to go without one."""
 
-    async def scenario(world: World, peer: Peer) -> None:
+    async def scenario(world: SimPeers, peer: Peer) -> None:
         plant(peer, [b"a", b"b", b"c"])
         compare, failed = indexing.differences, []
 
@@ -412,7 +412,7 @@ def test_a_pass_indexes_a_row_whose_change_failed_beside_it() -> None:
 
 
 def test_a_delimiter_that_is_longer_than_any_key_makes_no_folders() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [b"a/1", b"b"])
         assert await listed(objects, delimiter=b"/" * 5000) == [b"a/1", b"b"]
 
@@ -425,7 +425,7 @@ def ask(**fields) -> seek.messages.Seek:
 
 
 def test_an_answer_fits_a_message_and_a_late_one_ends_early() -> None:
-    async def scenario(world: World, peer: Peer) -> None:
+    async def scenario(world: SimPeers, peer: Peer) -> None:
         keys = [b"%04d/" % number + b"k" * 1000 for number in range(1200)]
         plant(peer, keys, b"v" * 8000)
         await index(peer)
@@ -438,7 +438,7 @@ def test_an_answer_fits_a_message_and_a_late_one_ends_early() -> None:
 
 
 def test_a_damaged_row_is_listed_from_the_other_owners() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, disk = await bucket(stores, [b"a"]), stores[0].peer.disk
         rot(disk, "rows", next(key for key in disk.tables["rows"] if key[0] == OBJECT))
         assert await listed(objects) == [b"a"]
@@ -447,7 +447,7 @@ def test_a_damaged_row_is_listed_from_the_other_owners() -> None:
 
 
 def test_one_silent_owner_is_passed_over_and_two_fail_the_listing_within_five_seconds() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [b"a/1"])
         for store in stores[1:]:
             with world.lost(SCAN), world.lost(SEEK, to=store.peer):
@@ -461,7 +461,7 @@ def test_one_silent_owner_is_passed_over_and_two_fail_the_listing_within_five_se
 
 @pytest.mark.parametrize("level", [SEEKS_LEVEL - 1, SEEKS_LEVEL])
 def test_owners_that_are_alive_get_time_for_their_disks_but_not_for_ever(level: int) -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         await world.found(level=level)
         objects = await bucket(stores, [b"a/1"])
         with world.late(8.0, SEEK, SCAN):
@@ -474,7 +474,7 @@ def test_owners_that_are_alive_get_time_for_their_disks_but_not_for_ever(level: 
 
 
 def test_a_third_disk_is_not_asked_while_an_owner_that_is_alive_walks() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [b"a/1"])
         with world.late(seek.WALK_S, SEEK) as asked:
             assert await listed(objects) == [b"a/"]
@@ -484,7 +484,7 @@ def test_a_third_disk_is_not_asked_while_an_owner_that_is_alive_walks() -> None:
 
 
 def test_a_page_names_a_folder_by_one_witness() -> None:
-    async def scenario(world: World, *stores: Store) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [b"a/%d" % number for number in range(20)])
         known = await objects.buckets.find("bucket")
         page = await objects._replica.scans.page(

@@ -6,7 +6,7 @@ from peer.replication.messages import ABSTAIN, OK
 from peer.replication.registers.coordinator import Keep
 from peer.replication.value import decode_side
 from tests.support.replication.owner import Owner
-from tests.support.replication.world import KEY, Peer, World, ballot_at, simulate
+from tests.support.replication.world import KEY, Peer, SimPeers, ballot_at, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 
@@ -39,7 +39,7 @@ def test_a_repair_never_spreads_damaged_inline_bytes() -> None:
     """Goal (P2, P5): one owner's inline bytes are damaged and another owner missed the write. The repair copies the bytes of
     the third."""
 
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         world.isolate(c)
         await a.put(b"v", side=b"bytes")
         await until(lambda: world.holding(b"v") == 2)
