@@ -1,7 +1,7 @@
 """The ring: which members own which partition of the key space. Pure functions over data.
 
-Start at `placement`, whose docstring states the rules. It rests on `shares` (what each member should hold) and `draft`
-(how a table gets there). Then read `epoch`, the record that peers agree on.
+Start at `placement`, whose docstring states the rules. It builds on `shares` (what each member should hold) and `draft`
+(the moves that achieve it). Then read `epoch`, the record that peers agree on.
 
 - `members`    a member of the cluster and its checks
 - `hashing`    placement key -> partition (128-bit MurmurHash3)

@@ -27,7 +27,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ring.code import LEAST_BYTES, Code, tolerated_losses
-from ring.epoch import KEY_PRINT_BYTES, Epoch
+from ring.epoch import KEY_FINGERPRINT_BYTES, Epoch
 from ring.levels import CODES_LEVEL
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from ring.placement import place
@@ -267,7 +267,7 @@ def rekeyed(base: Epoch, known: Epoch, access_key: str, secret_key: str) -> Epoc
 def with_cluster_key(base: Epoch, known: Epoch, record: bytes) -> Epoch:
     """Replace `key_record`, provided that it is still that of `known`. Refused if a member has joined since, because
     that member was not asked whether it has the key."""
-    if base.key_record[:KEY_PRINT_BYTES] == record[:KEY_PRINT_BYTES]:
+    if base.key_record[:KEY_FINGERPRINT_BYTES] == record[:KEY_FINGERPRINT_BYTES]:
         return base
     _require_final(base)
     if base.key_record != known.key_record or any(known.member(peer.id) is None for peer in base.members):

@@ -37,7 +37,6 @@ class Code:
 
     @property
     def width(self) -> int:
-        """How many fragments a chunk has."""
         return self.k + self.m
 
     @staticmethod

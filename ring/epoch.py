@@ -1,4 +1,4 @@
-"""The epoch: the record that a change of the ring decides, its voters and its encoding.
+"""The epoch: one agreed state of the ring, with its voters and its encoding.
 
 Epochs are ordered by (generation, number). The generation rises only when an operator overrides a lost majority and
 accepts data loss. A change that moves partitions takes two decided epochs: the joint epoch carries the new and the
@@ -37,12 +37,11 @@ from ring.members import ACTIVE, Member, by_id
 from ring.seats import Seats
 from ring.table import Table, check_replicas
 
-VOTERS = 5
-"""A majority of this many members of epoch e decides epoch e+1; with fewer members, a majority of all."""
+MAX_VOTERS = 5
 
 
-KEY_PRINT_BYTES = 8
-"""The length of the key's fingerprint, with which a `key_record` begins."""
+KEY_FINGERPRINT_BYTES = 8
+"""A `key_record` begins with the cluster key's fingerprint."""
 
 MAX_EPOCH_BYTES = 64 << 20
 """The largest encoded epoch. The largest tables, of power 16 with 16 replicas, have 2 MiB each; members take the rest."""
@@ -59,11 +58,10 @@ _CLUSTER_ID = re.compile(r"[0-9a-f]{32}\Z")
 
 @dataclass(frozen=True, slots=True)
 class Epoch:
-    """One decided state of the ring. Raises ValueError if its parts contradict each other.
+    """Raises ValueError if its fields are inconsistent.
 
-    `members` and `previous_members` are sorted by id. `members` has every owner in `table`. An owner in `previous` may
-    be missing there, as it may have left the ring, but is one of `previous_members`, unless these are empty (not
-    known). `chunk_bytes` is the cluster's chunk size.
+    Both member lists are sorted by id. Every owner in `table` is in `members`, and every owner in `previous` is in
+    `previous_members`, unless that is empty (unknown).
     """
 
     generation: int
@@ -82,7 +80,7 @@ class Epoch:
     root_secret_key: str = field(repr=False)
     previous_members: tuple[Member, ...] = ()
     wanted_replicas: int = 0
-    """`replicas` rises to this number as members join (`changes.admitted`); 0: it stays."""
+    """`replicas` rises to this number as members join (`changes.admitted`); 0 keeps it fixed."""
     seats: Seats | None = None
     """The code and its holders; None if all chunks are copies. In a joint epoch these are the old seats (SEAT-3), whose
     holders are among `everybody`."""
@@ -158,7 +156,6 @@ class Epoch:
 
     @property
     def order(self) -> tuple[int, int]:
-        """(generation, number): the newer of two epochs has the greater order."""
         return self.generation, self.number
 
     def member(self, member_id: str) -> Member | None:
@@ -192,7 +189,6 @@ class Epoch:
         return self.seats is not None or self.unsettled
 
     def coded(self, length: int) -> bool:
-        """Whether a chunk of this length is to be stored as fragments."""
         return self.seats is not None and length > self.seats.least_bytes
 
     def holders(self, partition: int) -> tuple[str, ...]:
@@ -211,9 +207,10 @@ class Epoch:
     ) -> bool:
         """Whether the fragments in these seats suffice to acknowledge a chunk (FRAG-2).
 
-        There must be k + f. Of these, k must survive the loss of any one zone, and of as many zones as a majority of
-        the owners survives, except for losses that even all k + m would not survive. Holders that a joint epoch removes
-        do not count. `machines` overrides the zone of each member, for when the ring's zones may be wrong.
+        It takes k + f, where f is the number of owners that a quorum can lose, at least 1. Of these, k must survive the
+        loss of any one zone, and of as many zones as a quorum survives. Losses that even all k + m would not survive
+        are exempt. Holders that a joint epoch removes do not count. `machines` overrides the zone of each member, for
+        when the ring's zones may be wrong.
         """
         seats = self.seats
         if seats is None:
@@ -224,16 +221,16 @@ class Epoch:
             return False
         zone_of = machines or self._zones
         seated = {index: zone_of[peer] for index, peer in enumerate(row) if peer and peer in self._zones}
-        zones, full = [seated[index] for index in seated if index in indexes], list(seated.values())
+        zones, all_zones = [seated[index] for index in seated if index in indexes], list(seated.values())
         if len(zones) < k + f:
             return False
         max_lost = min(f, (len(set(zone_of.values())) - 1) // 2) if f > 1 else 1
-        if any(_surviving(zones, lost) < k <= _surviving(full, lost) for lost in range(2, max_lost + 1)):
+        if any(_surviving(zones, lost) < k <= _surviving(all_zones, lost) for lost in range(2, max_lost + 1)):
             return False
         if _surviving(zones, 1) >= k:
             return True
-        outside = _surviving(full, 1)
-        return outside == 0 or (outside < k and len(full) == len(row))
+        best_case = _surviving(all_zones, 1)
+        return best_case == 0 or (best_case < k and len(all_zones) == len(row))
 
     def voters(self) -> tuple[str, ...]:
         """The ids of the members that decide the next epoch, sorted: see `choose_voters`. From MACHINES_LEVEL on:
@@ -287,8 +284,8 @@ class Epoch:
         if not (self.has_fragments or self.key_record):
             return (self.wanted_replicas,) if self.wanted_replicas else ()
         code = seats and (seats.code.k, seats.code.m, seats.least_bytes, seats.encode())
-        last = self.wanted_replicas, code, self.unsettled
-        return (*last, self.key_record) if self.key_record else last
+        optional = self.wanted_replicas, code, self.unsettled
+        return (*optional, self.key_record) if self.key_record else optional
 
     def _pack_previous(self) -> Any:
         if self.previous is None or not self.previous_members:
@@ -305,7 +302,7 @@ class Epoch:
 def _decode(data: bytes) -> Epoch:
     fields = _unpack(data)
     (_, generation, number, joint, cluster_id, members, replicas, power, level, chunk_bytes) = fields[:10]
-    table, previous, access_key, secret_key, *last = fields[10:]
+    table, previous, access_key, secret_key, *optional = fields[10:]
     if type(joint) is not bool:
         raise ValueError("malformed epoch: a field has the wrong type")
     if type(previous) is not list:
@@ -327,10 +324,10 @@ def _decode(data: bytes) -> Epoch:
         previous_members=_unpack_members(previous[1]),
         root_access_key=access_key,
         root_secret_key=secret_key,
-        wanted_replicas=last[0] if last else 0,
-        seats=_unpack_seats(last[1]) if len(last) > 1 and last[1] is not None else None,
-        unsettled=len(last) > 2 and last[2],
-        key_record=last[3] if len(last) > 3 else b"",
+        wanted_replicas=optional[0] if optional else 0,
+        seats=_unpack_seats(optional[1]) if len(optional) > 1 and optional[1] is not None else None,
+        unsettled=len(optional) > 2 and optional[2],
+        key_record=optional[3] if len(optional) > 3 else b"",
     )
 
 
@@ -362,14 +359,14 @@ def choose_voters(members: Sequence[Member]) -> tuple[str, ...]:
     influence, so changing them changes no voter. One join or leave replaces at most two voters.
     """
     ordered = by_id(members)
-    if len(ordered) <= VOTERS:
+    if len(ordered) <= MAX_VOTERS:
         return tuple(member.id for member in ordered)
     queues: dict[str, list[str]] = {}  # in the order of each zone's lowest id
     for member in ordered:
         queues.setdefault(member.zone, []).append(member.id)
-    turns = ((turn, zone) for turn in range(VOTERS) for zone in queues)
+    turns = ((turn, zone) for turn in range(MAX_VOTERS) for zone in queues)
     chosen = (queues[zone][turn] for turn, zone in turns if turn < len(queues[zone]))
-    return tuple(sorted(member_id for _, member_id in zip(range(VOTERS), chosen, strict=False)))
+    return tuple(sorted(member_id for _, member_id in zip(range(MAX_VOTERS), chosen, strict=False)))
 
 
 def _pack_member(member: Member) -> tuple[Any, ...]:

@@ -31,7 +31,7 @@ from ring.circle import Circle
 from ring.draft import Draft, Goal
 from ring.hashing import check_partition_power
 from ring.members import Member, by_id
-from ring.shares import fair_shares, whole_targets, zone_bounds
+from ring.shares import fair_shares, partition_targets, zone_bounds
 from ring.table import Table, check_replicas
 
 TOLERANCE = Fraction(1, 50)
@@ -239,7 +239,7 @@ def _goal(
     bands = [tolerated(share * partitions) for share in shares]
     return Goal(
         zone_of=zone_of,
-        target=tuple(whole_targets(shares, zone_of, held, partitions)),
+        target=tuple(partition_targets(shares, zone_of, held, partitions)),
         least=tuple(least for least, _ in bands),
         most=tuple(most for _, most in bands),
         low=tuple(bounds[name][0] for name in names),

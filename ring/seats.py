@@ -2,7 +2,7 @@
 
 A partition has k + m seats. The holder of seat i keeps fragment i of each of its chunks.
 
-SEAT-1  `place` chooses the holders among the active members, with k + m for its replicas. A holder that stays keeps its
+SEAT-1  `place` chooses the holders among the active members, as if for k + m replicas. A holder that stays keeps its
     index, and newcomers take the free ones. With too few members a seat is vacant, which counts as a dead holder.
 SEAT-2  A zone has at most max(m, c) seats of a partition, with c as in SHARE-2, and may have none. So the loss of a zone
     takes no more than m fragments wherever the zones allow that.
@@ -64,28 +64,24 @@ class Seats:
 
     @property
     def member_ids(self) -> tuple[str, ...]:
-        """The members that have a seat, sorted."""
         return tuple(sorted(holder for holder in self._counts if holder is not None))
 
     @property
     def vacant(self) -> int:
-        """How many seats have no holder."""
         return self._counts[None]
 
     def holders(self, partition: int) -> Row:
         return self.rows[partition]
 
     def seat_of(self, member: str, partition: int) -> int | None:
-        """The index of the member's seat in a partition, if it has one."""
         row = self.rows[partition]
         return row.index(member) if member in row else None
 
     def seats_of(self, member: str) -> int:
-        """How many seats a member has."""
         return self._counts[member]
 
     def unreadable(self, dead: Collection[str]) -> int:
-        """How many partitions have fewer than k holders without these members."""
+        """The number of partitions that have fewer than k holders outside `dead`."""
         gone = {*dead, None}
         return sum(len(set(row) - gone) < self.code.k for row in self.rows)
 
@@ -119,32 +115,32 @@ class Seats:
 
 def first_seats(code: Code, least_bytes: int, members: Sequence[Member], partition_power: int) -> Seats:
     """Balanced seats for a code under which nothing is stored yet."""
-    return _seated(code, least_bytes, [()] * (1 << partition_power), members)
+    return _assign_seats(code, least_bytes, [()] * (1 << partition_power), members)
 
 
 def recoded(before: Seats, code: Code, least_bytes: int, members: Sequence[Member]) -> Seats:
     """The seats for another code. With the same k the fragments stay valid, so their holders stay as far as they can."""
     if code.k != before.code.k:
         return first_seats(code, least_bytes, members, before.partition_power)
-    return _seated(code, least_bytes, before.rows, members)
+    return _assign_seats(code, least_bytes, before.rows, members)
 
 
 def reseated(before: Seats, members: Sequence[Member], heirs: Mapping[str, str]) -> Seats:
     """The seats for these members, one step nearer to balance (RING-5). `heirs` maps former holders to the new members
-    that begin with their seats."""
+    that inherit their seats."""
     rows: Sequence[Row] = before.rows
     if heirs:
         rows = [tuple(holder and heirs.get(holder, holder) for holder in row) for row in rows]
-    return _seated(before.code, before.least_bytes, rows, members)
+    return _assign_seats(before.code, before.least_bytes, rows, members)
 
 
-def _seated(code: Code, least_bytes: int, before: Sequence[Row], members: Sequence[Member]) -> Seats:
+def _assign_seats(code: Code, least_bytes: int, before: Sequence[Row], members: Sequence[Member]) -> Seats:
     rows = tuple((*row, *(None,) * code.width)[: code.width] for row in before)
-    return _placed(code, least_bytes, rows, tuple(member for member in members if member.state == ACTIVE))
+    return _assign(code, least_bytes, rows, tuple(member for member in members if member.state == ACTIVE))
 
 
 @lru_cache(maxsize=1)  # one change places the same seats for its plan, each proposal and its completion
-def _placed(code: Code, least_bytes: int, before: tuple[Row, ...], active: tuple[Member, ...]) -> Seats:
+def _assign(code: Code, least_bytes: int, before: tuple[Row, ...], active: tuple[Member, ...]) -> Seats:
     rows = []
     for old, holders in zip(before, place_rows(before, active, code.width, zone_cap=code.m), strict=True):
         new = (holder for holder in holders if holder not in old)

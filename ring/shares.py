@@ -6,7 +6,7 @@ allow:
 
 SHARE-1  A member holds at most one replica of a partition: its share is at most 1.
 SHARE-2  A partition's replicas are spread over zones as evenly as their sizes permit. Let c be the lowest
-    ceiling under which N replicas find room, that is the least c with sum(min(c, members in zone)) >= N.
+    ceiling under which N replicas fit, that is the least c with sum(min(c, members in zone)) >= N.
     Then every partition has from min(c - 1, members) to min(c, members) replicas in every zone. With
     at least N zones c is 1: all replicas in distinct zones. With fewer, every zone holds some, and the
     loss of one zone takes as few replicas as it can.
@@ -31,9 +31,8 @@ ZERO, ONE = Fraction(0), Fraction(1)
 
 
 def zone_bounds(sizes: Mapping[str, int], replicas: int, zone_cap: int = 0) -> dict[str, tuple[int, int]]:
-    """The minimum and maximum replicas of a partition in each zone (SHARE-2), given the member count of each.
-    A nonzero `zone_cap` selects SEAT-2 instead, and is its m.
-    """
+    """The minimum and maximum replicas of a partition in each zone (SHARE-2). `sizes` counts each zone's members. For
+    seats, pass the code's m as `zone_cap`: SEAT-2 then applies instead."""
     wanted = min(replicas, sum(sizes.values()))
     ceiling = 1
     while sum(min(ceiling, size) for size in sizes.values()) < wanted:
@@ -50,14 +49,14 @@ def fair_shares(members: Sequence[Member], replicas: int, zone_cap: int = 0) -> 
     zones: dict[str, list[Member]] = {}
     for member in sorted(members, key=lambda peer: peer.id):
         zones.setdefault(member.zone, []).append(member)
-    bounds = zone_bounds({zone: len(inside) for zone, inside in zones.items()}, replicas, zone_cap)
-    filled = [_Zone([peer.weight for peer in inside], *bounds[zone]) for zone, inside in zones.items()]
-    level = _common_level(filled, min(replicas, len(members)))
+    bounds = zone_bounds({zone: len(peers) for zone, peers in zones.items()}, replicas, zone_cap)
+    models = [_Zone([peer.weight for peer in peers], *bounds[zone]) for zone, peers in zones.items()]
+    level = _common_level(models, min(replicas, len(members)))
     shares = {}
-    for inside, zone_level in zip(zones.values(), filled, strict=True):
-        own_level = zone_level.level_for(zone_level.bounded(level))
-        for member in inside:
-            shares[member.id] = min(ONE, own_level * member.weight)
+    for peers, model in zip(zones.values(), models, strict=True):
+        zone_level = model.level_for(model.bounded(level))
+        for member in peers:
+            shares[member.id] = min(ONE, zone_level * member.weight)
     return shares
 
 
@@ -92,7 +91,6 @@ class _Zone:
         raise AssertionError("a zone cannot hold more copies than it has members")
 
     def breakpoints(self) -> set[Fraction]:
-        """The levels at which `bounded` may change its slope."""
         caps = {Fraction(1, weight) for weight in self.weights}
         return caps | {self.level_for(self.low), self.level_for(self.high)}
 
@@ -112,7 +110,7 @@ def _common_level(zones: Sequence[_Zone], copies: int) -> Fraction:
     return left + (right - left) * (copies - below) / (above - below)
 
 
-def whole_targets(
+def partition_targets(
     shares: Sequence[Fraction], zone_of: Sequence[int], held: Sequence[int], partitions: int
 ) -> list[int]:
     """The number of partitions that each member should hold: its share rounded up or down, so that the sum is exact.
@@ -125,11 +123,11 @@ def whole_targets(
     """
     exact = [share * partitions for share in shares]
     zones = range(max(zone_of) + 1)
-    inside = [[m for m, zone in enumerate(zone_of) if zone == wanted] for wanted in zones]
-    zone_exact = [sum((exact[m] for m in members), ZERO) for members in inside]
-    zone_held = [sum(held[m] for m in members) for members in inside]
+    by_zone = [[m for m, zone in enumerate(zone_of) if zone == wanted] for wanted in zones]
+    zone_exact = [sum((exact[m] for m in members), ZERO) for members in by_zone]
+    zone_held = [sum(held[m] for m in members) for members in by_zone]
     targets = [0] * len(shares)
-    for members, total in zip(inside, _rounded(zone_exact, zone_held, int(sum(exact))), strict=True):
+    for members, total in zip(by_zone, _rounded(zone_exact, zone_held, int(sum(exact))), strict=True):
         parts = _rounded([exact[m] for m in members], [held[m] for m in members], total)
         for member, part in zip(members, parts, strict=True):
             targets[member] = part
@@ -137,7 +135,7 @@ def whole_targets(
 
 
 def _rounded(exact: Sequence[Fraction], held: Sequence[int], total: int) -> list[int]:
-    """Round each number up or down so that they add up to `total`, with the preferences of `whole_targets`."""
+    """Round each number up or down so that they add up to `total`, with the preferences of `partition_targets`."""
     floors = [int(value) for value in exact]
     candidates = [at for at, value in enumerate(exact) if value != floors[at]]
     candidates.sort(key=lambda at: (held[at] <= floors[at], floors[at] - exact[at], at))

@@ -52,7 +52,6 @@ class Quorum(NamedTuple):
         return staying if len(staying) < self.zones_after_abort else self.zones_of(members)
 
     def is_spread(self, members: Collection[str]) -> bool:
-        """Whether these members are in enough zones."""
         if self.zones_after_abort and len(self._staying_zones(members)) < self.zones_after_abort:
             return False
         return len(self.zones_of(members)) >= self.zones

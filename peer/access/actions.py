@@ -1,6 +1,6 @@
 """The table of actions. Every route and every S3 operation names one; `gate` decides whether the sender may take it."""
 
-# ruff: noqa: PIE796 - rules are compared by identity, so equal rows are no aliases
+# ruff: noqa: PIE796 - rules are compared by identity, so equal ones do not become aliases
 
 from __future__ import annotations
 
@@ -9,28 +9,27 @@ from enum import Enum, auto
 
 
 class Needs(Enum):
-    """What an action needs of the sender's role, or of the grants of an access key that has some."""
+    """The role or grant that an action requires. Grants are checked only for access keys that have grants."""
 
     NOTHING = auto()
     CREDENTIALS = auto()
     VIEWER = auto()
     OPERATOR = auto()
     ANY_GRANT = auto()
-    """Any grant in the bucket."""
     READ_KEY = auto()
     WRITE_KEY = auto()
     PUBLISH_KEY = auto()
-    """To read and to write the key: whoever can publish an object can read it."""
+    """Read and write access to the key, because whoever can publish an object can read it."""
     UNLOCK_KEY = auto()
-    """To write the key, and to have been created with `--unlock`."""
+    """Write access to the key, with an access key that was created with `--unlock`."""
     READ_PREFIX = auto()
     READ_ALL = auto()
     WRITE_ALL = auto()
     NO_GRANTS = auto()
 
 
-class About(Enum):
-    """An action's scope, which decides whose rules apply."""
+class Scope(Enum):
+    """Decides whose rules apply to an action."""
 
     CLUSTER = auto()
     """No single bucket."""
@@ -45,60 +44,60 @@ class About(Enum):
 @dataclass(frozen=True, slots=True, eq=False)
 class Rule:
     needs: Needs
-    about: About = About.BUCKET
+    scope: Scope = Scope.BUCKET
     acl: str = ""
-    """The permission in the bucket's ACL that allows the action; OBJECT for READ in the object's ACL."""
-    of_version: str = ""
+    """The permission in the bucket's ACL that allows the action; OBJECT_READ for READ in the object's ACL."""
+    versioned: str = ""
     """The action's name in policies if the request names a version."""
-    called: str = ""
-    """Its name in policies, if that is not its own."""
+    alias: str = ""
+    """The action's name in policies, if it differs from its name in `Action`."""
 
 
-OBJECT = "OBJECT"
+OBJECT_READ = "OBJECT"
 
 
 class Action(Enum):
     """An action that exists in S3 has S3's name."""
 
-    Anybody = Rule(Needs.NOTHING, About.CLUSTER)
-    Authenticated = Rule(Needs.CREDENTIALS, About.CLUSTER)
-    ListAllMyBuckets = Rule(Needs.CREDENTIALS, About.CLUSTER)
-    ViewCluster = Rule(Needs.VIEWER, About.CLUSTER)
-    Operate = Rule(Needs.OPERATOR, About.CLUSTER)
+    Anybody = Rule(Needs.NOTHING, Scope.CLUSTER)
+    Authenticated = Rule(Needs.CREDENTIALS, Scope.CLUSTER)
+    ListAllMyBuckets = Rule(Needs.CREDENTIALS, Scope.CLUSTER)
+    ViewCluster = Rule(Needs.VIEWER, Scope.CLUSTER)
+    Operate = Rule(Needs.OPERATOR, Scope.CLUSTER)
 
-    GetObject = Rule(Needs.READ_KEY, acl=OBJECT, of_version="GetObjectVersion")
-    GetObjectAttributes = Rule(Needs.READ_KEY, acl=OBJECT, of_version="GetObjectVersionAttributes")
+    GetObject = Rule(Needs.READ_KEY, acl=OBJECT_READ, versioned="GetObjectVersion")
+    GetObjectAttributes = Rule(Needs.READ_KEY, acl=OBJECT_READ, versioned="GetObjectVersionAttributes")
     PutObject = Rule(Needs.WRITE_KEY, acl="WRITE")
-    DeleteObject = Rule(Needs.WRITE_KEY, acl="WRITE", of_version="DeleteObjectVersion")
+    DeleteObject = Rule(Needs.WRITE_KEY, acl="WRITE", versioned="DeleteObjectVersion")
     AbortMultipartUpload = Rule(Needs.WRITE_KEY, acl="WRITE")
     ListMultipartUploadParts = Rule(Needs.READ_KEY, acl="WRITE")
-    GetObjectTagging = Rule(Needs.READ_KEY, of_version="GetObjectVersionTagging")
-    PutObjectTagging = Rule(Needs.WRITE_KEY, of_version="PutObjectVersionTagging")
-    DeleteObjectTagging = Rule(Needs.WRITE_KEY, of_version="DeleteObjectVersionTagging")
-    GetObjectAcl = Rule(Needs.READ_KEY, of_version="GetObjectVersionAcl")
-    PutObjectAcl = Rule(Needs.PUBLISH_KEY, of_version="PutObjectVersionAcl")
+    GetObjectTagging = Rule(Needs.READ_KEY, versioned="GetObjectVersionTagging")
+    PutObjectTagging = Rule(Needs.WRITE_KEY, versioned="PutObjectVersionTagging")
+    DeleteObjectTagging = Rule(Needs.WRITE_KEY, versioned="DeleteObjectVersionTagging")
+    GetObjectAcl = Rule(Needs.READ_KEY, versioned="GetObjectVersionAcl")
+    PutObjectAcl = Rule(Needs.PUBLISH_KEY, versioned="PutObjectVersionAcl")
     GetObjectRetention = Rule(Needs.READ_KEY)
     PutObjectRetention = Rule(Needs.WRITE_KEY)
     GetObjectLegalHold = Rule(Needs.READ_KEY)
     PutObjectLegalHold = Rule(Needs.WRITE_KEY)
-    LiftLegalHold = Rule(Needs.UNLOCK_KEY, called="PutObjectLegalHold")
+    LiftLegalHold = Rule(Needs.UNLOCK_KEY, alias="PutObjectLegalHold")
     BypassGovernanceRetention = Rule(Needs.UNLOCK_KEY)
 
     ListBucket = Rule(Needs.READ_PREFIX, acl="READ")
     ListBucketVersions = Rule(Needs.READ_PREFIX, acl="READ")
     ListBucketMultipartUploads = Rule(Needs.READ_PREFIX, acl="READ")
-    ListOwnUploads = Rule(Needs.ANY_GRANT, called="ListBucketMultipartUploads")
+    ListOwnUploads = Rule(Needs.ANY_GRANT, alias="ListBucketMultipartUploads")
 
-    CreateBucket = Rule(Needs.WRITE_ALL, About.NAME)
-    DescribeBucket = Rule(Needs.ANY_GRANT, About.NAME)
-    ManageBucket = Rule(Needs.OPERATOR, About.NAME)
-    HeadBucket = Rule(Needs.ANY_GRANT, acl="READ", called="ListBucket")
+    CreateBucket = Rule(Needs.WRITE_ALL, Scope.NAME)
+    DescribeBucket = Rule(Needs.ANY_GRANT, Scope.NAME)
+    ManageBucket = Rule(Needs.OPERATOR, Scope.NAME)
+    HeadBucket = Rule(Needs.ANY_GRANT, acl="READ", alias="ListBucket")
     GetBucketLocation = Rule(Needs.ANY_GRANT)
     DeleteBucket = Rule(Needs.NO_GRANTS)
 
-    GetBucketPolicy = Rule(Needs.READ_ALL, About.POLICY)
-    PutBucketPolicy = Rule(Needs.NO_GRANTS, About.POLICY)
-    DeleteBucketPolicy = Rule(Needs.NO_GRANTS, About.POLICY)
+    GetBucketPolicy = Rule(Needs.READ_ALL, Scope.POLICY)
+    PutBucketPolicy = Rule(Needs.NO_GRANTS, Scope.POLICY)
+    DeleteBucketPolicy = Rule(Needs.NO_GRANTS, Scope.POLICY)
     GetBucketPolicyStatus = Rule(Needs.READ_ALL)
     GetBucketVersioning = Rule(Needs.ANY_GRANT)
     PutBucketVersioning = Rule(Needs.NO_GRANTS)
@@ -146,18 +145,17 @@ class Action(Enum):
 
     def __init__(self, rule: Rule) -> None:
         self.rule = rule  # `value` takes ten times as long to read
-        self.on_bucket = rule.about is not About.CLUSTER
-        self.has_rules = rule.about in (About.POLICY, About.BUCKET)
+        self.on_bucket = rule.scope is not Scope.CLUSTER
+        self.has_rules = rule.scope in (Scope.POLICY, Scope.BUCKET)
         self.changes_bucket = rule.needs is Needs.NO_GRANTS
-        self._plain = f"s3:{rule.called or self._name_}"
-        self._of_version = f"s3:{rule.of_version}" if rule.of_version else self._plain
+        self._policy_name = f"s3:{rule.alias or self._name_}"
+        self._versioned_policy_name = f"s3:{rule.versioned}" if rule.versioned else self._policy_name
 
-    def in_policies(self, version: str | None) -> str:
-        return self._plain if version is None else self._of_version
+    def policy_name(self, version: str | None) -> str:
+        return self._policy_name if version is None else self._versioned_policy_name
 
 
-NOT_OF_S3 = (
+NOT_IN_POLICIES = (
     *(Action.Anybody, Action.Authenticated, Action.ViewCluster, Action.Operate),
     *(Action.DescribeBucket, Action.ManageBucket),
 )
-"""The actions that no policy names."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 from difflib import get_close_matches
 from typing import Any, ClassVar, Final, NamedTuple
 
-from peer.access.actions import NOT_OF_S3, Action
-from peer.access.facts import PLAIN, SIGNED_BY_HEADER, Ask, Facts, Params
-from peer.access.layers import Cited
+from peer.access.actions import NOT_IN_POLICIES, Action
+from peer.access.facts import NO_PARAMS, SIGNED_BY_HEADER, Ask, Facts, Params
+from peer.access.layers import StatementRef
 from peer.access.policy import ON_OBJECTS
 from peer.accounts.principal import Principal
 from peer.errors import invalid_argument
 
 _BY_NAME: Final = {
-    action.in_policies(version): (action, version)
+    action.policy_name(version): (action, version)
     for version in ("null", None)
     for action in Action
-    if action not in NOT_OF_S3 and not action.rule.called
+    if action not in NOT_IN_POLICIES and not action.rule.alias
 }
 _LISTINGS: Final = (Action.ListBucket, Action.ListBucketVersions, Action.ListBucketMultipartUploads)
 
@@ -24,7 +24,7 @@ _LISTINGS: Final = (Action.ListBucket, Action.ListBucketVersions, Action.ListBuc
 class Explanation(NamedTuple):
     allowed: bool
     reason: str
-    statements: tuple[Cited, ...] = ()
+    statements: tuple[StatementRef, ...] = ()
     """The statement that denies the request, or one of each layer that allows it."""
 
 
@@ -56,7 +56,7 @@ def simulated_ask(principal: Principal, name: str, bucket: str, key: bytes, aski
     if wanted not in names:
         nearest = names[next(iter(get_close_matches(wanted[:80], names, 1)), "s3:getobject")]
         raise invalid_argument(f"no request takes the action {name[:80]!r}; try {nearest}")
-    (action, version), params = _BY_NAME[names[wanted]], PLAIN
+    (action, version), params = _BY_NAME[names[wanted]], NO_PARAMS
     if action is Action.ListAllMyBuckets:
         bucket, key = "", b""
     elif not bucket:

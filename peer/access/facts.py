@@ -16,9 +16,9 @@ from urllib.parse import quote
 from peer.access.actions import Action
 from peer.access.policy import (
     COPY_SOURCE,
+    HEADER_KEYS,
+    LOCK_KEY_PREFIX,
     OBJECT_TAG,
-    OF_HEADERS,
-    OF_LOCK,
     REQUEST_TAG,
     TAG_KEYS,
     USERNAME,
@@ -90,7 +90,7 @@ class Params(NamedTuple):
     """The version that it removes lives on under another name in the bucket."""
 
 
-PLAIN: Final = Params()
+NO_PARAMS: Final = Params()
 
 
 class Ask(NamedTuple):
@@ -149,11 +149,11 @@ class _View(NamedTuple):
             return params.tags.get(key.removeprefix(REQUEST_TAG))
         if key == TAG_KEYS and params.tags is not None:
             return tuple(params.tags)
-        if key.startswith(OF_LOCK):
+        if key.startswith(LOCK_KEY_PREFIX):
             return (
                 None
                 if params.lock is None
-                else _lock_values(params.lock, ask, self.now_s).get(key.removeprefix(OF_LOCK))
+                else _lock_values(params.lock, ask, self.now_s).get(key.removeprefix(LOCK_KEY_PREFIX))
             )
         if key == "s3:prefix":
             return None if params.prefix is None else params.prefix.decode("utf-8", "replace")
@@ -180,7 +180,7 @@ class _View(NamedTuple):
 
 
 def _lock_values(lock: Lock, ask: Ask, now_s: float) -> dict[str, str]:
-    """The values of the OF_LOCK condition keys."""
+    """The values of the LOCK_KEY_PREFIX condition keys."""
     values = {}
     if (
         ask.action in (Action.PutObjectLegalHold, Action.LiftLegalHold)
@@ -198,5 +198,5 @@ def _is_ignored(key: str, action: Action) -> bool:
     """Whether the condition key stands for a header that this action ignores (ACCESS-3)."""
     if key == ACL_KEY:
         return action not in SETS_ACL
-    put_only = key.startswith(OF_HEADERS) and key not in (COPY_SOURCE, PAYLOAD_KEY)
+    put_only = key.startswith(HEADER_KEYS) and key not in (COPY_SOURCE, PAYLOAD_KEY)
     return put_only and action is not Action.PutObject

@@ -23,15 +23,15 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-from peer.access.actions import About, Action, Needs
+from peer.access.actions import Action, Needs, Scope
 from peer.access.explanation import Explanation, simulated_ask
-from peer.access.facts import PLAIN, Ask, Facts, Params
-from peer.access.judge import Judge, Verdict, is_owner, is_rescue
-from peer.access.layers import OF_STORE, Cited, Refusal, account_refusal, layers_of
-from peer.access.policy import OF_LISTINGS
+from peer.access.facts import NO_PARAMS, Ask, Facts, Params
+from peer.access.judge import Judge, Verdict, is_owner, is_root_policy_change
+from peer.access.layers import STORED_STATE_KEYS, Refusal, StatementRef, account_refusal, layers_of
+from peer.access.policy import LISTING_KEYS
 from peer.access.rules import POLICY, policy_in
 from peer.access.shares import LISTING, WRITING, Share, SharesOf
-from peer.accounts.principal import READ, STRANGER, WRITE, Principal
+from peer.accounts.principal import ANONYMOUS, READ, WRITE, Principal
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects import fields
 from peer.objects.buckets import BucketClosed, no_such_bucket, rights_id
@@ -74,12 +74,12 @@ def _object_of(ask: Ask) -> str:
 
 
 def forbidden(
-    action: Action, bucket: str, key: bytes, version: str | None, params: Params = PLAIN
+    action: Action, bucket: str, key: bytes, version: str | None, params: Params = NO_PARAMS
 ) -> Forbidden:
     """The error for a request that a bucket's policy denies. It names each action that the request takes."""
     tags = [Action.PutObjectTagging] if action is Action.PutObject and params.tags else []
     versions = (NULL, None) if version == NULL else (version,)  # ACCESS-5
-    names = dict.fromkeys(part.in_policies(v) for part in (action, *params.also, *tags) for v in versions)
+    names = dict.fromkeys(part.policy_name(v) for part in (action, *params.also, *tags) for v in versions)
     what = f"{key[:80].decode('utf-8', 'replace')!r} in it" if key else "it"
     return Forbidden(
         f"the policy of bucket {bucket!r} denies {' or '.join(names)} for {what};"
@@ -90,7 +90,7 @@ def forbidden(
 def not_shared(ask: Ask) -> Forbidden:
     """The error for a recipient of shares in the bucket. It reveals neither the owner's policies nor other names."""
     return Forbidden(
-        f"{ask.action.in_policies(ask.version)}{_object_of(ask)} is not shared with you, or the owner's rules forbid it;"
+        f"{ask.action.policy_name(ask.version)}{_object_of(ask)} is not shared with you, or the owner's rules forbid it;"
         " see `atoll share list`, or ask the owner"
     )
 
@@ -144,7 +144,7 @@ class Gate:
 
     async def permit(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
-        params: Params = PLAIN,
+        params: Params = NO_PARAMS,
     ) -> Permit:  # fmt: skip
         """Return the permit for an action on a key (b"": on the bucket), and open the bucket for the running request.
         Raises Denied, or NotFound for a missing bucket. The API finds another tenant's bucket only through a share."""
@@ -166,7 +166,7 @@ class Gate:
 
     async def offer(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
-        params: Params = PLAIN,
+        params: Params = NO_PARAMS,
     ) -> Permit | None:  # fmt: skip
         """Like `permit`, for one of many keys, but return None if a policy or the bucket's rules refuse. Uses cached
         rules, so call `look` with `fresh` first."""
@@ -181,7 +181,7 @@ class Gate:
     ) -> list[Permit | Forbidden]:
         """Like `offer` for each deletion, with the error from `refused` in place of None."""
         asks = [
-            Ask(principal, Action.DeleteObject, bucket, item.key, item.version, facts, PLAIN)
+            Ask(principal, Action.DeleteObject, bucket, item.key, item.version, facts, NO_PARAMS)
             for item in items
         ]
         for ask in asks:
@@ -201,7 +201,7 @@ class Gate:
 
     async def refused(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
-        params: Params = PLAIN,
+        params: Params = NO_PARAMS,
     ) -> Forbidden:  # fmt: skip
         """The error for a request that got no permit. It names the sender's policy if that refuses, else the bucket's."""
         ask = Ask(principal, action, bucket, key, version, facts, params)
@@ -230,7 +230,7 @@ class Gate:
         """Whether `permit` would allow a plain S3 request for the action `name`, and by what. Conditions see the address
         and TLS of `asking`. Opens nothing."""
         ask = simulated_ask(principal, name, bucket, key, asking)
-        what = f"{ask.action.in_policies(ask.version)}{_object_of(ask)}"
+        what = f"{ask.action.policy_name(ask.version)}{_object_of(ask)}"
         try:
             if ask.action.has_rules:
                 with suppress(NotFound):
@@ -253,7 +253,7 @@ class Gate:
         return await self._explain_allowed(permit, what)
 
     async def _explain_allowed(self, permit: Permit, what: str) -> Explanation:
-        ask, cited = permit.ask, list[Cited]()
+        ask, cited = permit.ask, list[StatementRef]()
         if ask.principal.limits and permit.bucket is not None:
             await permit._judge().refusal(ask, cited)
         elif refusal := layers_of(ask.principal).refusal(ask, self._now_s(), allowing=cited):
@@ -307,13 +307,13 @@ class Gate:
     def check(principal: Principal, action: Action, bucket: str = "", key: bytes = b"") -> None:
         """Raise Denied unless the sender's role and grants allow the action. For a listing, `key` is the prefix."""
         match action.rule.needs:
-            case Needs.CREDENTIALS if principal is STRANGER:
+            case Needs.CREDENTIALS if principal is ANONYMOUS:
                 raise Forbidden("this needs credentials; sign in, or use an access key")
             case Needs.VIEWER if not principal.sees_cluster:
                 principal.need_operator()
             case Needs.OPERATOR:
                 principal.need_operator()
-            case Needs.ANY_GRANT if not principal.knows(bucket):
+            case Needs.ANY_GRANT if not principal.sees_bucket(bucket):
                 principal.need(READ, bucket)
             case Needs.READ_KEY | Needs.READ_PREFIX:
                 principal.need(READ, bucket, key)
@@ -330,9 +330,11 @@ class Gate:
             case Needs.WRITE_ALL:
                 principal.need(WRITE, bucket)
             case Needs.NO_GRANTS:
-                principal.need_whole(bucket)
+                principal.need_no_grants(bucket)
 
-    def need_undenied(self, principal: Principal, actions: str, facts: Facts, params: Params = PLAIN) -> None:
+    def need_undenied(
+        self, principal: Principal, actions: str, facts: Facts, params: Params = NO_PARAMS
+    ) -> None:
         """Raise Denied if a policy of the sender denies one of these DENIABLE actions (`vocabulary`)."""
         ask = Ask(principal, Action.Authenticated, "", b"", None, facts, params)
         if (refusal := account_refusal(ask, actions, self._now_s())) is not None:
@@ -342,9 +344,9 @@ class Gate:
         principal, action = ask.principal, ask.action
         if action.has_rules:
             # An unsigned request has no key that could limit it. The bucket's rules decide.
-            if principal.grants is None or principal is STRANGER:
+            if principal.grants is None or principal is ANONYMOUS:
                 return
-        elif principal is STRANGER and action is not Action.Anybody:
+        elif principal is ANONYMOUS and action is not Action.Anybody:
             action = Action.Authenticated
         key = (ask.params.prefix or b"") if action.rule.needs is Needs.READ_PREFIX else ask.key
         self.check(principal, action, ask.bucket, key)
@@ -354,10 +356,10 @@ class Gate:
         layers, action = layers_of(ask.principal), ask.action
         now_s = self._now_s() if layers.keys else 0.0
         if action.has_rules:
-            return layers.refusal(ask, now_s, undecided=OF_STORE)
+            return layers.refusal(ask, now_s, undecided=STORED_STATE_KEYS)
         if action is Action.CreateBucket:
             return layers.refusal(ask, now_s)
-        if action is Action.DescribeBucket and not layers.knows(ask, ask.bucket, now_s):
+        if action is Action.DescribeBucket and not layers.sees_bucket(ask, ask.bucket, now_s):
             return layers.refusal(ask._replace(action=Action.ListBucket), now_s)
         return None  # a list of buckets is filtered instead (`Permit.shows`)
 
@@ -393,7 +395,7 @@ class Gate:
         return self._open(permit) if not JUDGED.get() or permit.chain() else None
 
     async def _judged(self, ask: Ask, *, fresh: bool = False) -> Permit | None:
-        if ask.facts.is_s3 or is_rescue(ask):
+        if ask.facts.is_s3 or is_root_policy_change(ask):
             bucket, rights = await self.look(ask.bucket, fresh=fresh)
         else:
             bucket, rights = await self.reach(ask.principal, ask.bucket, ask.facts, fresh=fresh)
@@ -404,11 +406,11 @@ class Gate:
         permit = Permit(self, ask, bucket.tenant, bucket, rights)
         if not await permit.judged_by(bucket, rights, alone=permit.chain()):
             return None
-        if ask.action.rule.about is About.POLICY and not permit.own:
+        if ask.action.rule.scope is Scope.POLICY and not permit.own:
             raise Forbidden(
                 "Only the bucket's own tenant may use its policy.", code="MethodNotAllowed", status=405
             )
-        if is_rescue(ask) and bucket.tenant != ask.principal.caller.tenant:
+        if is_root_policy_change(ask) and bucket.tenant != ask.principal.caller.tenant:
             ask.facts.audit("bucket.change", bucket.name)
         return self._open(permit)
 
@@ -532,7 +534,7 @@ class Permit(Judged):
         if conditions is not None and (
             conditions.size is not None or (conditions.if_match | conditions.if_none_match) - {"*"}
         ):
-            read = self.ask._replace(action=Action.GetObject, params=PLAIN)
+            read = self.ask._replace(action=Action.GetObject, params=NO_PARAMS)
             if not await self.allows(Action.GetObject) and not (
                 read.principal.may(READ, read.bucket, read.key) and await self._judge().may_list(read)
             ):
@@ -554,7 +556,7 @@ class Permit(Judged):
         policy = policy_in(self.rights, self.ask.bucket)
         senders = [self.ask.principal, *([self.share.maker] if self.share else ())]
         keys = [key for sender in senders if sender.limits for key in layers_of(sender).keys]
-        return OF_LISTINGS.isdisjoint([*keys, *(policy.keys if policy else ())])
+        return LISTING_KEYS.isdisjoint([*keys, *(policy.keys if policy else ())])
 
     @property
     def only_uploads_of(self) -> bytes | None:
@@ -563,15 +565,15 @@ class Permit(Judged):
 
     def begun_by(self) -> More | None:
         """The optional fields that, with its user, identify the sender as the initiator of a new multipart upload."""
-        return fields.UNSIGNED.into(None, self.ask.principal is STRANGER)
+        return fields.UNSIGNED.into(None, self.ask.principal is ANONYMOUS)
 
     def shows(self, bucket: str, key: bytes | None = None) -> bool:
         """Whether a list may show this bucket; or, in a listing that has a permit of its own, this key."""
         principal = self.ask.principal
         if key is not None:
             return principal.may(READ, bucket, key)
-        return principal.knows(bucket) and (
-            not principal.limits or layers_of(principal).knows(self.ask, bucket, self._gate._now_s())
+        return principal.sees_bucket(bucket) and (
+            not principal.limits or layers_of(principal).sees_bucket(self.ask, bucket, self._gate._now_s())
         )
 
     @property

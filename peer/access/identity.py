@@ -59,7 +59,7 @@ OTHER_SERVICES: Final = frozenset(
 )
 """The services besides S3 that a policy may name below LEVEL."""
 MAX_WARNINGS: Final = 3
-_OF_NO_BUCKET: Final = frozenset(("s3:listallmybuckets",))
+_BUCKETLESS_ACTIONS: Final = frozenset(("s3:listallmybuckets",))
 _WORKING, _DENIABLE = names(ACTION, WORKS), names(ACTION, DENIABLE)
 _BEFORE_LEVEL: Final = names(ACTION, later=False)
 _IN_BUCKET: Final = re.compile(r"arn:(?:aws[a-z-]*|\*):s3:::([^/].*)", re.DOTALL)
@@ -196,7 +196,7 @@ def _resource_warnings(statement: Statement, others_reach_objects: bool) -> Iter
         if not actions.isdisjoint(ON_OBJECTS):
             if not has_objects and (actions <= ON_OBJECTS or not others_reach_objects):
                 for_objects.append(name)
-        elif not has_buckets and not actions <= _OF_NO_BUCKET:
+        elif not has_buckets and not actions <= _BUCKETLESS_ACTIONS:
             for_buckets.append(name)
     bucket = (texts[0].partition("/")[0][:80] if texts else "BUCKET").encode(errors="replace").decode()
     verb = "allows" if statement.effect == ALLOW else "denies"
@@ -252,7 +252,6 @@ def read(text: str, name: str, lacks: list[str] | None = None) -> tuple[Numbered
 
 
 def _no_op_warnings(allowed: Iterable[str]) -> Iterator[str]:
-    """Warn of the actions for which an Allow has no effect."""
     idle = list(filter(_is_no_op, allowed))
     if unknown := _summary([name for name in idle if not _matches_any(name, _DENIABLE)]):
         yield f"allows nothing by {unknown}: no request here takes such an action"

@@ -11,14 +11,14 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
-from peer.access.actions import About, Action
+from peer.access.actions import Action, Scope
 from peer.access.facts import ACL_KEY, SIGNED_BY_HEADER, Ask, Params, no_facts, views
 from peer.access.identity import Numbered, account_denials, read
 from peer.access.policy import (
     ALLOW,
     DENY,
+    HEADER_KEYS,
     OBJECT_TAG,
-    OF_HEADERS,
     ON_OBJECTS,
     Fact,
     Pattern,
@@ -27,9 +27,9 @@ from peer.access.policy import (
     Statement,
 )
 from peer.access.rules import CANNED, SAME
-from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.principal import Layer, NamedPolicy, Principal
 
-OF_STORE: Final = (OBJECT_TAG, *OF_HEADERS)
+STORED_STATE_KEYS: Final = (OBJECT_TAG, *HEADER_KEYS)
 """Prefixes of the condition keys whose values may depend on the bucket, an object or an upload."""
 LIST_ALL: Final = "s3:ListAllMyBuckets"
 DISCOVERY: Final = ("s3:ListBucket", "s3:GetBucketLocation")
@@ -39,11 +39,11 @@ _UNREADABLE: Final = (Numbered(0, "", Statement(DENY, frozenset(), True, _ALL, F
 _OWNERS: Final = {"user": "the user", "key": "the access key", "session": "the temporary key"}
 
 
-class Cited(NamedTuple):
+class StatementRef(NamedTuple):
     """A statement of a policy in a layer. Number 0 stands for a policy that is missing or cannot be read."""
 
     of: Literal["user", "key", "session"]
-    policy: Named
+    policy: NamedPolicy
     number: int
     sid: str
     statement: Statement
@@ -61,13 +61,13 @@ class Refusal(NamedTuple):
 
     action: str
     layer: Layer
-    denied_by: Cited | None
+    denied_by: StatementRef | None
 
     def sentence(self, what: str) -> str:
         """`what`: the object of the action, with a space and a preposition before it."""
         if self.denied_by is not None:
             return f"{self.denied_by} denies {self.action}{what}"
-        names = [f"{one.name} of {one.via}" if one.via else one.name for one in self.layer.policies]
+        names = [f"{p.name} of {p.via}" if p.via else p.name for p in self.layer.policies]
         has = ", ".join(filter(None, names[:10])) if names else "it has none"
         return f"no policy of {_OWNERS[self.layer.of]}{f' ({has})' if has else ''} allows {self.action}{what}"
 
@@ -76,8 +76,8 @@ class _ActionRules(NamedTuple):
     """The statements of one layer that name one action."""
 
     layer: Layer
-    denying: tuple[Cited, ...]
-    allowing: tuple[Cited, ...]
+    denying: tuple[StatementRef, ...]
+    allowing: tuple[StatementRef, ...]
 
     def allows(self, resource: str, view: Fact) -> bool:
         return _any_reaches(self.allowing, resource, view) and not _any_reaches(self.denying, resource, view)
@@ -97,10 +97,10 @@ class Layers:
             for rule in cited
             for condition in rule.statement.conditions
         )
-        self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
-        self.asks_for_headers = any(key.startswith(OF_HEADERS) for key in self.keys)
-        self.asks_store = self.asks_for_tags or self.asks_for_headers
-        """Whether a condition has a key of OF_STORE."""
+        self.needs_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
+        self.needs_headers = any(key.startswith(HEADER_KEYS) for key in self.keys)
+        self.asks_store = self.needs_tags or self.needs_headers
+        """Whether a condition has a key of STORED_STATE_KEYS."""
 
     @property
     def statements(self) -> list[list[Statement]]:
@@ -108,12 +108,12 @@ class Layers:
 
     def refusal(
         self, ask: Ask, now_s: float, *, encrypted: bool = False, undecided: tuple[str, ...] = (),
-        allowing: list[Cited] | None = None,
+        allowing: list[StatementRef] | None = None,
     ) -> Refusal | None:  # fmt: skip
         """None if the layers allow the request (LAYERS-1). `undecided`: as in `RequestedAction`. The statements that allow
         it are added to `allowing`."""
         resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
-        action, first = ask.action.in_policies(ask.version), None
+        action, first = ask.action.policy_name(ask.version), None
         has_parts = ask.params.also or ask.params.tags or ask.action is Action.PutObjectAcl
         if not has_parts and action in self._unconditional:
             return self._refusal(action, resource, no_facts, undecided, allowing)
@@ -130,13 +130,13 @@ class Layers:
         self, ask: Ask, resource: str, view: Fact, undecided: tuple[str, ...]
     ) -> Refusal | None:
         for part, needs_allow in _parts(ask):
-            why = self._refusal(part.in_policies(ask.version), resource, view, undecided, None, needs_allow)
+            why = self._refusal(part.policy_name(ask.version), resource, view, undecided, None, needs_allow)
             if why is not None:
                 return why
         return None
 
     def _refusal(
-        self, action: str, resource: str, view: Fact, undecided: tuple[str, ...], allowing: list[Cited] | None,
+        self, action: str, resource: str, view: Fact, undecided: tuple[str, ...], allowing: list[StatementRef] | None,
         needs_allow: bool = True,
     ) -> Refusal | None:  # fmt: skip
         no_allow = None
@@ -166,7 +166,7 @@ class Layers:
 
     # --- names of buckets
 
-    def knows(self, ask: Ask, bucket: str, now_s: float) -> bool:
+    def sees_bucket(self, ask: Ask, bucket: str, now_s: float) -> bool:
         """Whether the sender may learn that a bucket exists: each layer allows LIST_ALL, or one of DISCOVERY in the bucket.
         At the API any Allow in the bucket will do, so that users find their folders, unless all of DISCOVERY are denied."""
         ask = ask._replace(params=Params(prefix=b"", delimiter=b"/"))
@@ -216,27 +216,26 @@ def account_refusal(ask: Ask, actions: str, now_s: float) -> Refusal | None:
             for item in _account_denials(policy.text, ask.principal.name):
                 named = next(filter(item.statement.names, actions.split()), None)
                 if named and item.statement.reaches("", view, ()):
-                    return Refusal(named, layer, Cited(layer.of, policy, *item))
+                    return Refusal(named, layer, StatementRef(layer.of, policy, *item))
     return None
 
 
 def opened_by(policy: Policy, bucket: str) -> Iterator[tuple[str, str]]:
     """Yield each action that a bucket's policy may allow to somebody, with a pattern of the keys."""
-    actions = [one for one in Action if one.rule.about is About.BUCKET]
-    names = dict.fromkeys(one.in_policies(version) for one in actions for version in (None, "null"))
-    for statement in (one for one in policy.statements if one.effect == ALLOW):
-        parts = [one.text.partition("/") for one in statement.resources]
+    actions = [action for action in Action if action.rule.scope is Scope.BUCKET]
+    names = dict.fromkeys(action.policy_name(version) for action in actions for version in (None, "null"))
+    for statement in (s for s in policy.statements if s.effect == ALLOW):
+        parts = [resource.text.partition("/") for resource in statement.resources]
         keys = {"*" if "*" in name else key for name, slash, key in parts if slash or "*" in name}
         for action in filter(statement.names, names):
             if action.lower() in ON_OBJECTS:
-                yield from ((action, one) for one in (["*"] if statement.other_resources else sorted(keys)))
+                yield from ((action, key) for key in (["*"] if statement.other_resources else sorted(keys)))
             elif statement.is_on(bucket):
                 yield action, ""
 
 
 def opened_by_acl(acl: str) -> Iterator[tuple[str, str]]:
-    """As `opened_by`, for a bucket's canned ACL."""
-    return ((action.in_policies(None), "*") for action in Action if action.rule.acl in CANNED.get(acl, ()))
+    return ((action.policy_name(None), "*") for action in Action if action.rule.acl in CANNED.get(acl, ()))
 
 
 _layers = lru_cache(1000)(Layers)
@@ -255,11 +254,11 @@ def _account_denials(text: str, name: str) -> tuple[Numbered, ...]:
     return _UNREADABLE if _statements(text, name) is _UNREADABLE else account_denials(text, name)
 
 
-def _cited(layer: Layer, name: str) -> Iterator[Cited]:
+def _cited(layer: Layer, name: str) -> Iterator[StatementRef]:
     for policy in layer.policies:
         has_variables = "$" in policy.text or "\\u" in policy.text  # if not, all senders share one parse
         for rule in _statements(policy.text, name if has_variables else ""):
-            yield Cited(layer.of, policy, *rule)
+            yield StatementRef(layer.of, policy, *rule)
 
 
 def _parts(ask: Ask) -> Iterator[tuple[Action, bool]]:
@@ -274,11 +273,11 @@ def _parts(ask: Ask) -> Iterator[tuple[Action, bool]]:
         yield Action.GetObject, True  # LAYERS-2
 
 
-def _naming(cited: Iterable[Cited], action: str, effect: str) -> tuple[Cited, ...]:
+def _naming(cited: Iterable[StatementRef], action: str, effect: str) -> tuple[StatementRef, ...]:
     return tuple(rule for rule in cited if rule.statement.effect == effect and rule.statement.names(action))
 
 
-def _any_reaches(cited: Iterable[Cited], resource: str, view: Fact) -> bool:
+def _any_reaches(cited: Iterable[StatementRef], resource: str, view: Fact) -> bool:
     return any(rule.statement.reaches(resource, view, ()) for rule in cited)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from peer.access.policy import ALLOW, DENY, LITERAL, OF_LISTINGS, Condition, Statement
+from peer.access.policy import ALLOW, DENY, LISTING_KEYS, LITERAL, Condition, Statement
 
 READING: Final = ("s3:GetObject", "s3:GetObjectVersion")
 LISTING: Final = ("s3:ListBucket", "s3:ListBucketVersions")
@@ -83,7 +83,7 @@ def rules_at(place: Place, statements: Iterable[Statement]) -> Iterator[Rule]:
                 yield Rule(*head, action, keys, excepts, conditions)
         if statement.is_on(place.bucket):
             # A condition on the prefix means something else at another name.
-            bound = [place.name] if any(one.key in OF_LISTINGS for one in conditions) else []
+            bound = [place.name] if any(one.key in LISTING_KEYS for one in conditions) else []
             for action in filter(statement.names, LISTING):
                 yield Rule(*head, action, ALL, False, (*conditions, *bound))
 

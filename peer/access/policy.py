@@ -43,11 +43,11 @@ REQUEST_TAG: Final = "s3:requestobjecttag/"
 REQUEST_TAGS: Final = "s3:requestobjecttag"
 """The common prefix of REQUEST_TAG and TAG_KEYS."""
 TAG_KEYS: Final = "s3:requestobjecttagkeys"
-OF_LOCK: Final = "s3:object-lock-"
-OF_HEADERS: Final = (REQUEST_TAGS, OF_LOCK, "s3:x-amz-")
+LOCK_KEY_PREFIX: Final = "s3:object-lock-"
+HEADER_KEYS: Final = (REQUEST_TAGS, LOCK_KEY_PREFIX, "s3:x-amz-")
 """Prefixes of the keys that describe what a request stores."""
 COPY_SOURCE: Final = "s3:x-amz-copy-source"
-OF_LISTINGS: Final = frozenset(("s3:prefix", "s3:delimiter", "s3:max-keys"))
+LISTING_KEYS: Final = frozenset(("s3:prefix", "s3:delimiter", "s3:max-keys"))
 """The keys for which only LISTINGS have a value."""
 KEYS: Final = names(KEY, WORKS)
 """The keys that the conditions of all policies may have, in lower case."""
@@ -293,7 +293,7 @@ class Statement:
         )
 
     def names(self, action: str) -> bool:
-        """Whether it is about this action."""
+        """Whether the statement applies to this action."""
         if action.lower() == DELETE_CORS:
             named = any(
                 glob.text.lower() == DELETE_CORS or glob.matches("s3:PutBucketCORS") for glob in self.actions
@@ -302,7 +302,6 @@ class Statement:
         return any(glob.matches(action) for glob in self.actions) != self.other_actions
 
     def is_on(self, resource: str) -> bool:
-        """Whether it is about this resource."""
         for glob in self.resources:
             if glob.matches(resource):
                 return not self.other_resources
@@ -345,7 +344,9 @@ class Statement:
     def needs_of_listings(self) -> list[str]:
         """The keys of the conditions that only a listing can meet."""
         return [
-            cond.key for cond in self.conditions if cond.key in OF_LISTINGS and not cond.holds(lambda _: None)
+            cond.key
+            for cond in self.conditions
+            if cond.key in LISTING_KEYS and not cond.holds(lambda _: None)
         ]
 
     def named_actions(self) -> dict[str, set[str]]:
@@ -371,8 +372,8 @@ class Policy:
         self.statements = statements
         self.is_public = any(stmt.is_public for stmt in statements)
         self.keys = frozenset(condition.key for stmt in statements for condition in stmt.conditions)
-        self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
-        self.asks_for_headers = any(key.startswith(OF_HEADERS) for key in self.keys)
+        self.needs_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
+        self.needs_headers = any(key.startswith(HEADER_KEYS) for key in self.keys)
         """Whether a condition is about a header of S3."""
         self.level = TLS_VERSION_LEVEL if TLS_VERSION in self.keys else RIGHTS_LEVEL
         """The format level that it needs, besides that of `identity.need_level` (NAMES-2)."""

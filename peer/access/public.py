@@ -76,7 +76,7 @@ def _summary(
 def opens_all(rights: Mapping[str, str], bucket: str) -> bool:
     """Whether the policy is public for all keys alike, so that the bucket has no private ones to hide."""
     policy, public = policy_in(rights, bucket), public_of(rights, bucket)
-    if policy is None or public is None or "*" not in public.read or policy.asks_for_tags:
+    if policy is None or public is None or "*" not in public.read or policy.needs_tags:
         return False
     return not any(stmt.effect == DENY or stmt.other_resources for stmt in policy.statements)
 

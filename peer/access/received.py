@@ -17,13 +17,13 @@ from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
 REFRESH_S: Final = 2.0
-"""A request for many keys, such as a zip or a form, reads its shares again after this time, so a revocation stops it."""
-_ALL: Final = (Grant("", "", True, True),)
+"""How long one request caches its shares. A revocation thus stops long requests, such as a zip download."""
+_FULL_ACCESS: Final = (Grant("", "", True, True),)
 
 
 def gate_with_shares(objects: Objects, replica: Replica, accounts: Accounts) -> Gate:
     async def shares_of(sender: Principal, bucket: Bucket, facts: Facts) -> Sequence[Share]:
-        # A link or a share acts for its maker without credentials. It must not pass on what that user has received.
+        # Links and shares act for their creator without credentials, and must not expose what others shared with that user.
         if sender.caller.tenant == bucket.tenant or not (sender.session or sender.access_key):
             return ()
         now_s, key = replica.env.now(), sender.caller.user + bucket.id
@@ -37,7 +37,7 @@ def gate_with_shares(objects: Objects, replica: Replica, accounts: Accounts) -> 
         shares = []
         for follower in await received(LinkContext(gate, accounts, replica, facts), sender.caller, bucket):
             link = follower.link
-            maker = await accounts.credentials.without_session(link.user, _ALL, link)
+            maker = await accounts.credentials.without_session(link.user, _FULL_ACCESS, link)
             if maker is not None and maker.caller.tenant == bucket.tenant:  # PEOPLE-2
                 shares.append(Share(link.key, link.is_prefix, link.edit, maker))
         return shares

@@ -55,7 +55,6 @@ def blocks(rights: Mapping[str, str]) -> frozenset[str]:
 
 
 def obeys_acls(rights: Mapping[str, str]) -> bool:
-    """Whether the ACLs of the bucket and of its objects have any effect."""
     return IGNORE_ACLS not in blocks(rights) and rights.get(OWNERSHIP) != ENFORCED
 
 

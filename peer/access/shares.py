@@ -22,7 +22,7 @@ from peer.access.rules import SAME
 from peer.accounts.principal import Principal
 from peer.objects.heads import ENABLED, Bucket
 
-OF_BUCKET: Final = (Action.HeadBucket, Action.GetBucketLocation, Action.GetBucketVersioning)
+BUCKET_PROBES: Final = (Action.HeadBucket, Action.GetBucketLocation, Action.GetBucketVersioning)
 """What clients ask before they begin. Any share in the bucket allows it, as any grant does."""
 READING: Final = (
     *(Action.GetObject, Action.GetObjectAttributes, Action.GetObjectTagging),
@@ -50,7 +50,7 @@ class Share(NamedTuple):
     def allows(self, ask: Ask, bucket: Bucket) -> bool:
         """Whether the request stays within the share (PEOPLE-4). `Judge` checks versions and ownership of uploads."""
         action, params = ask.action, ask.params
-        if action in OF_BUCKET:
+        if action in BUCKET_PROBES:
             return True
         name = (params.prefix or b"") if action in LISTING else ask.key
         lists_folder = action is Action.ListBucket and ask.facts.is_s3 and params.delimiter == b"/"

@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from peer.access.actions import NOT_OF_S3, Action
+from peer.access.actions import NOT_IN_POLICIES, Action
 from ring.levels import VOCABULARY_LEVEL
 
 LEVEL: Final = VOCABULARY_LEVEL
@@ -43,16 +43,16 @@ class Row(NamedTuple):
 
 
 _LATER: Final = (Action.DeleteBucketCors, Action.PutBucketTitle)
-_OF_S3: Final = sorted(
+_S3_ACTIONS: Final = sorted(
     {
-        one.in_policies(version)[3:]
+        one.policy_name(version)[3:]
         for one in Action
-        if one not in (*NOT_OF_S3, *_LATER)
+        if one not in (*NOT_IN_POLICIES, *_LATER)
         for version in (None, "")
     }
 )
 TABLE: Final = (
-    Row(ACTION, WORKS, "s3:", " ".join(_OF_S3)),
+    Row(ACTION, WORKS, "s3:", " ".join(_S3_ACTIONS)),
     Row(ACTION, WORKS, "s3:", " ".join(one.name for one in _LATER), later=True),
     Row(ACTION, DENIABLE, "", f"{ASSUME} {ASSUME_BY_TOKEN} {MAKE_KEY}", later=True),
     Row(ACTION, DENIABLE, "", f"{LIST_KEYS} {REVOKE_KEY} {CHANGE_PASSWORD}", later=True),

@@ -15,7 +15,7 @@ fresh         caches records for a few seconds
 tenants, users, groups, keys, links, shares   create, find and change these
 policies      stores policies, and builds a sender's layers
 builtin       the policies that every tenant has
-shelf         the base class of policies and groups
+named_records the base class of policies and groups
 providers     OpenID Connect providers, and their mapping rules
 applied       tracks what `atoll apply` has applied
 removal       deletes tenants, and users with their personal tenants
@@ -26,7 +26,7 @@ sweep         the worker that removes expired records
 names         validates names and e-mail addresses, and keeps them unique
 finding       substring search for users and tenants
 audit         the audit log
-wording       renders its rows as sentences
+wording       renders audit rows as sentences
 networks      a request's source network
 passes        short-lived credentials for the web UI and downloads
 temporary     temporary (STS) keys
@@ -34,7 +34,7 @@ sealing       encrypts secrets that peers must be able to read again
 schema        the API's types for users, tenants, keys and groups
 records       the stored records
 tables        their row keys
-service       creates all of this for one peer
+service       wires these parts together
 signin/       passwords, second factors, sessions, registration
 mail/         sends mails and codes
 quotas/       usage and its limits

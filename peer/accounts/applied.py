@@ -64,10 +64,10 @@ def _due(applied: Applied, file: bytes, names: Iterable[bytes]) -> list[bytes]:
 
 
 def _noted(
-    now: Applied | None, file: bytes, contents: Mapping[bytes, bytes], done: bool, newest: bool
+    current: Applied | None, file: bytes, contents: Mapping[bytes, bytes], done: bool, newest: bool
 ) -> Applied:
-    now = now or Applied()
-    files, notes = dict(now.files), _notes_of(now)
+    current = current or Applied()
+    files, notes = dict(current.files), _notes_of(current)
     last = max(files.values(), default=0)
     if file not in files or (newest and files[file] != last):
         files[file] = last + 1
@@ -80,6 +80,6 @@ def _noted(
             # A newer file was applied at the same time, and may have been overwritten: it is due again.
             notes[name] = content, by - 1
     entries = sorted(((name, *note) for name, note in notes.items()), key=lambda item: (item[2], item[0]))
-    return now._replace(
+    return current._replace(
         files=tuple(sorted(files.items(), key=lambda item: item[1])[-FILES_KEPT:]), entries=tuple(entries[-NOTES_KEPT:])
     )  # fmt: skip

@@ -23,7 +23,7 @@ from peer.errors import AtollError
 from peer.objects.callers import OPERATORS, Caller
 from peer.replication.env import Env
 
-KEPT_S: Final = 400 * 86_400
+RETENTION_S: Final = 400 * 86_400
 MEMBER_BYTES: Final = 8
 OK: Final = "ok"
 MORE: Final = "more failures are left out for an hour"

@@ -1,6 +1,6 @@
 """Finds the sender of a request by its credentials: the root key, an access key, or the token of a session.
 
-Records are cached for a few seconds (`peer.accounts.fresh`). So a revoked credential works nowhere after TRUSTED_S, and
+Records are cached for a few seconds (`peer.accounts.fresh`). So a revoked credential works nowhere after `fresh.TTL_S`, and
 requests with one in steady use wait for no message.
 """
 
@@ -36,7 +36,7 @@ from peer.accounts.records import (
 )
 from peer.accounts.signin.sessions import Sessions
 from peer.accounts.tenants import Tenants
-from peer.accounts.tokens import row_of_token
+from peer.accounts.tokens import token_row_key
 from peer.accounts.users import Users
 from peer.base.caches import remember
 from peer.base.rootkey import ROOT_OFF
@@ -201,13 +201,13 @@ class Credentials:
 
     async def of_token(self, token: str) -> Principal:
         """Authenticate a session token, and record the session's use."""
-        row = row_of_token(token, TOKEN_BYTES)
+        row = token_row_key(token, TOKEN_BYTES)
         if row is None:
             raise _invalid_credentials()
         records = await self._signed_in(row)
         if records is None:
             raise Denied("this session has ended; sign in again", code="SessionEnded", status=401)
-        self._sessions.note_use(records[0])
+        self._sessions.touch(records[0])
         return await self._of_session(*records)
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
@@ -221,7 +221,7 @@ class Credentials:
                 code="SessionEnded",
                 status=401,
             )
-        self._sessions.note_use(records[0])
+        self._sessions.touch(records[0])
         return await self._of_session(*records)
 
     def of_views(self, text: str) -> Principal:
@@ -277,7 +277,7 @@ class Credentials:
             user, tenant = (None, None) if session is None else await self._user(session.user)
             if session is None or user is None or tenant is None:
                 return None
-            if not self._sessions.is_void(session, user):
+            if not self._sessions.is_invalid(session, user):
                 return session, user, tenant
             # After a new password, one of the two records that this peer knows may be older than the other.
             self._sessions.fresh.forget(row)

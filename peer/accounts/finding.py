@@ -32,7 +32,6 @@ class Hits(NamedTuple):
 
 
 def unaccented(name: bytes) -> bytes:
-    """A `folded` name without its accents."""
     return name if name.isascii() else plain(name.decode()).encode()
 
 

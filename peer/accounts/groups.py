@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
+from peer.accounts.named_records import NamedRecords
 from peer.accounts.records import Group, User
-from peer.accounts.shelf import NamedRecords
 from peer.accounts.tables import Tables
 from peer.accounts.tenants import Tenants
 from peer.replication.env import Env
 
 
 class Groups(NamedRecords[Group]):
-    word, words = "group", "groups"
+    noun, plural = "group", "groups"
 
     def __init__(self, env: Env, tables: Tables, tenants: Tenants) -> None:
         super().__init__(env, tables.groups, tenants)
@@ -21,7 +21,7 @@ class Groups(NamedRecords[Group]):
     async def set(self, tenant: bytes, name: str, policies: tuple[str, ...]) -> Group:
         """Create or change a group, with names from `Policies.checked`."""
         new = Group(tenant, self.check_name(name), policies, self._env.wall_us())
-        return await self._put(new, lambda now: now._replace(policies=policies))
+        return await self._put(new, lambda current: current._replace(policies=policies))
 
     async def users(self, tenant: bytes) -> AsyncIterator[User]:
         """The users of a tenant. This scans those of all tenants."""

@@ -22,7 +22,7 @@ from peer.replication.env import Env
 
 MAX_FILES: Final = 10_000
 HOLD_S: Final = 90
-RENEWED_S: Final = 20
+RENEW_AFTER_S: Final = 20
 MAX_HOLDS: Final = 50
 """Uploads to one link at a time. As many finished ones are remembered."""
 HELD, COUNTED, STORED = range(3)
@@ -119,7 +119,7 @@ class Reservation:
 
     async def renew(self) -> None:
         """Raises Conflict if the file is being sent again."""
-        if self._env.now() - self._held_s >= RENEWED_S:
+        if self._env.now() - self._held_s >= RENEW_AFTER_S:
             with suppress(Unavailable):  # `count` decides
                 await self._take(HELD, renews=True)
 
@@ -143,11 +143,11 @@ class Reservation:
         return link
 
     async def _change(self, change: Callable[[Intake], Intake | AtollError]) -> Link:
-        def update(now: Link | None) -> Link | AtollError:
-            if now is None:
+        def update(current: Link | None) -> Link | AtollError:
+            if current is None:
                 return no_link()
-            intake = change(Intake.of(now))
-            return intake if isinstance(intake, AtollError) else intake.noted_in(now)
+            intake = change(Intake.of(current))
+            return intake if isinstance(intake, AtollError) else intake.noted_in(current)
 
         link = await self._links.change(self._row, update)
         assert link is not None

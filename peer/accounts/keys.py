@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.records import (
     GIVEN,
     KEY_BYTES,
@@ -43,13 +43,12 @@ from peer.objects.names import check_bucket_name
 from peer.replication.replica import Replica
 from ring.levels import GIVEN_LEVEL, IDENTITY_LEVEL
 
-MOST: Final = 100
-"""Keys of one user."""
+MAX_USER_KEYS: Final = 100
 MAX_ROWS: Final = 100_000
 """Records of one user, with those of revoked keys."""
 MAX_GRANTS: Final = 50
-PREFIX_BYTES: Final = 1024
-LABEL_CHARACTERS: Final = 100
+MAX_PREFIX_BYTES: Final = 1024
+MAX_LABEL_LENGTH: Final = 100
 SECRET_CHARACTERS: Final = 40
 _LETTERS: Final = string.ascii_letters + string.digits
 ID: Final = re.compile("[A-Za-z0-9][A-Za-z0-9._+@~-]{2,127}")
@@ -70,9 +69,9 @@ def mark_of(secret: str) -> bytes:
 
 
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
-    if len(label) > LABEL_CHARACTERS or not is_one_line(label):
+    if len(label) > MAX_LABEL_LENGTH or not is_one_line(label):
         raise invalid_argument(
-            f"a label is one line of up to {LABEL_CHARACTERS} characters, without control characters"
+            f"a label is one line of up to {MAX_LABEL_LENGTH} characters, without control characters"
         )
     if grants is not None and not 1 <= len(grants) <= MAX_GRANTS:
         raise invalid_argument(f"a key can have 1 to {MAX_GRANTS} grants")
@@ -83,8 +82,8 @@ def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -
     for grant in grants or ():
         if grant.bucket:
             check_bucket_name(grant.bucket)
-        if len(grant.prefix.encode()) > PREFIX_BYTES:
-            raise invalid_argument(f"a prefix has at most {PREFIX_BYTES} bytes")
+        if len(grant.prefix.encode()) > MAX_PREFIX_BYTES:
+            raise invalid_argument(f"a prefix has at most {MAX_PREFIX_BYTES} bytes")
         if not (grant.read or grant.write):
             raise invalid_argument("a grant allows something: set read, write or both to true")
 
@@ -148,7 +147,7 @@ class AccessKeys:
         self._tables = tables
         self._table = tables.keys
         self._sealer = sealer
-        self.fresh = Fresh(self._env, self._read)
+        self.fresh = RecordCache(self._env, self._read)
 
     async def create(
         self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None, *,
@@ -165,7 +164,7 @@ class AccessKeys:
         sealed = self._sealer.seal(secret.encode(), user + number)
         key = AccessKey(user, number, sealed, label, self._env.wall_us(), until_us)
         key = updated(key, _rights(grants, unlock) | narrowing.fields)
-        stored = await self._table.change(user + number, lambda now: now or key)
+        stored = await self._table.change(user + number, lambda current: current or key)
         if stored != key:  # the number is taken, which happens once in 2^32
             return await self.create(user, label, until_us, grants, unlock=unlock, narrowing=narrowing)
         return Issued(key, secret)
@@ -186,15 +185,15 @@ class AccessKeys:
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
         new = AccessKey(given.user, number, sealed, "", self._env.wall_us(), latest_us)
 
-        def update(now: AccessKey | None) -> AccessKey | AtollError:
-            if now is not None and now.is_revoked:
+        def update(current: AccessKey | None) -> AccessKey | AtollError:
+            if current is not None and current.is_revoked:
                 return _revoked(given.id)
-            wanted = _changed(now or new, given)
-            if now is not None and self.secret_of(now) != given.secret:
+            wanted = _changed(current or new, given)
+            if current is not None and self.secret_of(current) != given.secret:
                 wanted = wanted._replace(sealed=sealed)
-            if wanted != now and now is not None and not replace:
+            if wanted != current and current is not None and not replace:
                 return _taken(given.id, "exists, and differs; `atoll apply` can change it")
-            if wanted != now and latest_us and not 0 < wanted.until_us <= latest_us:
+            if wanted != current and latest_us and not 0 < wanted.until_us <= latest_us:
                 return Denied(
                     "your access key expires, and cannot give a key that expires later; sign in instead"
                 )
@@ -209,7 +208,7 @@ class AccessKeys:
         if not plan and stored != before:
             claim = Reference(given.user)
             await self._check_owner(
-                given, await self._tables.given.change(given.id.encode(), lambda now: now or claim)
+                given, await self._tables.given.change(given.id.encode(), lambda current: current or claim)
             )
             stored = await self._table.change(row, update) or stored
             self.fresh.forget(row)
@@ -288,9 +287,11 @@ class AccessKeys:
         return None if owner is None else await read(owner.id + GIVEN + access_key.encode())
 
     async def _check_room(self, user: bytes) -> None:
-        if len(await self.of(user)) >= MOST:
+        if len(await self.of(user)) >= MAX_USER_KEYS:
             raise Conflict(
-                f"a user has at most {MOST} access keys; revoke one", code="TooManyKeys", status=409
+                f"a user has at most {MAX_USER_KEYS} access keys; revoke one",
+                code="TooManyKeys",
+                status=409,
             )
 
     async def check_unused(self, access_key: str) -> None:
@@ -343,10 +344,10 @@ def _differences(old: AccessKey, new: AccessKey) -> list[str]:
         "unlock": "unlock",
     }
     changed = [name for field, name in api_names.items() if getattr(old, field) != getattr(new, field)]
-    was, now = old.narrowing, new.narrowing
-    if was.policies != now.policies or (now.policies and was.tenant != now.tenant):
+    before, after = old.narrowing, new.narrowing
+    if before.policies != after.policies or (after.policies and before.tenant != after.tenant):
         changed.append("policies")
-    return changed if was.policy == now.policy else [*changed, "policy"]
+    return changed if before.policy == after.policy else [*changed, "policy"]
 
 
 def _taken(access_key: str, why: str) -> Conflict:

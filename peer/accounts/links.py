@@ -5,12 +5,12 @@ GUEST-1  A link has no more rights than its user. It stops working when the user
 GUEST-2  A download is counted by a change of the link's record, before the first byte is sent. So no more than `most`
     downloads begin, whichever peers are asked at once.
 GUEST-3  Each request for a whole object is a download. A request with a Range header is not counted if the same network
-    began a download of the same version within CONTINUED_S: it continues that one. Otherwise it is a download, too.
-GUEST-4  For a link without a limit, downloads are only counted to inform its user. The count is written COUNTED_S later,
+    began a download of the same version within RESUME_WINDOW_S: it continues that one. Otherwise it is a download, too.
+GUEST-4  For a link without a limit, downloads are only counted to inform its user. The count is written FLUSH_DELAY_S later,
     and leaves out requests with a Range header. A peer that dies loses its last counts.
-GUEST-7  From SEEKS_LEVEL on, a user is entered in a bucket's **makers** before a link of that user leads there. Older links
-    are entered by one scan of all links, after which a mark says that the makers are complete. The mark names the ring's
-    generation, because an override may have lost entries.
+GUEST-7  From SEEKS_LEVEL on, the index `tables.makers` lists a user under a bucket before any link of that user points
+    into it. One scan backfills older links, and then writes a sentinel row. The sentinel contains the ring's generation,
+    because an override may have lost entries.
 
 `peer.access.following` says how links follow a rename.
 """
@@ -29,7 +29,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.records import (
     EDIT,
     RECEIVE,
@@ -45,8 +45,8 @@ from peer.accounts.records import (
 from peer.accounts.sealing import Sealer, url_text
 from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.signin.throttles import Throttles
-from peer.accounts.tables import READS_AT_ONCE, Change, Tables, in_batches
-from peer.accounts.tokens import row_of, row_of_token
+from peer.accounts.tables import READ_CONCURRENCY, Change, Tables, in_batches
+from peer.accounts.tokens import secret_row_key, token_row_key
 from peer.base.caches import remember
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
@@ -56,28 +56,28 @@ from peer.replication.env import Env
 from ring.levels import SEEKS_LEVEL
 
 SECRET_BYTES: Final = 16
-RECEIVING_BYTES: Final = 19
-"""SECRET_BYTES for an upload link (DROP-1)."""
+UPLOAD_SECRET_BYTES: Final = 19
+"""Upload links have longer tokens (DROP-1)."""
 ID_CHARACTERS: Final = 26
 MAX_LINKS: Final = 1000
-"""Links and shares of one user, including those that ended within KEPT_S."""
+"""Links and shares of one user, including those that ended within RETENTION_S."""
 MAX_DOWNLOADS: Final = 1_000_000
-CONTINUED_S: Final = 3600
+RESUME_WINDOW_S: Final = 3600
 MAX_RECENT: Final = 100
-"""The last downloads of a link, which are remembered so that they can be continued."""
-COUNTED_S: Final = 5.0
+"""How many downloads a link remembers, so that they can be resumed."""
+FLUSH_DELAY_S: Final = 5.0
 MAX_PENDING: Final = 10_000
 """Links whose downloads one peer counts at a time."""
-KEPT_S: Final = 30 * 86_400
-"""A link is listed for this long after its end."""
-TRIES: Final = 10
-"""Wrong passwords an hour that one network may try at one link."""
+RETENTION_S: Final = 30 * 86_400
+"""How long an expired or ended link stays listed."""
+MAX_GUESSES: Final = 10
+"""Per hour, network and link."""
 MAX_VERIFIED: Final = 10_000
 MAX_PER_BUCKET: Final = 20_000
 """Links into one bucket, of all users."""
-MAX_MAKERS: Final = 1_000_000
-MAKERS_S: Final = 30.0
-"""Below SEEKS_LEVEL: how long a peer remembers which users have links into which bucket, which takes a scan of all."""
+MAX_CREATORS: Final = 1_000_000
+SCAN_TTL_S: Final = 30.0
+"""Below SEEKS_LEVEL there is no index, so a peer scans all links and caches the result for this long."""
 
 
 class LinkTarget(NamedTuple):
@@ -105,33 +105,33 @@ class Links:
         self._table = tables.links
         self._index = tables.makers
         self._recipients = tables.recipients
-        self._mark = b""  # the last one that was found (GUEST-7)
+        self._sentinel = b""  # the last one seen (GUEST-7)
         self._sealer = sealer
         self._hasher = hasher
-        self.fresh = Fresh(env, self._table.get)
-        self._own_key = secrets.token_bytes(32)
+        self.fresh = RecordCache(env, self._table.get)
+        self._hmac_key = secrets.token_bytes(32)
         self._verified: OrderedDict[bytes, None] = OrderedDict()
         """HMACs of verified passwords. A page takes many requests, and only the first needs the slow hash."""
-        self._counted: dict[bytes, int] = {}
+        self._pending: dict[bytes, int] = {}
         """Downloads of links without a limit that are still to be added to their records (GUEST-4)."""
-        self._makers: dict[bytes, set[bytes]] = {}
-        """By the id of a bucket: the users who had links into it at `_makers_s`."""
-        self._makers_s = float("-inf")
+        self._creators: dict[bytes, set[bytes]] = {}
+        """Bucket id -> the users who had links into it at the last scan."""
+        self._scanned_s = float("-inf")
         self._scanning = asyncio.Lock()
 
-    # --- for the user who shares
+    # --- managing links
 
     async def create(
         self, user: bytes, target: LinkTarget, *, until_us: int = 0, password: str = "", most: int = 0,
         narrowing: Narrowing = UNNARROWED, receive: int = 0,
     ) -> Link:  # fmt: skip
         """`until_us`: the expiry; `most`: the download limit; 0 for none. `receive`: the byte limit of an upload link."""
-        self.check_end(until_us)
+        self.check_expiry(until_us)
         if not 0 <= most <= MAX_DOWNLOADS:
             raise invalid_argument(f"a link can be limited to 1 to {MAX_DOWNLOADS} downloads")
         hashed = await self._hasher.hash(check_password(password)) if password else ""
-        secret = user + secrets.token_bytes(RECEIVING_BYTES if receive else SECRET_BYTES)
-        row = row_of(secret)
+        secret = user + secrets.token_bytes(UPLOAD_SECRET_BYTES if receive else SECRET_BYTES)
+        row = secret_row_key(secret)
         link = Link(
             user, row[ID_BYTES:], self._sealer.seal(secret, row), target.bucket.name, target.bucket.id, target.key,
             target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most,
@@ -139,42 +139,41 @@ class Links:
         return await self.add(updated(link, {**narrowing.fields, RECEIVE: receive and (receive, 0, 0, [])}))
 
     async def add(self, link: Link) -> Link:
-        """Store a new link or share."""
         if len(await self.of(link.user)) >= MAX_LINKS:
             raise Conflict(
                 f"a user has at most {MAX_LINKS} links and shares; revoke one",
                 code="TooManyLinks",
                 status=409,
             )
-        async with self.entering(link):
+        async with self.indexing(link):
             await self._table.change(link.user + link.id, lambda _: link)
         return link
 
     async def change(
-        self, user: bytes, named: str, *, until_us: int | None, password: str | None = None, edit: bool | None = None
+        self, user: bytes, id_or_token: str, *, until_us: int | None, password: str | None = None, edit: bool | None = None
     ) -> Link:  # fmt: skip
         """Change a link's expiry (0: never) or password ("": none), or a share's `edit`; None leaves it. Guests who
         entered the old password must enter the new one."""
-        self.check_end(until_us or 0)
-        row = user + (await self.find(user, named)).id
+        self.check_expiry(until_us or 0)
+        row = user + (await self.find(user, id_or_token)).id
         hashed = password and await self._hasher.hash(check_password(password))
 
-        def update(now: Link | None) -> Link | AtollError:
-            if now is None:
+        def update(current: Link | None) -> Link | AtollError:
+            if current is None:
                 return no_link()
-            if now.lost_files:
+            if current.lost_files:
                 return Conflict(
                     "this link has ended, because its files were deleted or moved; create a new one",
                     code="LinkEnded", status=409,
                 )  # fmt: skip
-            return updated(now, {} if edit is None else {EDIT: edit})._replace(
-                until_us=now.until_us if until_us is None else until_us,
-                password=now.password if hashed is None else hashed,
+            return updated(current, {} if edit is None else {EDIT: edit})._replace(
+                until_us=current.until_us if until_us is None else until_us,
+                password=current.password if hashed is None else hashed,
             )
 
         return await self._update(row, update)
 
-    def check_end(self, until_us: int) -> None:
+    def check_expiry(self, until_us: int) -> None:
         if until_us and until_us <= self._env.wall_us():
             raise invalid_argument("the link would have expired already; give a time in the future")
 
@@ -187,29 +186,28 @@ class Links:
         return link
 
     async def of(self, user: bytes) -> list[Link]:
-        """A user's links, including expired ones that the sweep has not removed yet (KEPT_S)."""
+        """A user's links, including expired ones that the sweep has not removed yet (RETENTION_S)."""
         return await self._table.all(user, 2 * MAX_LINKS)
 
-    async def revoke(self, user: bytes, named: str) -> None:
+    async def revoke(self, user: bytes, id_or_token: str) -> None:
         """Delete a link of `user`, given by its id or token. A few seconds later no peer opens it. Raises NotFound."""
-        row = user + (await self.find(user, named)).id
+        row = user + (await self.find(user, id_or_token)).id
         await self._table.delete(row)
         self.fresh.forget(row)
 
     async def revoke_all(self, user: bytes) -> int:
-        """Delete the links of `user`, and return how many there were."""
         rows = [user + link.id for link in await self._table.all(user, 100_000)]
         await in_batches(self._table.delete, rows)
         for row in rows:
             self.fresh.forget(row)
         return len(rows)
 
-    async def find(self, user: bytes, named: str) -> Link:
+    async def find(self, user: bytes, id_or_token: str) -> Link:
         """A link of `user`, by its id or token. Raises NotFound."""
-        row = _row_of_token(named) or ((id := id_in(named)) and user + id)
+        row = _row_of_token(id_or_token) or ((id := parse_link_id(id_or_token)) and user + id)
         if not row or row[:ID_BYTES] != user or (link := await self._table.get(row)) is None:
             raise NotFound(
-                f"you have no share link {named[:80]!r}; `atoll share list` shows yours. To revoke another user's, an"
+                f"you have no share link {id_or_token[:80]!r}; `atoll share list` shows yours. To revoke another user's, an"
                 " operator uses a key of that user (`atoll key create --user NAME`); `atoll user disable NAME` stops all",
                 code="NoSuchLink",
             )
@@ -218,23 +216,23 @@ class Links:
     def token_of(self, link: Link) -> str:
         return url_text(self._sealer.open(link.sealed, link.user + link.id))
 
-    # --- for those who move or delete what is shared
+    # --- following moves and deletions
 
     async def into(self, bucket: Bucket, user: bytes, *, fresh: bool) -> list[Link]:
         """All links that point into a bucket, or are moving to it. Below SEEKS_LEVEL and unless `fresh`, the links of
-        anybody but `user` may be missing for MAKERS_S after that person's first link into the bucket."""
+        anybody but `user` may be missing for SCAN_TTL_S after that person's first link into the bucket."""
         if self._is_indexed:
-            await self._complete_index()
-            users = [maker.id for maker in await self._index.all(bucket.id, MAX_MAKERS)]
+            await self._backfill_index()
+            users = [entry.id for entry in await self._index.all(bucket.id, MAX_CREATORS)]
         else:
-            wanted_s = self._env.now() - (0 if fresh else MAKERS_S)
+            wanted_s = self._env.now() - (0 if fresh else SCAN_TTL_S)
             async with self._scanning:
-                if self._makers_s <= wanted_s:
+                if self._scanned_s <= wanted_s:
                     await self._scan()
-            users = list({user, *self._makers.get(bucket.id, ())})
+            users = list({user, *self._creators.get(bucket.id, ())})
         matching: list[Link] = []
-        for at in range(0, len(users), READS_AT_ONCE):
-            for links in await asyncio.gather(*map(self.of, users[at : at + READS_AT_ONCE])):
+        for at in range(0, len(users), READ_CONCURRENCY):
+            for links in await asyncio.gather(*map(self.of, users[at : at + READ_CONCURRENCY])):
                 matching += [link for link in links if bucket.id in _buckets_of(link)]
             if len(matching) > MAX_PER_BUCKET:
                 raise Conflict(
@@ -248,55 +246,55 @@ class Links:
         return self._index.epoch.format_level >= SEEKS_LEVEL
 
     @contextlib.asynccontextmanager
-    async def entering(self, link: Link) -> AsyncIterator[None]:
+    async def indexing(self, link: Link) -> AsyncIterator[None]:
         """Maintain the indexes around a block that stores a link which may point into a new bucket (GUEST-7)."""
         entries = [(bucket, link.user) for bucket in _buckets_of(link)]
         was_indexed = self._is_indexed
-        await self._index_makers(entries)
+        await self._index_creators(entries)
         await self._index_recipients(link)
         yield
         await self._index_recipients(link)  # the sweep removes an entry whose share is not there yet
         if not was_indexed:  # the level may have been raised meanwhile
-            await self._index_makers(entries)
+            await self._index_creators(entries)
 
     async def _index_recipients(self, link: Link) -> None:
         for key in recipient_keys(link):
             await self._recipients.change(key, lambda _: Reference(link.id))
 
-    async def _index_makers(self, entries: list[tuple[bytes, bytes]]) -> None:
+    async def _index_creators(self, entries: list[tuple[bytes, bytes]]) -> None:
         async def enter(entry: tuple[bytes, bytes]) -> None:
             bucket, user = entry
             if not self._is_indexed:
-                self._makers.setdefault(bucket, set()).add(user)
+                self._creators.setdefault(bucket, set()).add(user)
             elif await self._index.get(bucket + user) is None:
                 await self._index.change(bucket + user, lambda _: Reference(user))
 
         await in_batches(enter, entries)
 
-    async def _complete_index(self) -> None:
-        mark = bytes(ID_BYTES) + self._index.epoch.generation.to_bytes(8, "big")
+    async def _backfill_index(self) -> None:
+        sentinel = bytes(ID_BYTES) + self._index.epoch.generation.to_bytes(8, "big")
         async with self._scanning:
-            if self._mark != mark and await self._index.get(mark) is None:
+            if self._sentinel != sentinel and await self._index.get(sentinel) is None:
                 await self._scan()
-                await self._index_makers(
-                    [(bucket, user) for bucket, users in self._makers.items() for user in users]
+                await self._index_creators(
+                    [(bucket, user) for bucket, users in self._creators.items() for user in users]
                 )
-                await self._index.change(mark, lambda _: Reference(ROOT_USER))
-            self._mark, self._makers = mark, {}
+                await self._index.change(sentinel, lambda _: Reference(ROOT_USER))
+            self._sentinel, self._creators = sentinel, {}
 
     async def _scan(self) -> None:
-        makers: dict[bytes, set[bytes]] = {}
+        creators: dict[bytes, set[bytes]] = {}
         began_s = self._env.now()
         async for link in self._table.each():
             for bucket_id in _buckets_of(link):
-                makers.setdefault(bucket_id, set()).add(link.user)
-        self._makers, self._makers_s = makers, began_s
+                creators.setdefault(bucket_id, set()).add(link.user)
+        self._creators, self._scanned_s = creators, began_s
 
     async def announce(self, link: Link, moving: Moving) -> None:
         """Record that the link's files are about to be moved or deleted (GUEST-5)."""
-        async with self.entering(link.noting(moving)):
-            now = await self.relocate(link, link.noting(moving))
-        if now.moving != moving:
+        async with self.indexing(link.noting(moving)):
+            current = await self.relocate(link, link.noting(moving))
+        if current.moving != moving:
             raise Conflict(
                 "somebody else moves or deletes these files; try again", code="LinkChanged", status=409
             )
@@ -304,34 +302,34 @@ class Links:
     async def relocate(self, link: Link, to: Link) -> Link:
         """Compare and swap a link's target and `moving` from those of `link` to those of `to`. Return the stored link."""
 
-        def update(now: Link | None) -> Link | NotFound:
-            if now is None:
+        def update(current: Link | None) -> Link | NotFound:
+            if current is None:
                 return no_link()
-            if _place(now) != _place(link):
-                return now
+            if _location(current) != _location(link):
+                return current
             if to.lost_files != link.lost_files:
-                return now.ended(self._env.wall_us()) if to.lost_files else now.revived()
-            return now.noting(to.moving)._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)
+                return current.ended(self._env.wall_us()) if to.lost_files else current.revived()
+            return current.noting(to.moving)._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)
 
         return await self._update(link.user + link.id, update)
 
     async def has_moved(self, link: Link) -> bool:
         """Whether a link from this peer's cache has another target or `moving` by now."""
         row = link.user + link.id
-        now = await self._table.get(row)
-        if now is not None and _place(now) == _place(link):
+        current = await self._table.get(row)
+        if current is not None and _location(current) == _location(link):
             return False
         self.fresh.forget(row)
         return True
 
-    # --- for people who open it
+    # --- guest access
 
     async def open(
         self, token: str, password: str | None, network: str, proof: str = "",
         settle: Callable[[Link], Awaitable[Link]] | None = None,
     ) -> Link:  # fmt: skip
-        """Return the link of a token. `proof`: what `proof_of` returned after the right password. `settle` finds out
-        where its files are (GUEST-5). Neither the limit of downloads nor the link's user is checked here."""
+        """Return the link of a token. `proof`: what `proof_of` returned after the right password. `settle` resolves a
+        pending move of its files (GUEST-5). Neither the limit of downloads nor the link's user is checked here."""
         row = _row_of_token(token)
         link = None if row is None else await self.fresh.get(row)
         if link is None or link.to is not None:
@@ -339,7 +337,7 @@ class Links:
         if settle is not None:
             link = await settle(link)
         if link.lost_files:
-            raise without_files()
+            raise files_gone()
         if link.has_expired(self._env.wall_us()):
             raise NotFound(
                 "this link has expired; ask its sender for a new one", code="LinkExpired", status=410
@@ -359,11 +357,11 @@ class Links:
         if not password:
             raise PasswordNeeded("this link needs a password; with curl: -u :PASSWORD")
         given = link.user + link.id + link.password.encode() + password.encode("utf-8", "surrogateescape")
-        proof = hmac.digest(self._own_key, given, "sha256")
+        proof = hmac.digest(self._hmac_key, given, "sha256")
         if proof in self._verified:
             return
         check = partial(self._hasher.matches, link.password, password)
-        if not await self._throttles.guess("share", link.id + network.encode(), TRIES, check):
+        if not await self._throttles.guess("share", link.id + network.encode(), MAX_GUESSES, check):
             raise PasswordNeeded("this is not the password of this link", code="WrongPassword")
         remember(self._verified, proof, None, MAX_VERIFIED)
 
@@ -374,18 +372,18 @@ class Links:
             if not continued:
                 self._count_later(link)
             return
-        mark = _mark(link, network, content)
+        mark = _resume_hash(link, network, content)
         download = Download(secrets.token_bytes(8), mark, self._env.wall_us())
 
-        def update(now: Link | None) -> Link | NotFound:
-            if now is None:
+        def update(current: Link | None) -> Link | NotFound:
+            if current is None:
                 return no_link()
-            recent = self._recent(now)
+            recent = self._resumable(current)
             if any(prior.id == download.id or (continued and prior.mark == mark) for prior in recent):
-                return now
-            if now.used >= now.most:
+                return current
+            if current.used >= current.most:
                 return used_up()
-            return now._replace(used=now.used + 1, recent=(*recent[1 - MAX_RECENT :], download))
+            return current._replace(used=current.used + 1, recent=(*recent[1 - MAX_RECENT :], download))
 
         await self._table.change(link.user + link.id, update)
 
@@ -393,34 +391,33 @@ class Links:
         """Raise like `count` for a `continued` request, but count nothing."""
         if not link.most:
             return
-        now = await self._table.get(link.user + link.id)
-        if now is None:
+        current = await self._table.get(link.user + link.id)
+        if current is None:
             raise no_link()
-        marks = [] if content is None else [prior.mark for prior in self._recent(now)]
-        if now.used >= now.most and _mark(now, network, content or b"") not in marks:
+        marks = [] if content is None else [prior.mark for prior in self._resumable(current)]
+        if current.used >= current.most and _resume_hash(current, network, content or b"") not in marks:
             raise used_up()
 
-    def _recent(self, link: Link) -> list[Download]:
-        """The downloads that may still be continued."""
-        since_us = self._env.wall_us() - CONTINUED_S * SECOND_US
+    def _resumable(self, link: Link) -> list[Download]:
+        since_us = self._env.wall_us() - RESUME_WINDOW_S * SECOND_US
         return [prior for prior in link.recent if prior.at_us > since_us]
 
     def _count_later(self, link: Link) -> None:
         """Batch the count for a link without a limit (GUEST-4). It is dropped if too many links are pending."""
         row = link.user + link.id
-        if not self._counted:
-            self._env.spawn(self._write_counted(), "account")
-        if row in self._counted or len(self._counted) < MAX_PENDING:
-            self._counted[row] = self._counted.get(row, 0) + 1
+        if not self._pending:
+            self._env.spawn(self._flush_counts(), "account")
+        if row in self._pending or len(self._pending) < MAX_PENDING:
+            self._pending[row] = self._pending.get(row, 0) + 1
 
-    async def _write_counted(self) -> None:
-        """Flush the pending counts after COUNTED_S. Counts that cannot be written are lost."""
-        await self._env.sleep(COUNTED_S)
-        counted, self._counted = self._counted, {}
+    async def _flush_counts(self) -> None:
+        """Flush the pending counts after FLUSH_DELAY_S. Counts that cannot be written are lost."""
+        await self._env.sleep(FLUSH_DELAY_S)
+        counted, self._pending = self._pending, {}
         for row, count in counted.items():
 
-            def update(now: Link | None, count: int = count) -> Link | NotFound:
-                return no_link() if now is None else now._replace(used=now.used + count)
+            def update(current: Link | None, count: int = count) -> Link | NotFound:
+                return no_link() if current is None else current._replace(used=current.used + count)
 
             with contextlib.suppress(AtollError):  # it was revoked, or its owners do not answer
                 await self._table.change(row, update)
@@ -432,10 +429,10 @@ def id_of_token(token: str) -> str:
 
 
 def _row_of_token(token: str) -> bytes | None:
-    return row_of_token(token, SECRET_BYTES) or row_of_token(token, RECEIVING_BYTES)
+    return token_row_key(token, SECRET_BYTES) or token_row_key(token, UPLOAD_SECRET_BYTES)
 
 
-def _place(link: Link) -> tuple[bytes, bytes, Moving | None]:
+def _location(link: Link) -> tuple[bytes, bytes, Moving | None]:
     return link.bucket_id, link.key, link.moving
 
 
@@ -450,7 +447,7 @@ def recipient_keys(link: Link) -> list[bytes]:
     return [] if to is None else [to.id + bucket + link.id for bucket in _buckets_of(link) if bucket]
 
 
-def _mark(link: Link, network: str, content: bytes) -> bytes:
+def _resume_hash(link: Link, network: str, content: bytes) -> bytes:
     """A hash by which a request is recognised as continuing a download (GUEST-3)."""
     return hashlib.sha256(b"\0".join((link.id, network.encode(), content))).digest()[:8]
 
@@ -460,7 +457,7 @@ def no_link() -> NotFound:
     return NotFound("there is no such link, or it has ended", code="NoSuchLink")
 
 
-def without_files() -> NotFound:
+def files_gone() -> NotFound:
     return NotFound(
         "what this link opened was deleted or moved; ask its sender for a new one",
         code="LinkEnded",
@@ -485,8 +482,7 @@ def _id_text(link_id: bytes) -> str:
     return base64.b32encode(link_id).decode().rstrip("=").lower()
 
 
-def id_in(text: str) -> bytes | None:
-    """The inverse of `id_text`; None if the text is no id."""
+def parse_link_id(text: str) -> bytes | None:
     if len(text) != ID_CHARACTERS:
         return None
     try:

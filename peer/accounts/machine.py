@@ -1,7 +1,7 @@
-"""The machine pass: whoever can read DIR/cluster.key acts as the root key, even while that is off.
+"""A short-lived root credential for whoever can read DIR/cluster.key. It works even if the root key is disabled.
 
-It gives no new right, because the cluster key already opens the peer port. It has the form of an access key, but only the
-API port takes it.
+It gives no new right, because the cluster key already opens the peer port. It has the form of an access key, but only
+the API port accepts it.
 """
 
 from __future__ import annotations
@@ -12,21 +12,20 @@ from peer.accounts.sealing import Sealer
 from peer.errors import Corrupt
 
 MACHINE: Final = "(machine)"
-"""In place of an access key. No key can be given this id."""
-LIFE_S: Final = 3600
-SKEW_S: Final = 300
-_ABOUT: Final = b"pass of a machine"
+"""The credential's access key id. No real key can have it."""
+LIFETIME_S: Final = 3600
+MAX_SKEW_S: Final = 300
+_ASSOCIATED_DATA: Final = b"pass of a machine"
 
 
 def machine_secret(sealer: Sealer, now_s: int) -> str:
-    """The secret of a pass that is valid for LIFE_S."""
-    # Not `Sealer.mark`: its key is in backups.
-    return sealer.seal(now_s.to_bytes(8, "big"), _ABOUT).hex()
+    # Not an HMAC from `Sealer.mark`: backups contain that key, so their readers could forge it.
+    return sealer.seal(now_s.to_bytes(8, "big"), _ASSOCIATED_DATA).hex()
 
 
 def is_machine_secret(sealer: Sealer, secret: str, now_s: int) -> bool:
     try:
-        made_s = int.from_bytes(sealer.open_token(bytes.fromhex(secret), _ABOUT), "big")
+        issued_s = int.from_bytes(sealer.open_token(bytes.fromhex(secret), _ASSOCIATED_DATA), "big")
     except (ValueError, Corrupt):
         return False
-    return -SKEW_S <= now_s - made_s < LIFE_S
+    return -MAX_SKEW_S <= now_s - issued_s < LIFETIME_S

@@ -21,7 +21,7 @@ from peer.accounts.tables import Table
 from peer.errors import Unavailable, invalid_argument
 
 MAX_CHARACTERS: Final = 64
-EMAIL_BYTES: Final = 254
+MAX_EMAIL_BYTES: Final = 254
 TRIES: Final = 8
 CLAIM: Final = "claim"
 """In `Reference.more`: random bytes that tell claims apart (NAME-2)."""
@@ -64,10 +64,10 @@ def deliverable(email: str) -> str:
     `=?` begins an encoded word, which programs decode in a header: the mail could reach another address.
     """
     mailbox, _, domain = email.rpartition("@")
-    if email.isprintable() and len(email.encode()) <= EMAIL_BYTES and _MAILBOX.fullmatch(mailbox):
+    if email.isprintable() and len(email.encode()) <= MAX_EMAIL_BYTES and _MAILBOX.fullmatch(mailbox):
         domain = ascii_domain(domain)
         sent = f"{mailbox}@{domain}"
-        if "=?" not in mailbox and _DOMAIN.fullmatch(domain) and len(sent.encode()) <= EMAIL_BYTES:
+        if "=?" not in mailbox and _DOMAIN.fullmatch(domain) and len(sent.encode()) <= MAX_EMAIL_BYTES:
             return sent
     raise invalid_argument(f"{email[:80]!r} is no e-mail address; write it like name@example.org")
 

@@ -5,7 +5,7 @@ A **pass** stands for a session for PASS_S. Pages send it in place of the sessio
 browsers send no header.
 
 PASS-1  Both name the session in which they were made, and each use looks that session up. So they end with it, at every
-    peer. If a page slept for longer than PASS_S, it can exchange its expired pass for a new one for RENEWED_S.
+    peer. If a page slept for longer than PASS_S, it can exchange its expired pass for a new one for GRACE_S.
 PASS-2  A signed address opens only the object, or the version, that it was made for, and only for reading.
 PASS-3  While no majority can tell whether a session is valid, a pass for VIEWS still shows the state of the cluster. It
     lives for PASS_S, and allows no change.
@@ -28,7 +28,7 @@ from peer.replication.env import Env
 
 PREFIX: Final = "pass."
 PASS_S: Final = 600
-RENEWED_S: Final = 7 * 86_400
+GRACE_S: Final = 7 * 86_400
 SIGNED_S: Final = 12 * 3600
 """Long enough for a film with a pause, or a large download over a slow line."""
 VIEWS: Final = "views"
@@ -46,7 +46,6 @@ class Pass(NamedTuple):
 
     @property
     def row(self) -> bytes:
-        """The key of the session's record."""
         return self.user + self.session
 
 
@@ -69,7 +68,7 @@ class Passes:
         return any(is_machine_secret(self._sealer, secret, now_us // SECOND_US) for now_us in times)
 
     def open(self, text: str, *, renews: bool = False) -> Pass:
-        """Decrypt a pass and check its expiry, extended by RENEWED_S if `renews`. The caller checks its session and path."""
+        """Decrypt a pass and check its expiry, extended by GRACE_S if `renews`. The caller checks its session and path."""
         encoded = text.removeprefix(PREFIX)
         try:
             sealed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
@@ -78,6 +77,6 @@ class Passes:
             raise Denied(
                 "this is no pass of this cluster; sign in again", code="SessionEnded", status=401
             ) from None
-        if self._env.wall_us() >= content.until_us + (RENEWED_S * SECOND_US if renews else 0):
+        if self._env.wall_us() >= content.until_us + (GRACE_S * SECOND_US if renews else 0):
             raise Denied("this pass has expired; load the page again", code="SessionEnded", status=401)
         return content

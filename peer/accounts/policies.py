@@ -12,12 +12,12 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.groups import Groups
-from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.named_records import NamedRecords, R, name_key
+from peer.accounts.principal import Layer, NamedPolicy, Principal
 from peer.accounts.providers import WHOLE_TENANT, Providers
 from peer.accounts.records import AccessKey, Link, Narrowing, Policy, User
-from peer.accounts.shelf import NamedRecords, R, row_of
 from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Denied, invalid_argument
@@ -27,7 +27,7 @@ MAX_MAKERS: Final = 6
 OWN: Final = "(own)"
 """The name of a key's inline policy. No stored policy can have it."""
 
-Sources: TypeAlias = list[tuple[Fresh[Any], bytes, Any]]
+Sources: TypeAlias = list[tuple[RecordCache[Any], bytes, Any]]
 """(cache, row key, record) for each record that a cached result depends on; the record is None if it was missing."""
 
 
@@ -61,7 +61,7 @@ def need_within(record: AccessKey | Link, sender: Principal) -> None:
 
 
 class Policies(NamedRecords[Policy]):
-    word, words = "policy", "policies"
+    noun, plural = "policy", "policies"
 
     def __init__(
         self, env: Env, tables: Tables, tenants: Tenants, groups: Groups, providers: Providers
@@ -74,7 +74,7 @@ class Policies(NamedRecords[Policy]):
     async def set(self, tenant: bytes, name: str, text: str) -> Policy:
         """Create or change a policy, whose text the caller has checked."""
         new = Policy(tenant, self._check_own(name), text, self._env.wall_us())
-        return await self._put(new, lambda now: now._replace(text=text))
+        return await self._put(new, lambda current: current._replace(text=text))
 
     async def delete(self, tenant: bytes, name: str) -> None:
         await super().delete(tenant, self._check_own(name))
@@ -91,7 +91,7 @@ class Policies(NamedRecords[Policy]):
         layers = [await self._of_user(user, sources)] if user.is_limited else []
         for narrowed in (key.narrowing for key in keys):
             tenant = user.tenant if narrowed.tenant == user.tenant else None  # INHERIT-2
-            own = (Named(OWN, narrowed.policy),) if narrowed.policy else ()
+            own = (NamedPolicy(OWN, narrowed.policy),) if narrowed.policy else ()
             if named := await self._named(tenant, narrowed.policies, sources) + own:
                 layers.append(Layer("key", named))
         if len(keys) > 1 and not any(layer.of == "key" for layer in layers):
@@ -107,17 +107,17 @@ class Policies(NamedRecords[Policy]):
         for name, group in groups.items():
             via = f"group {name}"
             if group is None:
-                named += (Named(name, "", via),)
+                named += (NamedPolicy(name, "", via),)
             else:
                 named += await self._named(user.tenant, group.policies, sources, via)
         return Layer("user", named)
 
     async def _named(
         self, tenant: bytes | None, names: Sequence[str], sources: Sources, via: str = ""
-    ) -> tuple[Named, ...]:
+    ) -> tuple[NamedPolicy, ...]:
         records = {} if tenant is None else await _read(self.fresh, tenant, _stored(names), sources)
         texts = {name: policy.text for name, policy in records.items() if policy is not None}
-        return tuple(Named(name, BUILT_IN.get(name) or texts.get(name, ""), via) for name in names)
+        return tuple(NamedPolicy(name, BUILT_IN.get(name) or texts.get(name, ""), via) for name in names)
 
     def _check_own(self, name: str) -> str:
         if name.lower() in BUILT_IN:
@@ -154,9 +154,9 @@ def _stored(names: Iterable[str]) -> list[str]:
 
 
 async def _read(
-    fresh: Fresh[R], tenant: bytes, names: Sequence[str], sources: Sources
+    fresh: RecordCache[R], tenant: bytes, names: Sequence[str], sources: Sources
 ) -> dict[str, R | None]:
-    rows = [row_of(tenant, name) for name in names]
+    rows = [name_key(tenant, name) for name in names]
     records = [fresh.known(row) for row in rows]
     if None in records:
         records = await in_batches(fresh.get, rows)

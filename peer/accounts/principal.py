@@ -11,21 +11,19 @@ from peer.objects import callers
 from peer.objects.callers import Caller
 
 
-class Named(NamedTuple):
-    """A policy of a user, a group or a key."""
-
+class NamedPolicy(NamedTuple):
     name: str
     text: str
     """Its JSON; "" if it is missing, which denies everything."""
     via: str = ""
-    """How the sender has it, if not directly: "group staff"."""
+    """Where an inherited policy comes from, such as "group staff"."""
 
 
 class Layer(NamedTuple):
-    """Policies of which one must allow a request, and none may deny it. Without any, nothing is allowed."""
+    """Allows a request if one of its policies allows it and none denies it. An empty layer allows nothing."""
 
     of: Literal["user", "key", "session"]
-    policies: tuple[Named, ...]
+    policies: tuple[NamedPolicy, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +43,7 @@ class Principal:
     unlock: bool = False
     """Whether the sender may lift legal holds and bypass governance although it has grants."""
     limits: tuple[Layer, ...] = ()
-    """Each must allow a request. Only the gate reads them: `may` and `knows` do not."""
+    """Every layer must allow a request. Only the gate evaluates them: `may` and `sees_bucket` do not."""
     temporary: bool = False
     makers: tuple[Maker, ...] = field(default=(), repr=False)
     """The makers that its new keys and links inherit: its own key and that key's makers; () for a key without policies."""
@@ -56,22 +54,20 @@ class Principal:
 
     @property
     def narrowed(self) -> bool:
-        """Whether its key may do less than its user, or for a shorter time, by other means than grants."""
+        """Whether the access key is temporary, or has policy layers beyond its user's. Grants do not count."""
         return self.temporary or any(layer.of != "user" for layer in self.limits)
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether the grants allow READ or WRITE on a key or prefix; with None, on the whole bucket. Neither this nor
-        `knows` checks the bucket's tenant or rights."""
+        `sees_bucket` checks the bucket's tenant or rights."""
         if self.grants is None:
             return True
         return any(_covers(grant, action, bucket, key) for grant in self.grants)
 
-    def knows(self, bucket: str) -> bool:
-        """Whether the grants let the sender learn this bucket's name."""
+    def sees_bucket(self, bucket: str) -> bool:
         return self.grants is None or any(grant.bucket in ("", bucket) for grant in self.grants)
 
     def need(self, action: str, bucket: str, key: bytes | None = None) -> None:
-        """Raise Denied unless `may` allows the action."""
         if not self.may(action, bucket, key):
             what = (
                 f"bucket {bucket!r}"
@@ -80,8 +76,8 @@ class Principal:
             )
             raise Denied(f"access key {self.access_key} may not {action} {what}; use another key")
 
-    def need_whole(self, bucket: str) -> None:
-        """Raise Denied for an access key with grants. It may reach objects, but not change the bucket itself."""
+    def need_no_grants(self, bucket: str) -> None:
+        """An access key with grants may access objects, but not change the bucket itself."""
         if self.grants is not None:
             raise Denied(
                 f"access key {self.access_key} may not change bucket {bucket!r} itself; use a key without grants"
@@ -113,14 +109,14 @@ class Principal:
         raise Denied(f"only operators may do this, and {why}; ask an operator")
 
     def need_user(self) -> None:
-        """Raise Denied if the sender is no user, as with the root key, or is limited by grants."""
         if not self.caller.user:
             raise Denied("the root key belongs to no user; sign in as a user", code="NotAUser")
         if self.grants is not None:
             raise Denied(f"access key {self.access_key} may only do what its grants allow; sign in instead")
 
     def need_account(self) -> None:
-        """As `need_user`, for the user's password, factors and sessions. Under a policy only a session reaches these."""
+        """Guard the user's password, factors and sessions: like `need_user`, but also deny temporary or policy-limited
+        keys."""
         self.need_user()
         if (self.limits or self.temporary) and not self.session:
             raise Denied(f"access key {self.access_key} may only do what its policies allow; sign in instead")
@@ -133,6 +129,5 @@ def _covers(grant: Grant, action: str, bucket: str, key: bytes | None) -> bool:
 
 
 ROOT: Final = Principal(callers.ROOT, "root", operator=True)
-STRANGER: Final = Principal(callers.NOBODY, "a stranger", operator=False, grants=())
-"""The sender of a request without credentials. It has no grants."""
-__all__ = ["READ", "ROOT", "STRANGER", "WRITE", "Layer", "Named", "Principal"]
+ANONYMOUS: Final = Principal(callers.NOBODY, "a stranger", operator=False, grants=())
+__all__ = ["ANONYMOUS", "READ", "ROOT", "WRITE", "Layer", "NamedPolicy", "Principal"]

@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.records import OPERATOR, ROLES, SSO, USER, Reference, User
 from peer.accounts.sealing import Sealer
 from peer.accounts.signin.throttles import signed_in_us
@@ -45,7 +45,7 @@ class Rule(NamedTuple):
     policies: tuple[str, ...] = ()
 
     def matches(self, subject: str, groups: Collection[str]) -> bool:
-        """A leading `/`, as Keycloak gives it, counts neither in a group nor in its pattern."""
+        """Ignores a leading `/`, which Keycloak adds, in both the group and the pattern."""
         group = self.group.removeprefix("/")
         in_group = not self.group or any(_like(name.removeprefix("/"), group) for name in groups)
         return in_group and (not self.subject or _like(subject, self.subject))
@@ -113,7 +113,6 @@ class Provider(NamedTuple):
         return int((self.more or {}).get(LAPSE, 0))
 
     def signs_in(self, user: User) -> bool:
-        """Whether the user signs in through this provider."""
         return bool(self.label) and user.sso and (user.more or {})[SSO][0] == self.issuer
 
     def marked(self) -> Provider:
@@ -141,7 +140,6 @@ def sealed_about(name: str) -> bytes:
 
 
 def subject_key(issuer: str, subject: str) -> bytes:
-    """The key of a person's row in `Providers.subjects`."""
     return hashlib.sha256(json.dumps([issuer, subject]).encode()).digest()
 
 
@@ -154,7 +152,7 @@ class Providers:
         self._table = Table(replica, SPACE, Provider, 0, IDENTITY_LEVEL)
         self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
         """The user of each issuer and subject."""
-        self.fresh = Fresh(replica.env, self._by_name)
+        self.fresh = RecordCache(replica.env, self._by_name)
         self.last: Sequence[Provider] = ()
         """The result of the last read, however old."""
 
@@ -181,7 +179,7 @@ class Providers:
         cached = (await self.fresh.get(_ALL) or {}).get(name)
         return cached or next((entry for entry in await self.all() if entry.name == name), None)
 
-    async def lapses_us(self, user: User, sources: list[tuple[Fresh[Any], bytes, Any]]) -> int:
+    async def lapses_us(self, user: User, sources: list[tuple[RecordCache[Any], bytes, Any]]) -> int:
         """When a user's last sign-in lapses (PROVIDER-2); 0: never. Adds the records that it used to `sources`."""
         if not user.sso:
             return 0

@@ -35,7 +35,7 @@ TO, EDIT = "to", "edit"
 """The optional fields that make a `Link` a share with people: its `Recipient`, and whether that may change files."""
 RECEIVE: Final = "receive"
 """The optional field of a link that receives files and shows nothing (`peer.accounts.intake`)."""
-OF_SHARES_LEVEL: Final = (TO, RECEIVE)
+SHARES_LEVEL_FIELDS: Final = (TO, RECEIVE)
 """The optional fields of a `Link` that versions below SHARES_LEVEL must not see, as they would ignore them."""
 POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
 """Optional fields of a user; `peer.accounts.schema` describes them."""
@@ -169,16 +169,16 @@ class Narrowing(NamedTuple):
     @classmethod
     def of(cls, more: dict[str, Any] | None) -> Narrowing:
         more = more or {}
-        makers = tuple(Maker(*one) for one in more.get(MAKERS, ()))
+        makers = tuple(Maker(*item) for item in more.get(MAKERS, ()))
         return cls(tuple(more.get(POLICIES, ())), more.get(POLICY, ""), makers, more.get(MADE_IN, b""))
 
     @property
     def fields(self) -> dict[str, Any]:
-        """The further fields of a record with this narrowing."""
+        """The optional fields of a record with this narrowing."""
         return {
             POLICIES: self.policies,
             POLICY: self.policy,
-            MAKERS: [list(one) for one in self.makers],
+            MAKERS: [list(item) for item in self.makers],
             MADE_IN: self.tenant if self.policies or self.policy else b"",
         }
 
@@ -242,7 +242,6 @@ class AccessKey(NamedTuple):
 
     @property
     def is_given(self) -> bool:
-        """Whether an operator has chosen its id and its secret."""
         return self.number.startswith(GIVEN)
 
     @property
@@ -391,7 +390,7 @@ class Recipient(NamedTuple):
 
     @property
     def id(self) -> bytes:
-        """Stands for it in the index of recipients."""
+        """The recipient's key in the index of recipients."""
         return self.user or hashlib.sha256(msgpack.packb(self)).digest()[:ID_BYTES]
 
 
@@ -474,14 +473,13 @@ class Link(NamedTuple):
 
 
 def has_policies(record: object) -> bool:
-    """Whether a record is that of a user, key or link which policies limit."""
     if isinstance(record, AccessKey | Link):
         return any(name in (record.more or {}) for name in (POLICIES, POLICY, MAKERS))
     return isinstance(record, User) and record.is_limited
 
 
 def needs_shares_level(record: object) -> bool:
-    return isinstance(record, Link) and any(name in (record.more or {}) for name in OF_SHARES_LEVEL)
+    return isinstance(record, Link) and any(name in (record.more or {}) for name in SHARES_LEVEL_FIELDS)
 
 
 class Applied(NamedTuple):
@@ -509,8 +507,8 @@ def decode(kind: type[R], payload: bytes) -> R:
 _PARTS: Final[dict[type, dict[str, Any]]] = {
     Tenant: {"limits": lambda field: Limits(*field)},
     User: {"limits": lambda field: Limits(*field)},
-    AccessKey: {"grants": lambda field: tuple(Grant(*one) for one in field)},
-    Link: {"recent": lambda field: tuple(Download(*one) for one in field)},
+    AccessKey: {"grants": lambda field: tuple(Grant(*item) for item in field)},
+    Link: {"recent": lambda field: tuple(Download(*item) for item in field)},
     Applied: dict.fromkeys(("files", "entries"), lambda field: tuple(map(tuple, field))),
 }
 """Fields that are records or lists of records, and how each is made from its array."""

@@ -25,17 +25,17 @@ async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) ->
         raise Denied("the operators' tenant cannot be deleted: it has the buckets of the root key")
     await _check_empty(accounts, buckets, tenant)  # check before marking, too: that locks out its users
 
-    def mark(now: Tenant) -> Tenant | AtollError:
-        if now.more != tenant.more:
+    def mark(current: Tenant) -> Tenant | AtollError:
+        if current.more != tenant.more:
             return Conflict("the tenant was changed meanwhile; try again", code="TenantChanged", status=409)
-        return now._replace(state=DELETING)
+        return current._replace(state=DELETING)
 
     marked = await accounts.tenants.change(tenant.id, mark)
     try:
         await _check_empty(accounts, buckets, marked)
     except AtollError:
         state = ACTIVE if tenant.state == DELETING else tenant.state
-        await accounts.tenants.change(tenant.id, lambda now: now._replace(state=state))
+        await accounts.tenants.change(tenant.id, lambda current: current._replace(state=state))
         raise
     await accounts.tenants.delete(marked)
     with contextlib.suppress(AtollError):  # else the sweep removes them

@@ -15,9 +15,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType, convert, structs
 
 from peer.accounts import records
 from peer.accounts.keys import ID, MAX_GRANTS, MAX_SECRET, MIN_SECRET
+from peer.accounts.named_records import MAX_ATTACHED
 from peer.accounts.names import check_email, check_phone
 from peer.accounts.records import ACTIVE, DELETING, DISABLED, NEW, ROLES, USER
-from peer.accounts.shelf import MAX_ATTACHED
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 
@@ -50,11 +50,11 @@ class Limits(Struct, frozen=True):
     bytes: Annotated[int, Meta(ge=0, le=MAX_LIMIT)] | UnsetType = UNSET
     objects: Annotated[int, Meta(ge=0, le=MAX_LIMIT)] | UnsetType = UNSET
 
-    def over(self, now: records.Limits = records.UNLIMITED) -> records.Limits:
-        """These limits, and those of `now` where none is given."""
+    def over(self, current: records.Limits = records.UNLIMITED) -> records.Limits:
+        """These limits, and those of `current` where none is given."""
         return records.Limits(
-            now.bytes if self.bytes is UNSET else self.bytes,
-            now.objects if self.objects is UNSET else self.objects,
+            current.bytes if self.bytes is UNSET else self.bytes,
+            current.objects if self.objects is UNSET else self.objects,
         )
 
 

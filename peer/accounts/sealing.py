@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from peer.errors import Corrupt
-from ring.epoch import KEY_PRINT_BYTES
+from ring.epoch import KEY_FINGERPRINT_BYTES
 
 LABEL: Final = b"atoll: secrets of accounts, AES-256-GCM, 1"
 FORMAT: Final = b"\1"
@@ -32,7 +32,7 @@ def url_text(raw: bytes) -> str:
 
 def fingerprint_of(cluster_key: bytes) -> bytes:
     """A few bytes that identify a cluster key, and reveal nothing else about it."""
-    return _derived(cluster_key, b", fingerprint")[:KEY_PRINT_BYTES]
+    return _derived(cluster_key, b", fingerprint")[:KEY_FINGERPRINT_BYTES]
 
 
 def _derived(cluster_key: bytes, purpose: bytes = b"") -> bytes:

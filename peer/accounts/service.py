@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from peer.accounts.applied import AppliedFiles
 from peer.accounts.audit import Audit
 from peer.accounts.credentials import Credentials
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.groups import Groups
 from peer.accounts.keys import AccessKeys
 from peer.accounts.links import Links
 from peer.accounts.mail.notices import Notices
-from peer.accounts.mail.outbox import Carrier, Hook, Outbox
+from peer.accounts.mail.outbox import Hook, MailTransport, Outbox
 from peer.accounts.mail.texts import Mails
 from peer.accounts.passes import Passes
 from peer.accounts.policies import Policies
@@ -25,7 +25,7 @@ from peer.accounts.quotas.usage import MissingRows, Usage
 from peer.accounts.sealing import Sealer
 from peer.accounts.shares import Shares
 from peer.accounts.signin.factors import Factors
-from peer.accounts.signin.first import needs_first
+from peer.accounts.signin.first import needs_first_operator
 from peer.accounts.signin.flow import SignIn
 from peer.accounts.signin.passwords import Hasher
 from peer.accounts.signin.proofs import Proofs
@@ -57,7 +57,7 @@ class AccountOptions:
 class Accounts:
     def __init__(
         self, replica: Replica, sealer: Sealer, hasher: Hasher, options: AccountOptions = AccountOptions(), *,
-        carrier: Carrier | None = None, hook: Hook | None = None,
+        carrier: MailTransport | None = None, hook: Hook | None = None,
         lacks: Callable[[], MissingRows] = lambda: MissingRows(False, ()),
     ) -> None:  # fmt: skip
         """`carrier` sends mails, and `hook` sends codes in another way, such as SMS; None if not configured."""
@@ -68,7 +68,7 @@ class Accounts:
         self.sealer = sealer
         self.tenants = Tenants(env, self.tables)
         self.users = Users(env, self.tables, self.tenants, hasher)
-        self.needs_first = Fresh[bool](env, lambda _: needs_first(self.users))
+        self.needs_first = RecordCache[bool](env, lambda _: needs_first_operator(self.users))
         """Caches whether the cluster needs its first operator, under the key b""."""
         self.groups = Groups(env, self.tables, self.tenants)
         self.providers = Providers(replica, sealer)
@@ -76,7 +76,7 @@ class Accounts:
         self.keys = AccessKeys(replica, self.tables, sealer)
         self.applied = AppliedFiles(self.tables, sealer)
         self.sessions = Sessions(
-            env, self.tables, idle_s=options.session_idle_s, most_s=options.session_most_s
+            env, self.tables, idle_s=options.session_idle_s, lifetime_s=options.session_most_s
         )
         self.audit = Audit(env, self.tables, replica.me)
         self.throttles = Throttles(env, self.tables, options.sign_in_tries)

@@ -14,9 +14,9 @@ from contextlib import suppress
 from typing import Final
 
 from peer.accounts.groups import Groups
-from peer.accounts.links import Links, LinkTarget, id_in, recipient_keys
+from peer.accounts.links import Links, LinkTarget, parse_link_id, recipient_keys
+from peer.accounts.named_records import name_key
 from peer.accounts.records import EDIT, NEW, TO, Link, Narrowing, Recipient, updated
-from peer.accounts.shelf import row_of
 from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
@@ -26,11 +26,11 @@ from peer.objects.heads import Bucket
 from peer.replication.env import Env
 from ring.levels import SHARES_LEVEL
 
-INTO_MOST: Final = 100
+MAX_PER_RECIPIENT: Final = 100
 """Shares with one user or group in one bucket. Each of their requests for the bucket reads them all."""
 MAX_SCANNED: Final = 5000
 """Entries of the index that are read for one user or group."""
-NAMES_TRIED: Final = 30
+MAX_WRONG_NAMES: Final = 30
 """Wrong names of recipients that a user may try in an hour."""
 
 
@@ -62,7 +62,9 @@ class Shares:
             return []
         if (user := await self._users.fresh.get(caller.user)) is None:
             return []
-        groups = await in_batches(self._groups.fresh.get, [row_of(user.tenant, name) for name in user.groups])
+        groups = await in_batches(
+            self._groups.fresh.get, [name_key(user.tenant, name) for name in user.groups]
+        )
         return [Recipient(user.id), *(Recipient.of_group(group) for group in groups if group)]
 
     async def _read(self, recipients: list[Recipient], bucket_id: bytes) -> list[Link]:
@@ -85,9 +87,9 @@ class Shares:
     ) -> Link:
         """Raises Conflict (TooManyLinks)."""
         bucket = target.bucket
-        if sum(not one.lost_files for one in await self._read([to], bucket.id)) >= INTO_MOST:
+        if sum(not one.lost_files for one in await self._read([to], bucket.id)) >= MAX_PER_RECIPIENT:
             raise Conflict(
-                f"a user or group has at most {INTO_MOST} shares in one bucket; revoke some, and share their folder",
+                f"a user or group has at most {MAX_PER_RECIPIENT} shares in one bucket; revoke some, and share their folder",
                 code="TooManyLinks", status=409,
             )  # fmt: skip
         share = Link(
@@ -97,8 +99,7 @@ class Shares:
         return await self._links.add(updated(share, {TO: to, EDIT: edit, **narrowing.fields}))
 
     async def find(self, named: str) -> Link | None:
-        """The share of any user that has this id."""
-        share = None if (id := id_in(named)) is None else await self._table.get(row_of_share(id))
+        share = None if (id := parse_link_id(named)) is None else await self._table.get(row_of_share(id))
         return share if share is not None and share.to is not None else None
 
     async def revoke(self, share: Link) -> None:

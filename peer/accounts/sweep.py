@@ -17,12 +17,12 @@ from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
 from peer.accounts import links
-from peer.accounts.audit import KEPT_S
+from peer.accounts.audit import RETENTION_S
+from peer.accounts.named_records import name_key
 from peer.accounts.records import ROOT_USER, Group, Link, Policy, Reference, Tenant
 from peer.accounts.removal import delete_tenant, delete_user
 from peer.accounts.service import Accounts
 from peer.accounts.shares import row_of_share
-from peer.accounts.shelf import row_of
 from peer.accounts.tables import SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import KIND
@@ -39,8 +39,8 @@ from ring.levels import ACCOUNTS_LEVEL
 
 PASS_EVERY_S: Final = 3600.0
 PASSES: Final = 24
-AT_ONCE: Final = 8
-SHARDS_A_STEP: Final = 16
+CONCURRENCY: Final = 8
+SHARDS_PER_STEP: Final = 16
 KEY_SHOWN_S: Final = 7 * 86_400
 """An access key is listed for this long after it has expired; a given one until it is revoked (GIVEN-2)."""
 
@@ -88,7 +88,7 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
     def recipient_of(key: bytes, link: Link) -> tuple[Table[Any], bytes] | None:
         if (to := link.to) is None:
             return None
-        return (tables.users, to.user) if to.user else (tables.groups, row_of(to.tenant, to.group))
+        return (tables.users, to.user) if to.user else (tables.groups, name_key(to.tenant, to.group))
 
     return (
         Rule(
@@ -102,14 +102,14 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=tables.emails, owner=user_of),
         Rule(table=accounts.providers.subjects, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
-        Rule(table=tables.links, owner=user_of, over=ended(links.KEPT_S)),
+        Rule(table=tables.links, owner=user_of, over=ended(links.RETENTION_S)),
         Rule(table=tables.links, owner=recipient_of),
         Rule(table=tables.recipients, owner=lambda key, entry: (tables.links, row_of_share(entry.id))),
         Rule(table=tables.makers, owner=user_of),
         Rule(table=tables.proofs, owner=user_of, over=ended()),
         Rule(table=tables.tries, over=ended()),
-        Rule(table=tables.sessions, owner=user_of, over=lambda now_us, one: accounts.sessions.is_over(one, now_us)),
-        Rule(table=tables.audit, over=lambda now_us, row: row.time_us <= now_us - KEPT_S * SECOND_US, in_order=True),
+        Rule(table=tables.sessions, owner=user_of, over=lambda now_us, one: accounts.sessions.is_expired(one, now_us)),
+        Rule(table=tables.audit, over=lambda now_us, row: row.time_us <= now_us - RETENTION_S * SECOND_US, in_order=True),
     )  # fmt: skip
 
 
@@ -142,13 +142,13 @@ class Sweep(PassWorker):
             return False
         rule = self._rules[self._rule]
         await warm_rows(self.env, self._replica.rows, partial(self._touch, rule, self._shard, self._row))
-        await self._replica.throttle.each(self._examine(rule), self._do, AT_ONCE)
+        await self._replica.throttle.each(self._examine(rule), self._do, CONCURRENCY)
         self.set_progress((self._rule + self._shard / SHARDS) / len(self._rules))
         return True
 
     def _touch(self, rule: Rule[Any], first: int, row: bytes) -> None:
         """Read the first page of each shard that `_examine` looks at next (COLD-2)."""
-        for shard in range(first, min(SHARDS, first + SHARDS_A_STEP)):
+        for shard in range(first, min(SHARDS, first + SHARDS_PER_STEP)):
             next(self._own.live(rule.table.space.prefix(shard), row if shard == first else b""), None)
 
     def _end(self) -> None:
@@ -160,7 +160,7 @@ class Sweep(PassWorker):
         """Scan the next records of a rule's table, advance the cursor, and return the removals that may be needed."""
         jobs: list[Job] = []
         space = rule.table.space
-        for _ in range(SHARDS_A_STEP):
+        for _ in range(SHARDS_PER_STEP):
             prefix = space.prefix(self._shard)
             if self._own.is_mine(prefix):
                 self._row = self._scan_page(rule, prefix, jobs)
@@ -198,16 +198,16 @@ class Sweep(PassWorker):
         """Remove a record if its owner is gone. That is safe, because an owner is written before its records."""
         owners, id = owner
         if await owners.get(id) is None:
-            await self._remove(rule, key, lambda now: rule.owner(key, now) == owner)
+            await self._remove(rule, key, lambda current: rule.owner(key, current) == owner)
 
     async def _remove(self, rule: Rule[Any], key: bytes, over: Callable[[Any], bool]) -> None:
         """Remove a record if `over` holds for its current value in the register (SWEEP-1)."""
         if rule.remove is not None:
-            now = await rule.table.get(key)
-            if now is not None and over(now):
-                await rule.remove(now)
+            current = await rule.table.get(key)
+            if current is not None and over(current):
+                await rule.remove(current)
                 self._count_removal()
-        elif await rule.table.change(key, lambda now: None if now is None or over(now) else now) is None:
+        elif await rule.table.change(key, lambda row: None if row is None or over(row) else row) is None:
             self._count_removal()
 
     def _count_removal(self) -> None:

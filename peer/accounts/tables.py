@@ -61,7 +61,7 @@ from ring.epoch import Epoch
 from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SEEKS_LEVEL, SHARES_LEVEL
 
 SHARDS: Final = 64
-READS_AT_ONCE: Final = 16
+READ_CONCURRENCY: Final = 16
 LEVEL: Final = ACCOUNTS_LEVEL  # released name
 
 A = TypeVar("A")
@@ -73,10 +73,10 @@ error is raised. The function must be pure, because it may run several times."""
 
 
 async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> list[T]:
-    """Do `work` for each item, READS_AT_ONCE at a time, and return the results in the same order."""
+    """Do `work` for each item, READ_CONCURRENCY at a time, and return the results in the same order."""
     results: list[T] = []
-    for at in range(0, len(items), READS_AT_ONCE):
-        results += await asyncio.gather(*map(work, items[at : at + READS_AT_ONCE]))
+    for at in range(0, len(items), READ_CONCURRENCY):
+        results += await asyncio.gather(*map(work, items[at : at + READ_CONCURRENCY]))
     return results
 
 
@@ -167,7 +167,6 @@ class Table(Generic[R]):
         return records
 
     async def each(self) -> AsyncIterator[R]:
-        """All records, read a page at a time."""
         start: bytes | None = b""
         while start is not None:
             records, start = await self.page(start=start)
@@ -183,11 +182,9 @@ class Table(Generic[R]):
 
     @property
     def space(self) -> Space:
-        """The shards in which the rows are stored."""
         return Space(SYSTEM, self._id, SHARDS, self._replica.epoch.partition_power)
 
     def row(self, key: bytes) -> bytes:
-        """The row key of a record, given its key."""
         space = self.space
         return space.prefix(space.shard_of(key[: self._first])) + key
 

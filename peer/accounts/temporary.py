@@ -25,7 +25,7 @@ import msgpack
 from peer.accounts.credentials import Credentials, Holder
 from peer.accounts.keys import TEMPORARY, mark_of
 from peer.accounts.policies import Policies, Sources, are_current
-from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.principal import Layer, NamedPolicy, Principal
 from peer.accounts.providers import Providers, WebIdentity, subject_key
 from peer.accounts.records import ACTIVE
 from peer.accounts.sealing import Sealer, url_text
@@ -41,7 +41,7 @@ from ring.levels import IDENTITY_LEVEL
 MIN_LIFE_S: Final = 900
 DEFAULT_LIFE_S: Final = 3600
 MAX_LIFE_S: Final = 12 * 3600
-KEPT_BYTES: Final = 16 << 20
+MAX_CACHE_BYTES: Final = 16 << 20
 ENTRY_BYTES: Final = 1500
 """The memory of a cache entry, besides its token and policy."""
 ABOUT: Final = b"temporary key 1"
@@ -255,7 +255,7 @@ class TemporaryKeys:
         self._forget(entry.opened.access_key)
         self._cache[entry.opened.access_key] = entry
         self._cache_bytes += entry.size
-        while self._cache_bytes > KEPT_BYTES:
+        while self._cache_bytes > MAX_CACHE_BYTES:
             self._forget(next(iter(self._cache)))
 
     def _forget(self, access_key: str) -> None:
@@ -264,7 +264,7 @@ class TemporaryKeys:
 
 
 def _narrowed(parent: Principal, access_key: str, policy: str | None) -> Principal:
-    session = () if policy is None else (Layer("session", (Named("session policy", policy),)),)
+    session = () if policy is None else (Layer("session", (NamedPolicy("session policy", policy),)),)
     return replace(
         parent,
         operator=False,

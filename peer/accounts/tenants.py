@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from peer.accounts.finding import find
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.names import Index, check_name, folded
 from peer.accounts.records import (
     DELETING,
@@ -43,7 +43,7 @@ class Tenants:
         self._env = env
         self._tables = tables
         self._names = Index(tables.names, self._holds, KIND)
-        self.fresh = Fresh(env, self.get)
+        self.fresh = RecordCache(env, self.get)
 
     async def get(self, tenant: bytes) -> Tenant | None:
         """Return a tenant; None if there is none. The operators' tenant always exists."""
@@ -112,13 +112,13 @@ class Tenants:
                 f"there is a tenant {name!r} already; choose another name", code="NameTaken", status=409
             )
 
-        def finish(now: Tenant) -> Tenant | AtollError:
+        def finish(current: Tenant) -> Tenant | AtollError:
             """Remove the marker by which the sweep finds unfinished tenants."""
-            if now.state == DELETING:
+            if current.state == DELETING:
                 return Conflict(
                     "the tenant was removed during its creation; try again", code="TenantChanged", status=409
                 )
-            return updated(now, {MADE_FOR: None})
+            return updated(current, {MADE_FOR: None})
 
         return tenant if user else await self.change(tenant.id, finish)
 
@@ -135,10 +135,10 @@ class Tenants:
     async def change(self, tenant: bytes, change: Callable[[Tenant], Tenant | AtollError]) -> Tenant:
         """Like `Table.change`, but raises NotFound for a missing tenant. `change` must not alter the name."""
 
-        def update(now: Tenant | None) -> Tenant | AtollError:
-            if now is None and tenant != OPERATORS:
+        def update(current: Tenant | None) -> Tenant | AtollError:
+            if current is None and tenant != OPERATORS:
                 return NotFound("the tenant was deleted meanwhile", code="NoSuchTenant")
-            return change(now or OPERATORS_TENANT)
+            return change(current or OPERATORS_TENANT)
 
         stored = await self._tables.tenants.change(tenant, update)
         self.fresh.forget(tenant)

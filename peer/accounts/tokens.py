@@ -1,4 +1,4 @@
-"""Tokens of sessions and share links: a user's id and random bytes, as text. Rows are keyed by a hash of it."""
+"""Tokens of sessions and links: a user id and random bytes, in base64. Row keys contain only the id and a hash."""
 
 from __future__ import annotations
 
@@ -12,12 +12,11 @@ from peer.objects.callers import ID_BYTES
 HASH_BYTES: Final = 16
 
 
-def row_of(secret: bytes) -> bytes:
-    """Return the key of the session or link that has these bytes as its token."""
+def secret_row_key(secret: bytes) -> bytes:
     return secret[:ID_BYTES] + hashlib.sha256(secret).digest()[:HASH_BYTES]
 
 
-def row_of_token(token: str, secret_bytes: int) -> bytes | None:
+def token_row_key(token: str, secret_bytes: int) -> bytes | None:
     """The row key for a token with `secret_bytes` random bytes; None if it is malformed. Nothing is looked up."""
     if len(token) != -(-(ID_BYTES + secret_bytes) * 4 // 3):
         return None
@@ -25,4 +24,4 @@ def row_of_token(token: str, secret_bytes: int) -> bytes | None:
         secret = base64.b64decode(token + "=" * (-len(token) % 4), b"-_", validate=True)
     except (binascii.Error, ValueError):
         return None
-    return row_of(secret)
+    return secret_row_key(secret)

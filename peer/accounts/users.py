@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from peer.accounts.finding import Hit, find, unaccented
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.names import Index, check_email, check_name, check_phone, folded
 from peer.accounts.principal import ROOT
 from peer.accounts.records import (
@@ -96,7 +96,7 @@ class Users:
         self._names = Index(tables.names, partial(self._holds, _has_name), KIND)
         self._emails = Index(tables.emails, partial(self._holds, _has_email))
         self.hasher = hasher
-        self.fresh = Fresh(env, tables.users.get)
+        self.fresh = RecordCache(env, tables.users.get)
 
     # --- finding
 
@@ -107,7 +107,6 @@ class Users:
         return record
 
     async def find(self, login: str) -> User:
-        """Like `of_login`, but raises NotFound."""
         user = await self.of_login(login)
         if user is None:
             raise _no_user(login)
@@ -184,10 +183,10 @@ class Users:
         return await self._activate(user)
 
     async def _activate(self, user: bytes) -> User:
-        def update(now: User) -> User | AtollError:
-            if now.state == NEW and self._env.wall_us() > now.created_us + NEW_FOR_S * SECOND_US:
-                return _no_user(now.name)
-            return now._replace(state=ACTIVE) if now.state == NEW else now
+        def update(current: User) -> User | AtollError:
+            if current.state == NEW and self._env.wall_us() > current.created_us + NEW_FOR_S * SECOND_US:
+                return _no_user(current.name)
+            return current._replace(state=ACTIVE) if current.state == NEW else current
 
         return await self.change(user, update)
 
@@ -206,8 +205,8 @@ class Users:
     async def change(self, user: bytes, change: Callable[[User], User | AtollError]) -> User:
         """Like `Table.change`, but raises NotFound. `change` must not alter the name, or the address (see `set_email`)."""
 
-        def update(now: User | None) -> User | AtollError:
-            return _no_user("") if now is None else change(now)
+        def update(current: User | None) -> User | AtollError:
+            return _no_user("") if current is None else change(current)
 
         stored = await self._tables.users.change(user, update)
         self.fresh.forget(user)
@@ -220,27 +219,27 @@ class Users:
         need_local(user)
         hashed = await self.hasher.hash(check_password(password))
 
-        def update(now: User) -> User | AtollError:
-            if now.password == hashed:
-                return now  # this change was made already, but its answer was lost
-            if now.password != user.password:
+        def update(current: User) -> User | AtollError:
+            if current.password == hashed:
+                return current  # this change was made already, but its answer was lost
+            if current.password != user.password:
                 return Conflict("the password was changed meanwhile; sign in with the new one", status=409)
-            return now._replace(password=hashed, generation=now.generation + 1)
+            return current._replace(password=hashed, generation=current.generation + 1)
 
         return await self.change(user.id, update)
 
     async def set_tenant(
-        self, user: User, tenant: bytes, also: Callable[[User], User | AtollError] = lambda now: now
+        self, user: User, tenant: bytes, also: Callable[[User], User | AtollError] = lambda old: old
     ) -> User:
         """Move a user, but no buckets, to another tenant; undone with NotFound if that is gone or being deleted. After
         Unavailable, the user may be in either. `also` is a further change in the same write."""
 
-        def move(now: User) -> User | AtollError:
-            changed = also(now)
+        def move(current: User) -> User | AtollError:
+            changed = also(current)
             return changed if isinstance(changed, AtollError) else changed._replace(tenant=tenant)
 
-        def undo(now: User) -> User:
-            return updated(now, {name: value_of(user, name) for name in ("tenant", "role", *NARROWING)})
+        def undo(current: User) -> User:
+            return updated(current, {name: value_of(user, name) for name in ("tenant", "role", *NARROWING)})
 
         moved = await self.change(user.id, move)
         try:
@@ -257,7 +256,7 @@ class Users:
         try:
             return await self.change(
                 user.id,
-                lambda now: now._replace(role=USER, tenant=own.id if now.tenant == OPERATORS else now.tenant),
+                lambda old: old._replace(role=USER, tenant=own.id if old.tenant == OPERATORS else old.tenant),
             )
         except NotFound:
             with contextlib.suppress(AtollError):
@@ -266,19 +265,21 @@ class Users:
 
     async def sign_out_everywhere(self, user: bytes) -> User:
         """Also voids the user's sign-in links, pending sign-ins and password reset codes. Its access keys stay valid."""
-        return await self.change(user, lambda now: now._replace(generation=now.generation + 1))
+        return await self.change(user, lambda old: old._replace(generation=old.generation + 1))
 
     async def set_state(self, user: bytes, state: str) -> User:
         """Set DISABLED, which ends all sessions, or ACTIVE. Refuses a NEW user, whose names may not be claimed yet."""
 
-        def update(now: User) -> User | Conflict:
-            if now.state == NEW:
+        def update(current: User) -> User | Conflict:
+            if current.state == NEW:
                 return Conflict(
-                    f"{now.name} has not confirmed the e-mail address yet; wait, or delete the account",
+                    f"{current.name} has not confirmed the e-mail address yet; wait, or delete the account",
                     status=409,
                 )
-            ended = state == DISABLED and now.state != DISABLED
-            return updated(now, {"state": state, "generation": now.generation + ended, UNMAPPED: False})
+            ended = state == DISABLED and current.state != DISABLED
+            return updated(
+                current, {"state": state, "generation": current.generation + ended, UNMAPPED: False}
+            )
 
         return await self.change(user, update)
 
@@ -287,18 +288,18 @@ class Users:
         email = check_email(email)
         wanted = [email, self._env.wall_us()]
 
-        def begin(now: User) -> User:
+        def begin(current: User) -> User:
             """Note the address as wanted. Set it at once if it needs no claim: it is "", or the user has it already."""
-            if not email or folded(email) == folded(now.email):
-                return updated(now, {"email": email, WANTED: None, UNCONFIRMED: None})
-            return updated(now, {WANTED: wanted})
+            if not email or folded(email) == folded(current.email):
+                return updated(current, {"email": email, WANTED: None, UNCONFIRMED: None})
+            return updated(current, {WANTED: wanted})
 
-        def end(now: User) -> User | Conflict:
-            if _wanted_email(now) != wanted:
+        def end(current: User) -> User | Conflict:
+            if _wanted_email(current) != wanted:
                 return Conflict(
                     "the e-mail address was changed meanwhile; check it, and try again", status=409
                 )
-            return updated(now, {"email": email, WANTED: None, UNCONFIRMED: None})
+            return updated(current, {"email": email, WANTED: None, UNCONFIRMED: None})
 
         stored = await self.change(user.id, begin)
         if email and folded(email) != folded(stored.email):
@@ -310,7 +311,7 @@ class Users:
                 with contextlib.suppress(AtollError):
                     await self.change(
                         user.id,
-                        lambda now: updated(now, {WANTED: None}) if _wanted_email(now) == wanted else now,
+                        lambda old: updated(old, {WANTED: None}) if _wanted_email(old) == wanted else old,
                     )
                     await self._emails.release(email, user.id)
                 raise
@@ -354,12 +355,12 @@ class Users:
         """Whether a user `has` a `folded` name or address, after ending its expired claims (USER-3). That deletes a
         stale user, and drops an address that was wanted for too long."""
 
-        def update(now: User | None) -> User | None:
-            if now is None or self.is_stale(now):
+        def update(current: User | None) -> User | None:
+            if current is None or self.is_stale(current):
                 return None
-            wanted = _wanted_email(now)
+            wanted = _wanted_email(current)
             late = wanted is not None and self._env.wall_us() > wanted[1] + WANTED_FOR_S * SECOND_US
-            return updated(now, {WANTED: None}) if late else now
+            return updated(current, {WANTED: None}) if late else current
 
         record = await self._tables.users.get(user)
         if record is not None and has(record, name) and update(record) != record:
@@ -371,7 +372,7 @@ class Users:
         names are free after about a day (USER-3). A personal tenant is left to the sweep."""
         try:
             left = await self._tables.users.change(
-                user.id, lambda now: None if now is None or now.state == NEW else now
+                user.id, lambda old: None if old is None or old.state == NEW else old
             )
             if left is None:
                 await self._release(user)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from peer.accounts.mail.outbox import Carrier
+from peer.accounts.mail.outbox import MailTransport
 from peer.accounts.mail.texts import Mail
 from peer.accounts.names import deliverable
 from peer.alerts.formats import refusal_in, request_for, truncate
@@ -72,7 +72,7 @@ def _is_url(address: str) -> bool:
 class Receiver:
     """One mail address or webhook. `carrier` delivers mails, and `sender` names the cluster in titles."""
 
-    def __init__(self, address: str, carrier: Carrier | None, sender: str) -> None:
+    def __init__(self, address: str, carrier: MailTransport | None, sender: str) -> None:
         self._address, self._carrier, self._sender = address, carrier, sender
         self.id = hashlib.sha256(address.encode()).hexdigest()[:16]
         """Identifies the receiver among peers without revealing its address."""

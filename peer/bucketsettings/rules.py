@@ -17,7 +17,7 @@ from peer.objects.names import MAX_KEY_BYTES
 
 Days = Annotated[int, about(minimum=1, maximum=lifecycle.MAX_DAYS)]
 OfKey = Annotated[str, about(maxLength=MAX_KEY_BYTES)]
-TagValue = Annotated[str, about(maxLength=tags.VALUE_CHARACTERS)]
+TagValue = Annotated[str, about(maxLength=tags.MAX_VALUE_LENGTH)]
 
 
 class LifecycleFilter(Struct, omit_defaults=True):
@@ -85,7 +85,7 @@ class NotificationRule(Struct, omit_defaults=True):
     events: Annotated[
         list[Annotated[str, about(pattern=_EVENT)]], about(f"As S3 calls them: {_EVENTS}.", minItems=1)
     ]
-    id: Annotated[str, about(minLength=1, maxLength=notifications.ID_CHARACTERS)] | UnsetType = UNSET
+    id: Annotated[str, about(minLength=1, maxLength=notifications.MAX_ID_LENGTH)] | UnsetType = UNSET
     """Unique; made from what the rule says if it is left out."""
     prefix: OfKey | UnsetType = UNSET
     """Only keys that begin with it."""

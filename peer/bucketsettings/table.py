@@ -28,7 +28,7 @@ from peer.objects import heads, notifications
 from peer.objects.buckets import Buckets
 from peer.objects.encryption.blocking import BLOCKED
 from peer.objects.lifecycle.rules import Lifecycle
-from peer.objects.tags import NAME_CHARACTERS, VALUE_CHARACTERS, check_tags
+from peer.objects.tags import MAX_NAME_LENGTH, MAX_VALUE_LENGTH, check_tags
 from peer.objects.versions import locks
 from ring.levels import (
     ACCOUNTS_LEVEL,
@@ -271,13 +271,13 @@ BLOCK: Final = Setting[PublicAccessBlock](
 # --- tags
 
 TAGS_MOST: Final = 50
-_TAGS = about(maxProperties=TAGS_MOST, propertyNames={"minLength": 1, "maxLength": NAME_CHARACTERS})
+_TAGS = about(maxProperties=TAGS_MOST, propertyNames={"minLength": 1, "maxLength": MAX_NAME_LENGTH})
 
 
 class BucketTags(Struct):
     """The tags of the bucket itself."""
 
-    tags: Annotated[dict[str, Annotated[str, about(maxLength=VALUE_CHARACTERS)]], _TAGS]
+    tags: Annotated[dict[str, Annotated[str, about(maxLength=MAX_VALUE_LENGTH)]], _TAGS]
 
 
 async def _tags(wanted: BucketTags, _: Change) -> bytes:

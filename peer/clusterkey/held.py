@@ -26,7 +26,7 @@ from peer.accounts.sealing import Sealer, fingerprint_of
 from peer.base.system import is_file
 from peer.errors import StartupError
 from peer.storage.datadir import KEY_BYTES, KEY_FILE, KEYS_MOST, DataDir, read_cluster_keys
-from ring.epoch import KEY_PRINT_BYTES, Epoch
+from ring.epoch import KEY_FINGERPRINT_BYTES, Epoch
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +121,7 @@ class ClusterKeys:
 
     @property
     def _wanted(self) -> bytes:
-        return self._record[:KEY_PRINT_BYTES] or self._first
+        return self._record[:KEY_FINGERPRINT_BYTES] or self._first
 
     def _file(self) -> Path:
         """The file that the operator edits. That of the option may be gone, or have been a pipe."""
@@ -160,5 +160,5 @@ class ClusterKeys:
 
 
 def _former(key: bytes, record: bytes) -> list[bytes]:
-    joined = Sealer(key).open(record[KEY_PRINT_BYTES:], _ABOUT) if record else b""
+    joined = Sealer(key).open(record[KEY_FINGERPRINT_BYTES:], _ABOUT) if record else b""
     return [joined[at : at + KEY_BYTES] for at in range(0, len(joined), KEY_BYTES)]

@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.accounts.principal import STRANGER, Principal
+from peer.accounts.principal import ANONYMOUS, Principal
 from peer.base.linewriter import MAX_LINE_BYTES, STDOUT, LineWriter
 from peer.base.logs import PEER
 from peer.errors import AtollError, Denied, StartupError
@@ -143,7 +143,7 @@ def _fields(call: Call[Context], subject: Subject, status: int, error: BaseExcep
         "peer": PEER.name,
         "request_id": call.id,
         "api": call.context.requests.api,
-        "user": call.signed_in if sender is STRANGER else sender.name,
+        "user": call.signed_in if sender is ANONYMOUS else sender.name,
         "key_id": sender.access_key or call.claimed_key,
         "address": ADDRESS.get(),
         "method": call.method,
@@ -160,7 +160,7 @@ def _fields(call: Call[Context], subject: Subject, status: int, error: BaseExcep
         fields.update(error=error.code, cause=_cause(error, bucket))
     elif error is not None:
         fields.update(error=AtollError.code, cause=type(error).__name__)
-    if error is not None and sender is STRANGER:
+    if error is not None and sender is ANONYMOUS:
         _omit_signatures(fields, "bucket", "key", "version", "cause")
     return fields
 

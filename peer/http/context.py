@@ -9,11 +9,11 @@ from typing import Any, ClassVar, Generic, TypeVar
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Params
+from peer.access.facts import NO_PARAMS, Params
 from peer.access.gate import Gate, Permit
 from peer.access.received import gate_with_shares
 from peer.accounts.networks import Origin, network_of
-from peer.accounts.principal import STRANGER, Principal
+from peer.accounts.principal import ANONYMOUS, Principal
 from peer.accounts.service import Accounts
 from peer.errors import AtollError, Refused, UnknownArgument
 from peer.http.accounting import OTHER, Requests
@@ -80,7 +80,7 @@ class Call(Generic[ContextT_co]):
     method: str
     query: dict[str, str]
     operation: str = OTHER
-    principal: Principal = STRANGER
+    principal: Principal = ANONYMOUS
     """The sender of the request, once it is authenticated."""
     permit: Permit = field(init=False)
     """For the action of the request's route or operation, unless its handler asks the gate itself."""
@@ -114,7 +114,7 @@ class Call(Generic[ContextT_co]):
         self.principal = principal
 
     def need(
-        self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, params: Params = PLAIN
+        self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, params: Params = NO_PARAMS
     ) -> Awaitable[Permit]:  # fmt: skip
         """Ask the gate for a permit for the sender (`Gate.permit`)."""
         if self.subject is None and bucket:

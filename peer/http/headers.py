@@ -10,7 +10,7 @@ from typing import Any
 from peer.base.times import LAST_SECOND
 from peer.errors import Invalid, invalid_argument
 from peer.objects.heads import Head
-from peer.objects.metadata import HEADERS, REDIRECT, RESERVED, split
+from peer.objects.metadata import HEADERS, REDIRECT, RESERVED_PREFIX, split
 
 MAX_METADATA_BYTES = 2048
 """The limit for the user's own metadata. The headers that describe the content, such as Content-Encoding, have the same."""
@@ -70,9 +70,9 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
             raise invalid_argument(f"the header {prefix} needs a name after its last dash")
         if not _TOKEN.fullmatch(key):
             raise invalid_argument(f"metadata: {key[:80]!r} cannot be the name of a header")
-        if key.startswith(RESERVED):
+        if key.startswith(RESERVED_PREFIX):
             raise invalid_argument(
-                f"{prefix}{key[:80]} is a reserved name; send the header {key[len(RESERVED) :][:80]} itself"
+                f"{prefix}{key[:80]} is a reserved name; send the header {key[len(RESERVED_PREFIX) :][:80]} itself"
             )
     return found | _described(headers) or None
 
@@ -81,7 +81,7 @@ def _described(headers: Any) -> dict[str, str]:
     """Return the headers that describe the content, such as Content-Encoding, keyed by the names under which a head
     stores them. Raises Invalid if they are too long together, or if one could not be sent as a header."""
     found = {key: value for key, name in HEADERS.items() if (value := header_of(headers, name))}
-    if not found.get(RESERVED + REDIRECT, "/").startswith(("/", "http://", "https://")):
+    if not found.get(RESERVED_PREFIX + REDIRECT, "/").startswith(("/", "http://", "https://")):
         raise Invalid(
             f"the header {REDIRECT} must begin with /, http:// or https://", code="InvalidRedirectLocation"
         )

@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Params
+from peer.access.facts import NO_PARAMS, Params
 from peer.access.gate import Permit
 from peer.objects import fields
 from peer.objects.conditions import Conditions
@@ -25,7 +25,7 @@ class Asker(Protocol):
         bucket: str,
         key: bytes = b"",
         version: str | None = None,
-        params: Params = PLAIN,
+        params: Params = NO_PARAMS,
     ) -> Awaitable[Permit]: ...
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Literal, TypeAlias
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Ask
+from peer.access.facts import NO_PARAMS, Ask
 from peer.access.following import (
     Follower,
     LinkContext,
@@ -64,7 +64,7 @@ async def announce(
         try:
             await ctx.gate.permit(sender, Action.DeleteObject, source.name, one.link.key, None, ctx.facts)
         except Forbidden as error:  # its message names what is shared
-            ask = Ask(sender, Action.DeleteObject, source.name, name, None, ctx.facts, PLAIN)
+            ask = Ask(sender, Action.DeleteObject, source.name, name, None, ctx.facts, NO_PARAMS)
             raise restated(error, ask) from None
 
     async def note(one: Follower) -> Planned | None:

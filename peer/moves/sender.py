@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from typing import ClassVar, Final
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Params
+from peer.access.facts import NO_PARAMS, Params
 from peer.access.following import LinkContext
 from peer.access.gate import Gate, Permit, separate_permits
-from peer.accounts.principal import STRANGER, Principal
+from peer.accounts.principal import ANONYMOUS, Principal
 from peer.accounts.service import Accounts
 from peer.errors import NotFound
 from peer.moves import links
@@ -31,7 +31,7 @@ class Sender:
         self.ctx = LinkContext(gate, accounts, replica, self)
         self.order = order
         self.received: dict[bytes, object] = {}
-        self.principal: Principal = STRANGER
+        self.principal: Principal = ANONYMOUS
         """As of the last permit."""
 
     def fact(self, key: str) -> str | None:
@@ -47,7 +47,7 @@ class Sender:
         bucket: str,
         key: bytes = b"",
         version: str | None = None,
-        params: Params = PLAIN,
+        params: Params = NO_PARAMS,
     ) -> Permit:
         self.principal = await self.ctx.accounts.credentials.holder_of(self.order.credential)
         permit = await self.ctx.gate.permit(self.principal, action, bucket, key, version, self, params)

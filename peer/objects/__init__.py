@@ -1,14 +1,14 @@
-"""Buckets, objects and listings, made of registers and chunks.
+"""Buckets, objects and listings, made of registers and chunks. Start at `store`.
 
     store        puts, gets, deletes: `Objects`
     upload       stores a request body as chunks
     layout       which chunk holds which bytes of an object
-    compression  compresses and unpacks single chunks
+    compression  compresses and decompresses single chunks
     heads        the records of objects and buckets
     fields       the optional fields of a head: their types, and which writes carry them over
     tags         validates tags
     classes      storage classes, which are labels
-    metadata     headers and user entries that a head holds
+    metadata     headers and user metadata in a head
     writes       what all writes share: the bucket, the commit of a head, references
     commit       commits a key's new head
     events       the queue of bucket notifications
@@ -17,7 +17,7 @@
     callers      on whose behalf a request is handled, and which buckets it may see
     buckets      creates, lists and deletes buckets
     allowance    checks a write against quotas
-    copies       copies and moves objects, as a rule without moving bytes
+    copies       copies and moves objects, usually without moving bytes
     renames      renames a version without leaving a copy in history
     damage       decides whether the bytes of a version are lost; the list of such versions
     damage_search   the worker that finds them, and reviews the list
@@ -34,11 +34,10 @@
     versions/    old versions, locks, earlier times
     multipart/   multipart uploads
     encryption/  encryption at rest
-    lifecycle/   lifecycle rules, and the worker that carries them out
+    lifecycle/   lifecycle rules, and the worker that applies them
 
 May import `peer.replication`, `peer.base.buffers`, `peer.errors`, `peer.base.etag`. The head of an object is a
-register. It is the commit point: all else that an object has (bytes, manifests, references) is durable before. Start at
-`store`.
+register. It is the commit point: the bytes, manifests and references are durable before it is written.
 
 These names mean the same throughout:
 

@@ -55,12 +55,12 @@ DEFAULT_SHARDS = 64
 MAX_SHARDS = 1024
 STALE_DELETING_US = 15_000_000
 CACHE_SIZE = 10_000
-GATES_AT_ONCE = 16
+GATE_CONCURRENCY = 16
 MAX_CHANGES = 8
 """How many consecutive changes of a bucket's settings a request waits for."""
 MAX_LISTED = 1000
 SCAN_ROWS = 100
-READS_AT_ONCE = 16
+READ_CONCURRENCY = 16
 TENANTS_ID = (8).to_bytes(8, "big")
 TENANT_SHARDS = 64
 RIGHTS = "rights"
@@ -357,8 +357,10 @@ class Buckets:
         entries, cursor = await self._index_page(tenant, after, limit)
         names = [name for name, _ in entries if knows(name)]
         buckets: list[Bucket] = []
-        for at in range(0, len(names), READS_AT_ONCE):
-            reads = [self._env.spawn(self._read(name), "bucket") for name in names[at : at + READS_AT_ONCE]]
+        for at in range(0, len(names), READ_CONCURRENCY):
+            reads = [
+                self._env.spawn(self._read(name), "bucket") for name in names[at : at + READ_CONCURRENCY]
+            ]
             buckets += [
                 bucket
                 for bucket in await asyncio.gather(*reads)
@@ -488,8 +490,8 @@ class Buckets:
             return Assign(payload)
 
         keys = [shard_prefix(GATE, bucket.id, shard, self._power) for shard in range(bucket.shards)]
-        for at in range(0, len(keys), GATES_AT_ONCE):
-            batch = keys[at : at + GATES_AT_ONCE]
+        for at in range(0, len(keys), GATE_CONCURRENCY):
+            batch = keys[at : at + GATE_CONCURRENCY]
             tasks = [self._env.spawn(self._registers.change(key, judge), "gate") for key in batch]
             await asyncio.gather(*tasks)
 

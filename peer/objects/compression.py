@@ -1,10 +1,10 @@
 """Compresses single chunks with zstd, in buckets that ask for it.
 
-A compressed chunk is one frame, which states its content size. The list of the object's chunks has both lengths (`layout`).
-Everything below this package sees only the frame: it is what is encrypted, named, copied and cut into fragments.
+A compressed chunk is one frame, which states its content size. The object's chunk list has both lengths (`layout`).
+Encryption, hashing, replication and erasure coding see only the frame.
 
 PACK-1  A frame is stored only if it is shorter than the chunk by an eighth. So it fits into the chunk's buffer.
-PACK-2  Unpacking takes no more memory than the length in the list, which is at most the chunk size, whatever the frame says.
+PACK-2  Decompression allocates only the length in the chunk list, at most the chunk size, whatever the frame claims.
 """
 
 from __future__ import annotations
@@ -35,16 +35,19 @@ _contexts = _Contexts()
 def looks_compressible(chunk: memoryview) -> bool:
     """Whether samples from across the chunk shrink by an eighth. This is fast enough for the event loop."""
     step = max(SAMPLE_BYTES, -(-len(chunk) // SAMPLES))
-    return pack(b"".join(chunk[at : at + SAMPLE_BYTES] for at in range(0, len(chunk), step))) is not None
+    return (
+        compress_chunk(b"".join(chunk[at : at + SAMPLE_BYTES] for at in range(0, len(chunk), step)))
+        is not None
+    )
 
 
-def pack(plain: bytes | memoryview) -> bytes | None:
+def compress_chunk(plain: bytes | memoryview) -> bytes | None:
     """Compress to a frame. Return None if that saves less than an eighth (PACK-1)."""
     frame = _contexts.compressor.compress(plain)
     return frame if 8 * len(frame) <= 7 * len(plain) else None
 
 
-def unpack(frame: bytes | memoryview, length: int, chunk_bytes: int) -> bytes:
+def decompress_chunk(frame: bytes | memoryview, length: int, chunk_bytes: int) -> bytes:
     """Return the `length` plain bytes of a frame. Raises Corrupt if it holds anything else (PACK-2)."""
     try:
         # zstd allocates the size that the frame states, and fails if the content has another.

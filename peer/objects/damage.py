@@ -44,9 +44,9 @@ from peer.replication.value import payload_of
 log = logging.getLogger(__name__)
 
 DAMAGED_ID: Final = (25).to_bytes(8, "big")
-AT_ONCE: Final = 8
+CONCURRENCY: Final = 8
 REACHABLE_CACHE_S: Final = 0.25
-BUCKETS_A_PAGE, BUCKETS_CACHED = 1000, 10_000
+BUCKETS_PER_PAGE, BUCKETS_CACHED = 1000, 10_000
 
 
 class Unsure(Unavailable):
@@ -152,7 +152,7 @@ class Damage:
     async def _bucket_name(self, id: bytes) -> str:
         name, after = self._buckets.get(id), ""
         while name is None:
-            page, rest = await self._writes.buckets.page(after, BUCKETS_A_PAGE)
+            page, rest = await self._writes.buckets.page(after, BUCKETS_PER_PAGE)
             for bucket in page:
                 remember(self._buckets, bucket.id, bucket.name, BUCKETS_CACHED)
             name = next((each.name for each in page if each.id == id), "" if rest is None else None)
@@ -280,7 +280,7 @@ class Damage:
                     del entries[entry]
                     await self.forget(entry.bucket, entry.key, entry.place, entry.holder)
 
-        await self._replica.throttle.each(list(entries), check, AT_ONCE, rests=bytes_too)
+        await self._replica.throttle.each(list(entries), check, CONCURRENCY, rests=bytes_too)
         return list(entries), None if page.bound is None else page.bound + b"\0"
 
     async def _is_still_damaged(self, entry: Entry, bytes_too: bool) -> bool:

@@ -25,7 +25,7 @@ from typing import Final
 from peer.base.lanes import Lane
 from peer.errors import Abstained, AtollError, Corrupt
 from peer.jobs.workers import Job, Worker
-from peer.objects.damage import AT_ONCE, Damage, Entry, Unsure, damaged_space
+from peer.objects.damage import CONCURRENCY, Damage, Entry, Unsure, damaged_space
 from peer.objects.heads import INLINE, NAME_BYTES
 from peer.objects.keyrows import HeadRow, HistoryRow, read_row
 from peer.objects.weights import ALL_HEADS, ALL_HISTORY, ALL_KEPT, objects_here
@@ -48,7 +48,7 @@ from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.replica import Replica
 from peer.reports.report import LossReport
 
-JOBS_A_STEP: Final = 64
+JOBS_PER_STEP: Final = 64
 MAX_SUSPECTS: Final = 10_000
 RETRY_S: Final = 2.0
 TRIES: Final = 3
@@ -93,7 +93,7 @@ class _Pass:
             self._error, self._unsure = "", 0
         try:
             if (jobs := await anext(self._running, None)) is not None:
-                await self._each(jobs, self._do, AT_ONCE)
+                await self._each(jobs, self._do, CONCURRENCY)
                 return True
         except AtollError as error:
             self._error = str(error)
@@ -241,7 +241,9 @@ class DamageSearch(Worker):
         if self._count.total < self._listed:  # peers count a chunk as missing until their next comparison
             self._start_everywhere(AntiEntropy.name)
         self._listed = self._count.total
-        await self._replica.throttle.each(list(islice(self._suspects, JOBS_A_STEP)), self._examine, AT_ONCE)
+        await self._replica.throttle.each(
+            list(islice(self._suspects, JOBS_PER_STEP)), self._examine, CONCURRENCY
+        )
         more = [await pass_.step() for pass_ in self._passes]
         self.set_progress(self._search.fraction if self._walk.fraction is None else self._walk.fraction)
         if self._walk.done_with == self._replica.tag:
@@ -289,14 +291,14 @@ class DamageSearch(Worker):
                 held = (each.held_bytes for each in self._stores)
                 self._search.fraction = reached.part_before(self._replica.epoch.partition_power, *held)
                 bad = [key for key, row in page if not _is_live(store, key, row)]
-                for at in range(0, len(bad) or 1, JOBS_A_STEP):
-                    yield [partial(self._look_for, store, key) for key in bad[at : at + JOBS_A_STEP]]
+                for at in range(0, len(bad) or 1, JOBS_PER_STEP):
+                    yield [partial(self._look_for, store, key) for key in bad[at : at + JOBS_PER_STEP]]
 
     async def _look_for(self, store: ChunkStore, key: bytes) -> None:
         name = key[-NAME_BYTES:]
         if await self._chunks.fragments.is_held(name):
             return
-        async for page in self._pages(store.tables.refs, key, key + KEYS_END, JOBS_A_STEP):
+        async for page in self._pages(store.tables.refs, key, key + KEYS_END, JOBS_PER_STEP):
             for reference, row in page:
                 with suppress(Corrupt):  # scrub repairs a damaged reference
                     await self._job(decode_reference(reference, row), reference[store.name_end :], name)
@@ -321,7 +323,7 @@ class DamageSearch(Worker):
 
     async def _walk_jobs(self) -> AsyncIterator[Iterable[Job]]:
         self._walk_wanted |= self._take_request()  # until a walk has decided everything
-        async for page in self._pages("rows", bytes((OBJECT,)), bytes((HISTORY + 1,)), JOBS_A_STEP):
+        async for page in self._pages("rows", bytes((OBJECT,)), bytes((HISTORY + 1,)), JOBS_PER_STEP):
             self._walk.fraction = self._progress_at(page[0][0])
             mine = ((row, intact_payload(row, stored)) for row, stored in page if self._own.is_mine(row))
             rows = (read_row(row, payload) for row, payload in mine if payload is not None)
@@ -370,7 +372,7 @@ class DamageSearch(Worker):
     async def _review_jobs(self) -> AsyncIterator[Iterable[Job]]:
         start: bytes | None = b""
         while start is not None:
-            _, start = await self._damage.page(start, JOBS_A_STEP, bytes_too=True)
+            _, start = await self._damage.page(start, JOBS_PER_STEP, bytes_too=True)
             yield ()
 
 

@@ -16,7 +16,7 @@ from peer.errors import AtollError, Unavailable, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.store import Deleted, Objects
 
-CALL_AT_ONCE, ALL_AT_ONCE = 32, 128
+CALL_SLOTS, TOTAL_SLOTS = 32, 128
 """The concurrency that is always allowed, however slow the owners are: for one call, and for all calls together."""
 MAX_EXTRA = 768
 """How many more may run, of all calls together, while the owners keep up."""
@@ -38,7 +38,7 @@ class Deletions:
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
-        self.turns = asyncio.Semaphore(ALL_AT_ONCE)
+        self.turns = asyncio.Semaphore(TOTAL_SLOTS)
         self.extra = 0
         """How many of the MAX_EXTRA slots are in use."""
         self._round_trips_s: deque[float] = deque(maxlen=ROUND_TRIPS_KEPT)
@@ -49,7 +49,7 @@ class Deletions:
     async def run(
         self, bucket: str, items: Sequence[Deletion], operation: bytes = b""
     ) -> list[Deleted | AtollError]:
-        """Delete these objects, and return their results in order. After CALL_AT_ONCE consecutive Unavailable errors
+        """Delete these objects, and return their results in order. After CALL_SLOTS consecutive Unavailable errors
         the rest fail untried, so the call ends within seconds if no key has a quorum."""
         began_s = self.now()
         await self.objects.buckets.find(bucket, fresh=True)
@@ -60,7 +60,7 @@ class Deletions:
 
 
 class _Call:
-    """One call: CALL_AT_ONCE workers that take turns with those of other calls, and extra ones as its width allows."""
+    """One call: CALL_SLOTS workers that take turns with those of other calls, and extra ones as its width allows."""
 
     def __init__(
         self, shared: Deletions, bucket: str, items: Sequence[Deletion], operation: bytes, latency_s: float
@@ -74,8 +74,8 @@ class _Call:
         self._results: dict[int, Deleted | AtollError] = {}
         self._group: asyncio.TaskGroup
         # Deletions of one key wait for each other in queues with a limit (`KeyLocks`).
-        self._key_slots: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_AT_ONCE))
-        self._width = CALL_AT_ONCE
+        self._key_slots: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_SLOTS))
+        self._width = CALL_SLOTS
         self._extra, self._was_wide = 0, False  # extra workers, and whether there ever were any
         self._ended, self._since_s = 0, shared.now()  # since the width was set
         self._unavailable = 0  # deletions in a row that found no majority
@@ -94,7 +94,7 @@ class _Call:
         self._pending, self._unavailable = deque(indexes), 0
         try:
             async with asyncio.TaskGroup() as self._group:
-                for _ in range(min(CALL_AT_ONCE, len(self._pending))):
+                for _ in range(min(CALL_SLOTS, len(self._pending))):
                     self._group.create_task(self._work())
         finally:
             self._shared.extra -= self._extra  # of workers that were cancelled
@@ -107,7 +107,7 @@ class _Call:
 
     async def _work_extra(self) -> None:
         self._was_wide = True
-        while self._pending and CALL_AT_ONCE + self._extra <= self._width:
+        while self._pending and CALL_SLOTS + self._extra <= self._width:
             at = self._pending.popleft()
             async with self._key_slots[self._deletions[at].key]:
                 self._results[at] = await self._delete(self._deletions[at])
@@ -115,7 +115,7 @@ class _Call:
         self._shared.extra -= 1
 
     async def _delete(self, item: Deletion) -> Deleted | AtollError:
-        if self._unavailable >= CALL_AT_ONCE:
+        if self._unavailable >= CALL_SLOTS:
             return Unavailable("not tried, as no majority answered for the objects before it; try again")
         result: Deleted | AtollError
         try:
@@ -126,7 +126,7 @@ class _Call:
             result = error
         if isinstance(result, Unavailable):
             self._unavailable += 1
-            self._latency_s, self._width = 0.0, CALL_AT_ONCE  # for the rest of the call
+            self._latency_s, self._width = 0.0, CALL_SLOTS  # for the rest of the call
         else:
             self._unavailable = 0
             self._adjust()
@@ -139,9 +139,9 @@ class _Call:
             return
         now_s = self._shared.now()
         rate = self._ended / max(now_s - self._since_s, 1e-6)
-        self._width = max(CALL_AT_ONCE, min(int(rate * self._latency_s), CALL_AT_ONCE + MAX_EXTRA))
+        self._width = max(CALL_SLOTS, min(int(rate * self._latency_s), CALL_SLOTS + MAX_EXTRA))
         self._ended, self._since_s = 0, now_s
-        lacking = self._width - CALL_AT_ONCE - self._extra
+        lacking = self._width - CALL_SLOTS - self._extra
         for _ in range(min(lacking, len(self._pending), MAX_EXTRA - self._shared.extra)):
             self._extra += 1
             self._shared.extra += 1

@@ -28,7 +28,7 @@ RULES: Final = "notify"
 MAX_RULES: Final = 100
 MAX_BYTES: Final = 16 << 10
 """The limit for all rules of a bucket together. Every peer that uses the bucket keeps them in memory."""
-ID_CHARACTERS: Final = 255
+MAX_ID_LENGTH: Final = 255
 KEY_BYTES: Final = 1024
 
 CREATED, REMOVED, EXPIRED = "s3:ObjectCreated", "s3:ObjectRemoved", "s3:LifecycleExpiration"
@@ -137,7 +137,7 @@ def check(rules: Sequence[Rule]) -> None:
         raise _invalid(f"they take more than {MAX_BYTES:,} bytes in all")
     changes = [(rule, _expand_wildcards(rule.events)) for rule in rules]
     for (first, these), (second, those) in combinations(changes, 2):
-        if not these.isdisjoint(those) and _share_keys(first, second):
+        if not these.isdisjoint(those) and _filters_overlap(first, second):
             raise _invalid(
                 f"those for {_describe(first)} and for {_describe(second)} match the same change of an object;"
                 " give them prefixes, suffixes or events that do not overlap"
@@ -150,8 +150,8 @@ def _describe(rule: Rule) -> str:
 
 
 def _check_rule(rule: Rule) -> None:
-    if not 0 < len(rule.id) <= ID_CHARACTERS:
-        raise _invalid(f"an id has 1 to {ID_CHARACTERS} characters")
+    if not 0 < len(rule.id) <= MAX_ID_LENGTH:
+        raise _invalid(f"an id has 1 to {MAX_ID_LENGTH} characters")
     if TARGET.fullmatch(rule.target) is None:
         raise _invalid(f"{rule.target[:80]!r} is not a valid target name")
     if rule.service not in (QUEUE, TOPIC, FUNCTION):
@@ -172,8 +172,7 @@ def _check_rule(rule: Rule) -> None:
             raise _invalid(f"a prefix or suffix has at most {KEY_BYTES} bytes")
 
 
-def _share_keys(first: Rule, second: Rule) -> bool:
-    """Whether one key could match both rules."""
+def _filters_overlap(first: Rule, second: Rule) -> bool:
     return (first.prefix.startswith(second.prefix) or second.prefix.startswith(first.prefix)) and (
         first.suffix.endswith(second.suffix) or second.suffix.endswith(first.suffix)
     )

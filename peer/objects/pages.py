@@ -2,7 +2,7 @@
 
 A listing reads rows in the order of their keys. With a delimiter it shows one **common prefix** instead of all keys
 that begin with it, and continues after them. A scan may return a single key, the **witness**, for such a prefix. Any
-page may be short or empty although more follow (LONGEST_S).
+page may be short or empty although more follow (PAGE_TIMEOUT_S).
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from peer.replication.registers.seek import View
 from peer.replication.value import REMOVING
 
 MAX_LIMIT = 1000
-SETTLED_AT_ONCE = 32
-LONGEST_S = 10.0
+SETTLE_CONCURRENCY = 32
+PAGE_TIMEOUT_S = 10.0
 """A page ends after this time, so that the client gets an answer however many deleted keys the scan must skip."""
 
 Current = Callable[[Bucket, bytes], Coroutine[Any, Any, Head | None]]
@@ -39,7 +39,7 @@ class PageBuilder(Generic[E]):
 
     def __init__(self, env: Env, prefix: bytes, delimiter: bytes, limit: int) -> None:
         self._now = env.now
-        self._until_s = env.now() + LONGEST_S
+        self._until_s = env.now() + PAGE_TIMEOUT_S
         self._prefix = prefix
         self._delimiter = delimiter
         self._limit = max(0, min(limit, MAX_LIMIT))
@@ -145,8 +145,8 @@ async def settle_heads(
     """Finish the interrupted removals among these (key, payload) pairs. Return the new heads of those keys only."""
     keys = [key for key, payload in entries if payload.startswith(REMOVING)]
     settled: dict[bytes, Head | None] = {}
-    for at in range(0, len(keys), SETTLED_AT_ONCE):
-        batch = keys[at : at + SETTLED_AT_ONCE]
+    for at in range(0, len(keys), SETTLE_CONCURRENCY):
+        batch = keys[at : at + SETTLE_CONCURRENCY]
         tasks = [env.spawn(current(known, key), "settle") for key in batch]
         heads = await asyncio.gather(*tasks, return_exceptions=True)
         for key, head in zip(batch, heads, strict=True):

@@ -53,7 +53,7 @@ from peer.objects.heads import (
     fields_in,
     version_at,
 )
-from peer.objects.metadata import split, with_own
+from peer.objects.metadata import split, with_user_metadata
 from peer.objects.notifications import DELETE, PUT, TAGGED
 from peer.objects.versions.history import TRIES, contended
 from peer.objects.versions.listing import VersionLister
@@ -425,9 +425,8 @@ class Renames:
 
 
 def metadata_with_time(head: Head) -> dict[str, str]:
-    """Return a version's metadata with the file's modification time added."""
     own = split(head.metadata)[1]
-    return with_own(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}
+    return with_user_metadata(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}
 
 
 def _busy() -> Conflict:

@@ -7,23 +7,23 @@ from collections.abc import Mapping
 from peer.errors import Invalid
 
 MAX_TAGS = 10
-NAME_CHARACTERS = 128
-VALUE_CHARACTERS = 256
+MAX_NAME_LENGTH = 128
+MAX_VALUE_LENGTH = 256
 
 
 def check_tags(
-    tags: Mapping[str, str], limit: int = MAX_TAGS, of: str = "an object"
+    tags: Mapping[str, str], limit: int = MAX_TAGS, subject: str = "an object"
 ) -> dict[str, str] | None:
     if len(tags) > limit:
-        raise Invalid(f"{of} may have {limit} tags, not {len(tags)}", code="InvalidTag")
+        raise Invalid(f"{subject} may have {limit} tags, not {len(tags)}", code="InvalidTag")
     for name, value in tags.items():
-        if not 1 <= len(name) <= NAME_CHARACTERS:
+        if not 1 <= len(name) <= MAX_NAME_LENGTH:
             raise Invalid(
-                f"the tag name {name[:80]!r} must have 1 to {NAME_CHARACTERS} characters", code="InvalidTag"
+                f"the tag name {name[:80]!r} must have 1 to {MAX_NAME_LENGTH} characters", code="InvalidTag"
             )
-        if len(value) > VALUE_CHARACTERS:
+        if len(value) > MAX_VALUE_LENGTH:
             raise Invalid(
-                f"the value of the tag {name!r} may have {VALUE_CHARACTERS} characters", code="InvalidTag"
+                f"the value of the tag {name!r} may have {MAX_VALUE_LENGTH} characters", code="InvalidTag"
             )
         try:
             (name + value).encode()

@@ -30,7 +30,7 @@ from peer.base.turns import Turns
 from peer.errors import Corrupt, Invalid, Unavailable
 from peer.objects import fields
 from peer.objects.callers import CALLER
-from peer.objects.compression import looks_compressible, pack, unpack
+from peer.objects.compression import compress_chunk, decompress_chunk, looks_compressible
 from peer.objects.encryption.ciphers import BucketCipher, blocks_for, tagged_bytes
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.fields import More
@@ -46,10 +46,10 @@ SLOW_BYTES_S = 1024 * 1024
 """An upload below this rate keeps each buffer for seconds."""
 IN_FLIGHT = 3
 BUFFER_WAIT_S = 30.0
-REFERRED_AT_ONCE = 1024
+REFERENCE_BATCH = 1024
 """How many references to stored chunks, of other objects or of parts, are added together."""
 VERIFY_TRIES = 4
-PACKING_COST = 8
+COMPRESSION_COST = 8
 """Compressing a byte takes as long as hashing or encrypting about this many."""
 EMPTY_ETAG = etag_of_digests(())
 
@@ -281,7 +281,7 @@ class Uploads:
         `reading`. A `window` must have the same reference; the chunk is durable only once that is confirmed."""
         length, digest, salt, packed = lease.length, b"", NO_SALT, None
         if compress and looks_compressible(lease.data):
-            packed = await self.work(PACKING_COST * length, partial(_packed, lease.data))
+            packed = await self.work(COMPRESSION_COST * length, partial(_packed, lease.data))
         if reading is not None and (packed or cipher):
             await asyncio.shield(reading)
         if packed is not None:
@@ -315,7 +315,7 @@ class Uploads:
             def decode() -> None:
                 lease.select(piece.decrypt(cipher, lease.data))
                 if piece.saved:
-                    lease.fill(unpack(lease.data, piece.length, lease.buffer.capacity))
+                    lease.fill(decompress_chunk(lease.data, piece.length, lease.buffer.capacity))
 
             if cipher is not None or piece.saved or piece.tagged:
                 await self.work(piece.length, decode)
@@ -526,7 +526,7 @@ class Upload:
 
 def _packed(plain: memoryview) -> tuple[bytes, bytes] | None:
     """Return a chunk's compressed frame and the hash of its plaintext; None if compression saves too little."""
-    frame = pack(plain)
+    frame = compress_chunk(plain)
     return None if frame is None else (frame, blake3(plain).digest())
 
 

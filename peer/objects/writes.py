@@ -23,7 +23,7 @@ from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
 from peer.objects.layout import is_packed, named_in, names_in_manifest
 from peer.objects.levels import need
-from peer.objects.metadata import redirects
+from peer.objects.metadata import has_redirect
 from peer.objects.notifications import COPY
 from peer.objects.versions.history import GarbageSink, History
 from peer.replication.chunks.coordinator import Chunks
@@ -97,7 +97,7 @@ class Writes:
         """Raise 501 if the ring's format level is too low for the head. Features of level 3 are not checked here."""
         if head.needs_level_2:
             need(self.replica.epoch, VERSIONS_LEVEL)
-        if redirects(head.metadata):
+        if has_redirect(head.metadata):
             need(self.replica.epoch, CONTENT_LEVEL)
         return head
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Self, assert_never
 
 from peer.errors import Corrupt, Invalid, NotFound
-from peer.objects.compression import unpack
+from peer.objects.compression import decompress_chunk
 from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, column_of, key_row
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import NONCE_BYTES
@@ -150,7 +150,7 @@ class Export:
             for piece in run.pieces(self._chunk(run.manifest) if run.manifest else run.listed):
                 chunk = memoryview(bytearray(self._chunk(piece.name)))
                 data = bytes(chunk[: piece.decrypt(cipher, chunk)])
-                yield unpack(data, piece.length, self._chunk_bytes) if piece.saved else data
+                yield decompress_chunk(data, piece.length, self._chunk_bytes) if piece.saved else data
 
     def streams(self, found: Found) -> Iterator[dict[str, int | str]]:
         """Offset, size and nonce (base64) of each stretch that a key of the client encrypts by itself: the parts, or

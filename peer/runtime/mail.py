@@ -7,7 +7,7 @@ import socket
 from urllib.parse import urlsplit
 
 from peer.accounts.mail.hook import CodeHook
-from peer.accounts.mail.outbox import Carrier
+from peer.accounts.mail.outbox import MailTransport
 from peer.accounts.mail.smtp import Smtp
 from peer.accounts.mail.texts import Mail
 from peer.alerts.receivers import Receiver, addresses_in
@@ -33,7 +33,7 @@ class LoggedMails:
         self._journal.note(INFO, ADMIN, MAIL, text)
 
 
-def carrier_of(config: PeerConfig, journal: Journal | None) -> Carrier | None:
+def carrier_of(config: PeerConfig, journal: Journal | None) -> MailTransport | None:
     """The sender of this peer's mails; None without `--smtp`. With `--smtp log` it only logs them (`LoggedMails`).
     Raises StartupError if the options are wrong, or the password file cannot be read."""
     if not config.smtp:

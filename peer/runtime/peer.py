@@ -14,7 +14,7 @@ from functools import partial
 from typing import TypeVar
 
 from peer import __version__
-from peer.accounts.signin.first import make_first
+from peer.accounts.signin.first import create_first_operator
 from peer.base.addresses import address_text
 from peer.base.machine import Shared
 from peer.clusterkey.held import NOTE
@@ -318,7 +318,9 @@ class Peer:
         if parts.keys.founding:
             env.spawn_loop(self._turn_on_encryption, "encryption")
         if name := self._config.first_user:
-            first = partial(make_first, env, parts.accounts.users, name, self._config.first_user_password)
+            first = partial(
+                create_first_operator, env, parts.accounts.users, name, self._config.first_user_password
+            )
             env.spawn_loop(first, "first user")
 
     async def _turn_on_encryption(self) -> None:

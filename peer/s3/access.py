@@ -10,7 +10,7 @@ from contextlib import suppress
 from multidict import istr
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Params
+from peer.access.facts import NO_PARAMS, Params
 from peer.access.gate import Forbidden
 from peer.errors import Invalid
 from peer.objects.versions.locks import Default
@@ -31,7 +31,7 @@ _TELLING = tuple(map(istr, (*ALSO, encryption.HEADER, "x-amz-copy-source")))
 
 async def enter(call: S3Call, action: Action) -> None:
     """Set `call.permit` for the action on the request's bucket and key."""
-    gate, params, version = call.context.gate, PLAIN, None
+    gate, params, version = call.context.gate, NO_PARAMS, None
     writes = call.method not in ("GET", "HEAD")
     if call.query or (writes and any(map(call.headers.__contains__, _TELLING))):
         if writes and call.key and _needs_present_record(call):

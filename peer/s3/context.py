@@ -9,7 +9,7 @@ from typing import ClassVar
 from multidict import CIMultiDict
 
 from peer.access.facts import AGE_KEY, AUTH_KEY, PAYLOAD_KEY, SIGNATURE_KEY, SIGNED_BY_HEADER
-from peer.access.policy import COPY_SOURCE, OF_LISTINGS, REQUEST_TAG, TAG_KEYS, spelled
+from peer.access.policy import COPY_SOURCE, LISTING_KEYS, REQUEST_TAG, TAG_KEYS, spelled
 from peer.access.rules import owner_of
 from peer.base.sigv4 import UNSIGNED
 from peer.http import context
@@ -81,7 +81,7 @@ class S3Call(context.Call[S3Context]):
             return self._of_signature().get(key)
         name = key.removeprefix("s3:")
         if not name.startswith("x-amz-"):
-            return self.query.get(name) if key in OF_LISTINGS else context.Call.fact(self, key)
+            return self.query.get(name) if key in LISTING_KEYS else context.Call.fact(self, key)
         given = self.headers.get(name)
         if key == COPY_SOURCE:
             return given and spelled(given.replace("*", "%2A"))

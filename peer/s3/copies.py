@@ -22,7 +22,7 @@ from peer.objects.copies import Changes
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.fields import By
 from peer.objects.heads import Found, Head
-from peer.objects.metadata import REDIRECT, RESERVED
+from peer.objects.metadata import REDIRECT, RESERVED_PREFIX
 from peer.objects.notifications import COPY
 from peer.objects.store import DeleteMarker, ObjectPut
 from peer.objects.upload import Sealed
@@ -288,7 +288,9 @@ def _changes(call: S3Call) -> Changes:
 
 def _with_own_redirect(call: S3Call, source: Head) -> dict[str, str]:
     """The source's metadata with the request's website redirect, as S3 never copies that of the source."""
-    kept = {name: value for name, value in (source.metadata or {}).items() if name != RESERVED + REDIRECT}
+    kept = {
+        name: value for name, value in (source.metadata or {}).items() if name != RESERVED_PREFIX + REDIRECT
+    }
     _, given = described(CIMultiDict({REDIRECT: call.headers.get(REDIRECT, "")}))
     return kept | (given or {})
 

@@ -19,7 +19,7 @@ from aiohttp.multipart import BodyPartReader, MultipartReader
 from multidict import CIMultiDict
 
 from peer.access.actions import Action
-from peer.accounts.principal import STRANGER
+from peer.accounts.principal import ANONYMOUS
 from peer.base.documents import BadDocument, parse_json
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.dispositions import names_in
@@ -141,7 +141,7 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
     if refusal := sift_headers(call.signed, TRAITS):
         raise refusal
     if access_key is None:
-        call.act_for(STRANGER)  # also if the request's own headers are signed
+        call.act_for(ANONYMOUS)  # also if the request's own headers are signed
     await enter(call, Action.PutObject)
     answer = await store(call, S3Body(call, call.signed, sizes.most, _File(part, sizes.least)))
     return _answer(call, fields, answer)

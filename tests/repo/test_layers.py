@@ -331,7 +331,7 @@ GATE = {
     ),
     r"\b(Objects|Gate)\(": ("access/gate.py", "objects/", "access/received.py", "runtime/assembly.py"),
     r"\bcontext\.objects\b": ("http/sending.py",),  # it sends what a handler has found through a permit
-    r"\bprincipal\.(need|need_whole|need_unlock|may|knows)\b": ("access/gate.py", "accounts/"),
+    r"\bprincipal\.(need|need_no_grants|need_unlock|may|sees_bucket)\b": ("access/gate.py", "accounts/"),
 }
 """What only these files of `peer/` may do."""
 

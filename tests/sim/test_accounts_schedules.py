@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import pytest
 
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.networks import Origin
 from peer.accounts.records import ACTIVE, DISABLED, NEW, User
 from peer.accounts.service import Accounts
@@ -124,13 +124,13 @@ class Clients:
             )
 
     async def use(self) -> None:
-        """Send a request with a random credential. It must be refused if the credential was void TRUSTED_S before."""
+        """Send a request with a random credential. It must be refused if the credential was void TTL_S before."""
         if self.sessions + self.keys:
             one = self.rng.choice(self.sessions[-4:] + self.keys[-4:])
             began_s, void_s = self.world.now, one.void_s
             if await self.ask(lambda accounts: accounts.credentials.check(one.header)) is not None:
                 self.served += 1
-                assert void_s is None or began_s < void_s + TRUSTED_S, (one, began_s)
+                assert void_s is None or began_s < void_s + TTL_S, (one, began_s)
 
     async def revoke(self) -> None:
         """End one session, or revoke a key."""
@@ -205,7 +205,7 @@ class Clients:
 def test_names_stay_unique_and_revocations_hold_under_random_faults(seed: int) -> None:
     """Goal (USER-1 to USER-3, FRESH-1, NAME-1, NAME-2): users are created, deleted, disabled and given other addresses
     through all peers at once, while messages are lost and peers die. A name or address has at most one owner and does not
-    stay reserved for ever. Every revoked credential is refused TRUSTED_S later."""
+    stay reserved for ever. Every revoked credential is refused TTL_S later."""
 
     async def scenario(world: SimPeers, *peers: Peer) -> None:
         clients = Clients(world, seed)

@@ -6,7 +6,7 @@ completes, passes are *thorough*: they compare all metadata of every version. La
 
 Only the target keeps state between runs: a tag on the bucket (the *mark*), and two metadata entries on each copy.
 
-IMPORT-1  Exit code 0 means that the target equals the source, and nobody has more access than there. Every other
+IMPORT-1  Exit code 0 means that the target equals the source, and nobody has more access than at the source. Every other
     difference goes to the `Report`, as does everything that cannot be read. Equality ignores what no S3 client can set:
     times, version ids, and the ETag and checksum of an object that is split into different parts.
 IMPORT-2  Nothing that grants access is copied unless all that restricts it at the source is in force at the target.
@@ -26,14 +26,14 @@ marks          whether the import may set a bucket's settings
 settings       each setting of a bucket: how it is read, compared and written
 setup          the order in which a bucket gets its settings
 histories      the keys of a bucket in order, each with its versions
-taking         the keys of one pass, and what earlier passes saw
+bucket_sync    finds the keys that a pass must copy or delete
 keys           one key: which versions are copied, and whether it is deleted
 matching       matches the target's versions to their originals
 descriptions   the headers, metadata, tags, ACL and lock of a version
 copying        one version: read, verified, stored, and its tags, ACL and lock kept equal
 
 minio_export   the zip with MinIO's users, groups, service accounts and policies
-minio_policies a policy of MinIO, rewritten to mean the same here
+minio_policies rewrites a MinIO policy to mean the same in Atoll
 minio_accounts translates an export into Atoll's users and keys
 users          creates them: start reading here for `--users`
 """

@@ -170,5 +170,4 @@ def canned(grants: frozenset[str]) -> str:
 
 
 def _grantee(grantee: Json) -> str:
-    """A user's id or e-mail address, or the name of a group such as AllUsers."""
     return str(grantee.get("ID") or grantee.get("EmailAddress") or grantee.get("URI", "").rpartition("/")[2])

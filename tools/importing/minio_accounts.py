@@ -10,12 +10,12 @@ from datetime import datetime
 from typing import Final
 
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.keys import ID, LABEL_CHARACTERS, check_given
+from peer.accounts.keys import ID, MAX_LABEL_LENGTH, check_given
 from peer.accounts.names import check_name, folded
 from peer.accounts.principal import ROOT as ROOT_KEY
 from peer.errors import Invalid
 from tools.importing.minio_export import Export, ServiceAccount
-from tools.importing.minio_policies import DENY_ALL, depends_on_name, for_user, rewritten
+from tools.importing.minio_policies import DENY_ALL, depends_on_name, for_user, rewrite_policy
 
 CANNED: Final = ("consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly")
 """MinIO's built-in policies. They are imported only if they are attached to a user or group."""
@@ -102,7 +102,7 @@ class Accounts:
 
     def _rewritten(self, subject: str, policy: dict[str, object]) -> str | None:
         try:
-            return rewritten(policy, lambda what: self._differs(subject, what))
+            return rewrite_policy(policy, lambda what: self._differs(subject, what))
         except Invalid as error:
             self._skip(subject, str(error))
             return None
@@ -209,7 +209,7 @@ class Accounts:
                 f"{name} is taken for MinIO's root: its service accounts become keys of {ROOT}, who may do everything"
                 " in the tenant"
             )
-            self.policies[ROOT] = rewritten(ALLOW_ALL, lambda _: None)
+            self.policies[ROOT] = rewrite_policy(ALLOW_ALL, lambda _: None)
             self.users[ROOT] = UserSpec([ROOT], [], True, [])
         self.users[ROOT].keys.append(key)
 
@@ -231,7 +231,7 @@ class Accounts:
                 self._differs(f"key {id}", "its own policy is empty, so it may do nothing")
             if (policy := self._rewritten(f"key {id}", embedded)) is None:
                 return None
-        label = "".join(filter(str.isprintable, account.name or account.description))[:LABEL_CHARACTERS]
+        label = "".join(filter(str.isprintable, account.name or account.description))[:MAX_LABEL_LENGTH]
         return Key(id, account.secret_key, label or Key.label, DENY_ALL if policy == "" else policy, expires)
 
     def _is_valid(self, subject: str, check: Callable[[], object]) -> bool:

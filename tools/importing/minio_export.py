@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from peer.errors import Invalid, invalid_argument
 
-BYTES_MOST: Final = 64 << 20
+MAX_BYTES: Final = 64 << 20
 """The limit for the zip, and for each file in it."""
 FOLDER: Final = "iam-assets/"
 T = TypeVar("T")
@@ -66,8 +66,8 @@ class Export(NamedTuple):
 def read_export(path: Path) -> Export:
     """Every file of the export is required: without one, a Deny could be missing."""
     path = path.expanduser()
-    if path.stat().st_size > BYTES_MOST:
-        raise _refused(path, f"it has more than {BYTES_MOST >> 20} MiB")
+    if path.stat().st_size > MAX_BYTES:
+        raise _refused(path, f"it has more than {MAX_BYTES >> 20} MiB")
     try:
         with zipfile.ZipFile(path) as archive:
             return _Reader(path, archive).export()
@@ -114,10 +114,10 @@ class _Reader:
             zipfile.ZIP_DEFLATED,
         ):  # others unpack without a bound
             raise _refused(self._path, f"{name} is not compressed with deflate")
-        if entry.file_size > BYTES_MOST:
-            raise _refused(self._path, f"{name} has more than {BYTES_MOST >> 20} MiB")
+        if entry.file_size > MAX_BYTES:
+            raise _refused(self._path, f"{name} has more than {MAX_BYTES >> 20} MiB")
         with self._archive.open(entry) as file:
-            data = file.read(BYTES_MOST + 1)
+            data = file.read(MAX_BYTES + 1)
         try:
             return msgspec.json.decode(data.removeprefix(b"\xef\xbb\xbf"), type=shape)
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:

@@ -1,6 +1,6 @@
 """Rewrites a policy of MinIO so that it means in Atoll what it meant there.
 
-The language is the same, but MinIO reads it in its own way. It checks other actions (MINIO_ACTION), and it matches the
+The language is the same, but MinIO evaluates it differently. It checks other actions (MINIO_ACTION), and it matches the
 resource of a bucket request as `BUCKET/`, so that `BUCKET/*` also covers the bucket.
 
 IMPORT-8  A rewritten policy allows no request that the original refuses. An Allow that cannot be kept is dropped, and a
@@ -32,7 +32,7 @@ from peer.errors import Invalid
 Json = dict[str, Any]
 OnDifference = Callable[[str], None]
 
-_SAME: Final = """
+_SAME_IN_MINIO: Final = """
     AbortMultipartUpload BypassGovernanceRetention CreateBucket DeleteBucket DeleteBucketPolicy DeleteObject
     DeleteObjectTagging GetBucketLocation GetBucketNotification GetBucketObjectLockConfiguration GetBucketPolicy
     GetBucketPolicyStatus GetBucketTagging GetBucketVersioning GetEncryptionConfiguration GetLifecycleConfiguration
@@ -48,7 +48,7 @@ _AS_BUCKET_POLICY: Final = """
     PutBucketPublicAccessBlock PutObjectAcl PutObjectVersionAcl
 """
 MINIO_ACTION: Final = (
-    {name: name for name in _SAME.split()}
+    {name: name for name in _SAME_IN_MINIO.split()}
     | {name: f"{name[:3]}BucketPolicy" for name in _AS_BUCKET_POLICY.split()}
     | {f"{verb}ObjectVersionTagging": f"{verb}ObjectTagging" for verb in ("Get", "Put", "Delete")}
     | {f"{verb}ObjectVersion": f"{verb}Object" for verb in ("Get", "Delete")}
@@ -57,7 +57,7 @@ MINIO_ACTION: Final = (
 """Action in Atoll -> the action that MinIO checks for the same request."""
 OBJECT_ACLS: Final = frozenset(name for name in MINIO_ACTION if re.fullmatch(".*Object.*Acl", name))
 """Object actions that MinIO checks against the bucket."""
-ALL_BUCKETS: Final = "ListAllMyBuckets"
+LIST_ALL: Final = "ListAllMyBuckets"
 UNSUPPORTED: Final = re.compile(
     "s3:(Listen|Replicate|ResetBucketReplication|RestoreObject|PutObjectFanOut|ForceDelete)"
 )
@@ -69,10 +69,10 @@ ACCOUNT_ACTIONS: Final = [
     if not name.startswith("iam:")
 ]
 """MinIO's actions that a user may take unless they are denied."""
-NAME: Final = "${aws:username}"
+USERNAME_VAR: Final = "${aws:username}"
 
 _STRING: Final = "String(Not)?(Equals(IgnoreCase)?|Like)"
-OPERATORS: Final = {
+PORTABLE_OPERATORS: Final = {
     "aws:sourceip": "(Not)?IpAddress",
     "aws:securetransport": "Bool",
     "aws:currenttime": "Date(Less|Greater)Than(Equals)?",
@@ -87,7 +87,7 @@ NEVER_MISSING: Final = ("aws:referer", "aws:useragent")
 DENY_ALL: Final = json.dumps({"Statement": [{"Effect": DENY, "Action": "s3:*", "Resource": f"{ARN}*"}]})
 
 
-def rewritten(policy: Json, report: OnDifference) -> str:
+def rewrite_policy(policy: Json, report: OnDifference) -> str:
     """Return the policy for Atoll, or "" if no statement remains. Calls `report` for each difference.
 
     Raises Invalid if the policy is malformed or too long: a Deny could be lost, so it must not grant anything.
@@ -98,19 +98,19 @@ def rewritten(policy: Json, report: OnDifference) -> str:
     kept: list[Json] = []
     for number, statement in enumerate(listed, 1):
         differences: list[str] = []
-        kept += _Statement(statement, differences.append).rewritten()
+        kept += _Statement(statement, differences.append).rewrite()
         for text in differences:
             report(f"left out of statement {number}: {text}")
-    if text := _text(kept):
+    if text := _policy_json(kept):
         check_policy(text)
     return text
 
 
 def for_user(text: str, name: str) -> str:
-    """Evaluate a rewritten policy's uses of the user name for `name`; "" if no statement remains. `name` must not
-    contain a wildcard, a slash, `$` or a character that JSON escapes."""
+    """Substitute `name` for the user name in a rewritten policy; "" if no statement remains. `name` must not contain a
+    wildcard, a slash, `$` or a character that JSON escapes."""
     kept: list[Json] = []
-    for statement in json.loads(text.replace(NAME, name))["Statement"]:
+    for statement in json.loads(text.replace(USERNAME_VAR, name))["Statement"]:
         others: Json = {}
         for operator, key, values in written_conditions(statement.pop("Condition", {})):
             if key.lower() != USERNAME:
@@ -119,21 +119,21 @@ def for_user(text: str, name: str) -> str:
                 break
         else:
             kept.append(statement | ({"Condition": others} if others else {}))
-    return _text(kept)
+    return _policy_json(kept)
 
 
 def depends_on_name(text: str) -> bool:
     return USERNAME in text.lower()
 
 
-def _text(kept: list[Json]) -> str:
+def _policy_json(kept: list[Json]) -> str:
     if not kept:
         return ""
     return json.dumps({"Version": "2012-10-17", "Statement": kept}, separators=(",", ":"), ensure_ascii=False)
 
 
 def _values(statement: Json, field: str) -> tuple[list[str], bool]:
-    """The values of a field or of its negation, and whether it is the negation."""
+    """The values of `field` or of its Not form (such as NotAction), and whether it was the Not form."""
     plain, negated = statement.get(field), statement.get(f"Not{field}")
     listed = negated or plain or []
     listed = [listed] if isinstance(listed, str) else listed
@@ -146,7 +146,7 @@ def _values(statement: Json, field: str) -> tuple[list[str], bool]:
     return listed, bool(negated)
 
 
-def buckets_in(resource: str) -> list[str]:
+def bucket_patterns(resource: str) -> list[str]:
     """Patterns for the buckets that a MinIO resource covers. It covers BUCKET if it equals that, or matches `BUCKET/`."""
     stem = resource.rstrip("*")
     patterns = [f"{stem}*"] if stem != resource else [] if re.search("[*?]", stem) else [stem]
@@ -154,7 +154,7 @@ def buckets_in(resource: str) -> list[str]:
     return [pattern for pattern in patterns if pattern and "/" not in pattern]
 
 
-def _is_plain(resource: str) -> bool:
+def _is_simple(resource: str) -> bool:
     """Whether the bucket part has no wildcard, except for a star that ends the resource."""
     return re.fullmatch(r"[^*?/]*\*?|[^*?/]+/.*", resource, re.DOTALL) is not None
 
@@ -173,7 +173,7 @@ class _Statement:
         self._patterns = [Pattern(value) for value in self._actions]
         resources, self._not_resource = _values(given, "Resource")
         self.resources = [
-            value.removeprefix(ARN).replace("${aws:userid}", NAME)
+            value.removeprefix(ARN).replace("${aws:userid}", USERNAME_VAR)
             for value in resources
             if value == "*" or value.startswith(ARN)
         ]
@@ -185,20 +185,20 @@ class _Statement:
         implied = action == "GetObject" and "s3:GetObjectVersion" in self._actions
         return (implied or any(glob.matches(f"s3:{action}") for glob in self._patterns)) != self._not_action
 
-    def rewritten(self) -> list[Json]:
+    def rewrite(self) -> list[Json]:
         actions = self._atoll_actions()
-        of_account = self._account_actions(self._actions) if self.denies and not self._not_action else []
-        conditions = self._conditions() if actions or of_account else None
+        denied = self._account_actions(self._actions) if self.denies and not self._not_action else []
+        conditions = self._conditions() if actions or denied else None
         if conditions is None:
             return []
-        head = {name: self._original[name] for name in ("Sid", "Effect") if self._original.get(name)}
-        tail = {"Condition": conditions} if conditions else {}
-        statements = [head | {"Action": of_account, "Resource": ["*"]} | tail] if of_account else []
+        common = {name: self._original[name] for name in ("Sid", "Effect") if self._original.get(name)}
+        condition = {"Condition": conditions} if conditions else {}
+        statements = [common | {"Action": denied, "Resource": ["*"]} | condition] if denied else []
         for group, resources in self._grouped(actions):
             if group and (resources or self._not_resource):
                 field = "NotResource" if resources and self._not_resource else "Resource"
                 where = {field: [ARN + resource for resource in resources or ["*"]]}
-                statements.append(head | _action_field(group) | where | tail)
+                statements.append(common | _action_field(group) | where | condition)
         return statements
 
     @staticmethod
@@ -222,7 +222,7 @@ class _Statement:
             if "GetObject" in actions and "GetObjectVersionAttributes" not in actions:
                 self._report("attributes of versions, which a Deny of s3:GetObject also refuses here")
             if "GetObject" in actions and not (
-                "PutObjectAcl" in actions and all(map(buckets_in, self.resources))
+                "PutObjectAcl" in actions and all(map(bucket_patterns, self.resources))
             ):
                 self._report("setting an object's ACL, which a Deny of s3:GetObject also refuses here")
             if "PutObjectTagging" in actions and "PutObject" not in actions:
@@ -231,19 +231,19 @@ class _Statement:
             actions.remove("GetObjectVersionAttributes")
             self._report("s3:GetObjectVersionAttributes without s3:GetObjectVersion")
         if not self._not_action:
-            lacking = [
+            ignored = [
                 name for name in self._actions if not name.startswith(("s3:", "*")) or UNSUPPORTED.match(name)
             ]
-            lacking = [name for name in lacking if not (self.denies and self._account_actions([name]))]
-            if lacking:
-                self._report(f"{', '.join(sorted(lacking))}, which policies of Atoll do not govern")
+            ignored = [name for name in ignored if not (self.denies and self._account_actions([name]))]
+            if ignored:
+                self._report(f"{', '.join(sorted(ignored))}, which policies of Atoll do not govern")
         return actions
 
     def _conditions(self) -> Json | None:
         """The conditions that can be kept; None if the statement is dropped."""
         kept: Json = {}
         for operator, key, given in written_conditions(self._original.get("Condition") or {}):
-            values = [value.replace("${aws:userid}", NAME) for value in given]
+            values = [value.replace("${aws:userid}", USERNAME_VAR) for value in given]
             if _is_portable(operator, key.lower(), values):
                 kept.setdefault(operator, {})[key] = values
             elif self.denies:
@@ -255,7 +255,7 @@ class _Statement:
 
     def _known_resources(self) -> Iterator[str]:
         for pattern in self.resources:
-            known, unknown, _ = pattern.replace(NAME, "\0").partition("${")
+            known, unknown, _ = pattern.replace(USERNAME_VAR, "\0").partition("${")
             if not unknown:
                 yield pattern
                 continue
@@ -263,31 +263,31 @@ class _Statement:
                 f"the variable in {pattern}; the {'Deny is widened' if self.denies else 'Allow is narrowed'}"
             )
             if self._may_widen:
-                yield known.replace("\0", NAME) + "*"
+                yield known.replace("\0", USERNAME_VAR) + "*"
 
     def _grouped(self, actions: set[str]) -> list[tuple[set[str], list[str]]]:
         """The actions, in as few groups as possible, each with its resources."""
         objects = set(self._known_resources())
-        buckets = {name for glob in objects for name in buckets_in(glob)}
+        buckets = {name for glob in objects for name in bucket_patterns(glob)}
         if self._may_widen:  # for MinIO the key `a/` is also `a`
             objects |= {f"{glob}/" for glob in objects if re.fullmatch("[^*?]+/[^*?]*[^*?/]", glob)}
-        whole = {
+        bucket_contents = {
             glob if glob.endswith("*") else f"{glob}/*"
             for glob in buckets
-            if self._may_widen or _is_plain(glob)
+            if self._may_widen or _is_simple(glob)
         }
-        if actions & OBJECT_ACLS and not all(map(_is_plain, buckets)):
+        if actions & OBJECT_ACLS and not all(map(_is_simple, buckets)):
             self._report("ACLs of objects, in buckets that are named with a wildcard before the end")
-        together = all(map(_is_plain, objects))  # then bucket and object patterns can share one list
+        can_merge = all(map(_is_simple, objects))  # bucket and object patterns can share one list
         groups: dict[frozenset[str], set[str]] = {}
         for action in sorted(actions):
-            if action == ALL_BUCKETS:
+            if action == LIST_ALL:
                 if any(Pattern(glob).matches("/") for glob in objects) == self._not_resource:
                     continue
                 resources = set() if self._not_resource else {"*"}
             elif action in OBJECT_ACLS:
-                resources = whole | buckets if together else whole
-            elif together:
+                resources = bucket_contents | buckets if can_merge else bucket_contents
+            elif can_merge:
                 resources = objects | buckets
             else:
                 resources = objects if f"s3:{action.lower()}" in ON_OBJECTS else buckets
@@ -298,19 +298,19 @@ class _Statement:
 def _action_field(actions: set[str]) -> Json:
     """The Action field, or the shorter NotAction if only actions that get a separate statement are missing."""
     missing = MINIO_ACTION.keys() - actions
-    field, names = ("NotAction", missing) if missing <= {ALL_BUCKETS, *OBJECT_ACLS} else ("Action", actions)
+    field, names = ("NotAction", missing) if missing <= {LIST_ALL, *OBJECT_ACLS} else ("Action", actions)
     return {field: [f"s3:{name}" for name in sorted(names)]} if names else {"Action": ["s3:*"]}
 
 
 def _is_portable(operator: str, key: str, values: list[str]) -> bool:
-    if key not in OPERATORS or not re.fullmatch(OPERATORS[key], operator):
+    if key not in PORTABLE_OPERATORS or not re.fullmatch(PORTABLE_OPERATORS[key], operator):
         return False
     if key in NEVER_MISSING and not all(value.strip("*") for value in values):
         return False
     try:
         Condition.parse(
-            operator, key, tuple(value.replace(NAME, "name") for value in values), of_identity=True
+            operator, key, tuple(value.replace(USERNAME_VAR, "name") for value in values), of_identity=True
         )
     except Invalid:
         return False
-    return not any("${" in value.replace(NAME, "") for value in values)
+    return not any("${" in value.replace(USERNAME_VAR, "") for value in values)

@@ -6,6 +6,7 @@ from contextlib import closing
 
 from tools.clikit.parallel import Tally
 from tools.clikit.progress import Transfers
+from tools.importing.bucket_sync import BucketSync
 from tools.importing.copying import Copier, CopyOptions
 from tools.importing.descriptions import Reader
 from tools.importing.keys import PassContext
@@ -13,7 +14,6 @@ from tools.importing.places import Place
 from tools.importing.plan import is_minio
 from tools.importing.report import Report
 from tools.importing.setup import Setup
-from tools.importing.taking import BucketSync
 
 
 class Passes:
@@ -44,7 +44,7 @@ class Passes:
     def look(self) -> None:
         """Dry run: report the differences that would remain, judging by the settings and the first keys."""
         with closing(self), self._setup.during_pass():
-            self._sync.look(self._prepare())
+            self._sync.dry_run(self._prepare())
             self._setup.after()
 
     def close(self) -> None:

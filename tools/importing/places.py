@@ -165,7 +165,6 @@ def _take_headers(params: Json, context: Json, **_: Any) -> None:
 
 
 def _add_headers(params: Json, context: Json, **_: Any) -> None:
-    """Add the headers from `_take_headers` to the request, before it is signed."""
     params["headers"].update(context.get("atoll_headers", {}))
 
 

@@ -18,8 +18,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.accounts.keys import MOST as KEYS_MOST
-from peer.accounts.shelf import MAX_ATTACHED
+from peer.accounts.keys import MAX_USER_KEYS
+from peer.accounts.named_records import MAX_ATTACHED
 from peer.client import Client, KeyInfo, UserInfo
 from peer.client.methods.people import GivenKey
 from peer.errors import Conflict, Invalid, NotFound
@@ -145,8 +145,8 @@ class UserImport:
                 if key.id in present:
                     self._check_key(name, key, present[key.id])
                 self._require("user", [name], exists=key.id in present)
-                if number >= KEYS_MOST:
-                    raise Conflict(f"a user has at most {KEYS_MOST} keys")
+                if number >= MAX_USER_KEYS:
+                    raise Conflict(f"a user has at most {MAX_USER_KEYS} keys")
                 if key.id not in present:
                     self._create_key(name, key)
                 self._done("key", key.id, new=key.id not in present)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from peer.accounts.groups import Groups
-from peer.accounts.mail.outbox import Carrier, Outbox
+from peer.accounts.mail.outbox import MailTransport, Outbox
 from peer.accounts.mail.texts import Mail, Mails
 from peer.accounts.records import ACTIVE, Link, Recipient
 from peer.accounts.signin.throttles import Throttles
@@ -41,7 +41,7 @@ class Notices:
         users: Users,
         groups: Groups,
         throttles: Throttles,
-        carrier: Carrier | None,
+        carrier: MailTransport | None,
         mails: Mails,
     ) -> None:
         self._env = env
@@ -69,7 +69,7 @@ class Notices:
                 await send()
 
         now_s = self._env.now()
-        if self._outbox.mails and now_s >= self._recheck_at.get(cause, now_s):
+        if self._outbox.can_mail and now_s >= self._recheck_at.get(cause, now_s):
             remember(self._recheck_at, cause, now_s + RECHECK_S, MAX_CAUSES)
             self._outbox.begin("a mail about shared files", once)
 

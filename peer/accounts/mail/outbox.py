@@ -13,65 +13,62 @@ from peer.accounts.records import User
 from peer.errors import AtollError, Conflict, Invalid
 from peer.replication.env import Env
 
-WAITING_MOST: Final = 200
-PAUSES_S: Final = (5.0, 30.0)
-"""Delays between retries."""
-AT_ONCE_S: Final = 10.0
+MAX_WAITING: Final = 200
+RETRY_DELAYS_S: Final = (5.0, 30.0)
+MAIL_NOW_TIMEOUT_S: Final = 10.0
 log = logging.getLogger(__name__)
 
 
-class Carrier(Protocol):
+class MailTransport(Protocol):
     async def send(self, to: str, mail: Mail) -> None:
-        """Hand a mail for the address `to` to the mail server. Raises Unavailable, Invalid."""
+        """Raises Unavailable, or Invalid if a retry cannot help."""
 
 
 class Hook(Protocol):
-    """Sends codes to users in the operators' own way, such as SMS."""
+    """Sends codes through a channel that the operators configure, such as SMS."""
 
     async def send(self, user: User, code: str) -> None:
-        """Hand over a code for delivery to this user. Raises Unavailable."""
+        """Raises Unavailable."""
 
 
 class Outbox:
     """One peer's queue of mails and codes. They are lost if the peer stops, the queue is full or all retries fail;
     users then ask for another one."""
 
-    def __init__(self, env: Env, carrier: Carrier | None, hook: Hook | None) -> None:
+    def __init__(self, env: Env, transport: MailTransport | None, hook: Hook | None) -> None:
         self._env = env
-        self._carrier = carrier
+        self._transport = transport
         self._hook = hook
         self._waiting = 0
 
     @property
-    def mails(self) -> bool:
-        """Whether this peer can send mails."""
-        return self._carrier is not None
+    def can_mail(self) -> bool:
+        return self._transport is not None
 
     @property
-    def hooks(self) -> bool:
-        """Whether this peer has a hook that sends codes, for example by SMS."""
+    def has_hook(self) -> bool:
         return self._hook is not None
 
     def mail(self, to: str, mail: Mail) -> None:
         """Queue a mail. Does nothing without a mail server or an address."""
-        if self._carrier is not None and to:
-            self._enqueue(f"a mail to {to}", partial(self._carrier.send, to, mail))
+        if self._transport is not None and to:
+            self._enqueue(f"a mail to {to}", partial(self._transport.send, to, mail))
 
     async def deliver(self, to: str, mail: Mail) -> None:
-        """As `mail`, but return after the last try. So a task of `begin` with many mails holds one connection."""
-        if self._carrier is not None:
+        """Like `mail`, but wait for the last attempt, so that a task with many mails uses one connection at a time."""
+        if self._transport is not None:
             self._waiting += 1
-            await self._send(f"a mail to {to}", partial(self._carrier.send, to, mail))
+            await self._send(f"a mail to {to}", partial(self._transport.send, to, mail))
 
-    async def mail_at_once(self, to: str, mail: Mail) -> None:
-        """Try once, for an operator who waits. Raises Conflict, because clients would repeat after Unavailable."""
+    async def mail_now(self, to: str, mail: Mail) -> None:
+        """Send without queueing or retrying. Raises Conflict on failure, because clients would retry Unavailable."""
         problem = "this peer has no mail server (--smtp)"
-        if self._carrier is not None:
+        if self._transport is not None:
             try:
-                async with asyncio.timeout(AT_ONCE_S):
-                    return await self._carrier.send(to, mail)
+                async with asyncio.timeout(MAIL_NOW_TIMEOUT_S):
+                    return await self._transport.send(to, mail)
             except (AtollError, TimeoutError) as error:
-                problem = str(error) or f"the mail server did not answer within {AT_ONCE_S:g} s"
+                problem = str(error) or f"the mail server did not answer within {MAIL_NOW_TIMEOUT_S:g} s"
         raise Conflict(f"the mail was not sent: {problem}", code="NotMailed", status=409)
 
     def code(self, user: User, code: str) -> None:
@@ -88,7 +85,7 @@ class Outbox:
 
     def _start(self, what: str, work: Coroutine[Any, Any, None]) -> None:
         """Run `work` in a task, unless the queue is full. `work` must decrement `_waiting` when it ends."""
-        if self._waiting >= WAITING_MOST:
+        if self._waiting >= MAX_WAITING:
             work.close()
             log.error("%s was not sent, because %d others are waiting", what, self._waiting)
             return
@@ -105,7 +102,7 @@ class Outbox:
 
     async def _send(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
         try:
-            for pause_s in (*PAUSES_S, None):
+            for pause_s in (*RETRY_DELAYS_S, None):
                 try:
                     return await send()
                 except AtollError as error:

@@ -74,7 +74,7 @@ class Mails:
         )
 
     def shared(self, sender: str) -> Mail:
-        """The user name is all that a sender can put into it."""
+        """The sender controls nothing in this mail but its user name."""
         return self._mail(
             f"Files were shared with you at {self._host}",
             f'The user "{sender}" has shared files with you. You find them at',

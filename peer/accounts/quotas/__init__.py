@@ -1,7 +1,7 @@
 """Usage and its limits. Start at `usage`.
 
-usage         what buckets and users hold, added up over all peers
-counting      the worker that counts what this peer's rows hold
+usage         the usage of buckets and users, summed over all peers
+counting      the worker that counts the bytes and objects in this peer's rows
 enforcement   keeps buckets, tenants and users within their limits
 reports       usage with names and limits, for display
 """

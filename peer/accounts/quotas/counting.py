@@ -15,8 +15,8 @@ from peer.replication.registers.sums import SLICE_ROWS, Sums
 from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL
 
-ROWS_A_STEP: Final = 1000
-PARTITIONS_A_STEP: Final = 64
+ROWS_PER_STEP: Final = 1000
+PARTITIONS_PER_STEP: Final = 64
 
 
 class Counting(Worker):
@@ -68,8 +68,8 @@ class Counting(Worker):
         if sums is None:
             return False
         rows = done = 0
-        for partition in [p for p in sums.todo if not self._replica.unclean(p)][:PARTITIONS_A_STEP]:
-            while partition in sums.todo and rows < ROWS_A_STEP:
+        for partition in [p for p in sums.todo if not self._replica.unclean(p)][:PARTITIONS_PER_STEP]:
+            while partition in sums.todo and rows < ROWS_PER_STEP:
                 if self._replica.rows.cache.cold and not self._digests.ready(partition):
                     await self._digests.build_slice(
                         partition, self.env, self._replica.rows
@@ -95,4 +95,4 @@ class Counting(Worker):
         """Count the next rows of a partition, unless the ring has changed so that they must not be counted."""
         sums = self.sums
         wanted = sums is not None and partition in sums.todo and not self._replica.unclean(partition)
-        return sums.build(partition) if sums is not None and wanted else ROWS_A_STEP
+        return sums.build(partition) if sums is not None and wanted else ROWS_PER_STEP

@@ -27,7 +27,7 @@ from functools import partial
 from types import TracebackType
 from typing import Final, NamedTuple, TypeVar
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.quotas.usage import NOTHING, Amount, Totals, Usage
 from peer.accounts.records import UNLIMITED, Limits, Tenant, User, limits_of
 from peer.accounts.tenants import Tenants
@@ -256,7 +256,7 @@ class Quotas:
         with as_system():
             return limits_of(await self._buckets.find(bucket.name, fresh=True))
 
-    async def _limits_in(self, fresh: Fresh[R], id: bytes) -> Limits:
+    async def _limits_in(self, fresh: RecordCache[R], id: bytes) -> Limits:
         """A tenant's or user's limits. If its record is missing or unreadable: the last known ones, or UNLIMITED."""
         record = fresh.known(id)
         if record is None and self.now_s >= self._backoff_until_s:

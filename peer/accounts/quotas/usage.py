@@ -28,7 +28,7 @@ from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL, SEEKS_LEVEL
 
-ASK_S: Final = 1.0
+POLL_TIMEOUT_S: Final = 1.0
 SKIP_SILENT_S: Final = 5.0
 """A member that did not answer is not asked again for this long."""
 TRIES: Final = 4
@@ -167,7 +167,7 @@ class Usage:
                 replica.tag, list(labels), list(accounts), sorted(silent), sorted(behind & members), tight
             )
             self.asked += 1
-            poll = Poll(replica.env, replica.send, message, asked, ASK_S)
+            poll = Poll(replica.env, replica.send, message, asked, POLL_TIMEOUT_S)
             all_answered = await poll.run()
             newer = max((stale.tag for stale in poll.refused(Stale)), default=0)
             if newer > replica.tag:

@@ -1,11 +1,11 @@
 """How people sign in. Start at `flow`.
 
-flow           signing in and out, and changing the own password
-sessions       what a user has after signing in
-passwords      which passwords are allowed, and their hashes
+flow           signing in and out, and changing one's password
+sessions       creates, expires and ends sessions
+passwords      password rules and hashing
 factors        second factors
-proofs         codes that work once, and the rows behind them
-throttles      limits on guessing passwords and codes
-registration   accounts that people make for themselves
+proofs         one-time codes
+throttles      rate limits on guessing passwords and codes
+registration   self-registration
 first          the first operator of a new cluster
 """

@@ -182,14 +182,14 @@ class Factors:
         await self._proofs.use(proof)
         codes = [] if user.factors else await self.new_recovery_codes(user)
         await self._users.change(
-            user.id, lambda now: now._replace(factors=tuple(dict.fromkeys((*now.factors, kind))))
+            user.id, lambda old: old._replace(factors=tuple(dict.fromkeys((*old.factors, kind))))
         )
         return codes
 
     async def remove(self, user: User, kind: str) -> None:
         """Disable a factor, if it is enabled. The recovery codes are deleted with the last one."""
         stored = await self._users.change(
-            user.id, lambda now: now._replace(factors=tuple(other for other in now.factors if other != kind))
+            user.id, lambda old: old._replace(factors=tuple(other for other in old.factors if other != kind))
         )
         if kind == TOTP:
             await self._proofs.remove(user.id, APP)
@@ -208,11 +208,11 @@ class Factors:
     def _check_kind(self, user: User, kind: str) -> None:
         problem = {
             EMAIL: ""
-            if user.email and self._outbox.mails
+            if user.email and self._outbox.can_mail
             else "codes by mail need an e-mail address, and a mail server in this cluster",
             TOTP: "",
             HOOK: ""
-            if user.phone and self._outbox.hooks
+            if user.phone and self._outbox.has_hook
             else "these codes need a phone number, and a hook for codes in this cluster",
         }.get(kind, f"a second factor is one of {', '.join(KINDS)}")
         if problem:

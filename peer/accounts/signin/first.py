@@ -15,16 +15,16 @@ from peer.replication.env import Env
 
 RETRY: Final = Backoff(1.0, 60.0)
 MAX_PAGES: Final = 5
-PAGE_USERS: Final = 20
+PAGE_SIZE: Final = 20
 log = logging.getLogger(__name__)
 
 
-async def needs_first(users: Users) -> bool:
+async def needs_first_operator(users: Users) -> bool:
     """Whether there is no operator, and nobody else who can sign in. Anonymous requests cause this read, so it is
     bounded: a cluster with more users is not new."""
     start = b""
     for _ in range(MAX_PAGES):
-        page = await users.page(start, PAGE_USERS)
+        page = await users.page(start, PAGE_SIZE)
         if any(
             user.state != NEW and (user.role == OPERATOR or user.password or user.sso)
             for user in page.records
@@ -36,12 +36,12 @@ async def needs_first(users: Users) -> bool:
     return False
 
 
-async def make_first(env: Env, users: Users, name: str, password: str) -> None:
+async def create_first_operator(env: Env, users: Users, name: str, password: str) -> None:
     """Create an operator unless the cluster has one. All peers may do so at once, and may die at any moment. Retries
     transient errors and conflicts without a time limit, and only logs other errors."""
     for pause_s in RETRY.pauses():
         try:
-            return await _make(users, name, password)
+            return await _try_create(users, name, password)
         except (Unavailable, Conflict, NotFound) as error:  # a conflict: another peer is making it
             log.info("the first operator is not created yet, trying again: %s", error)
         except AtollError as error:
@@ -50,21 +50,23 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
     return None
 
 
-async def _make(users: Users, name: str, password: str) -> None:
+async def _try_create(users: Users, name: str, password: str) -> None:
     start: bytes | None = b""
     while start is not None:
         page = await users.page(start)
         if any(user.role == OPERATOR and user.state != NEW for user in page.records):
             return
         start = page.next
-    known = await users.of_login(name)
+    holder = await users.of_login(name)
     if folded(name) == folded(ROOT.name):  # `create` would raise Conflict, which is tried again
         log.error("the first operator was not created: %r is the root key's name; choose another one", name)
-    elif known is not None and known.role != OPERATOR:
-        log.error("the first operator was not created: %r is a user already; choose another name", known.name)
-    elif known is not None and not users.is_stale(known):
+    elif holder is not None and holder.role != OPERATOR:
+        log.error(
+            "the first operator was not created: %r is a user already; choose another name", holder.name
+        )
+    elif holder is not None and not users.is_stale(holder):
         # The peer that created the user died before activating it, or is about to activate it as well.
-        await users.activate(known.id)
+        await users.activate(holder.id)
     else:
         await users.create(NewUser(name, password=password, role=OPERATOR))
         log.info("created the first operator, %r", name)

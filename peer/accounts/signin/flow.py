@@ -33,7 +33,7 @@ from peer.accounts.users import Users, need_local
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 
-LOGIN_CHARACTERS: Final = 254
+MAX_LOGIN_LENGTH: Final = 254
 UNKNOWN: Final = "(nobody)"
 """Stands in the audit log for a name that no account has. That name may be a password, typed in the wrong field."""
 RESET_S: Final = 3600
@@ -77,7 +77,7 @@ class SignIn:
         account = folded(login.strip()) if user is None else user.id + user.generation.to_bytes(8, "big")
         user = await self._authenticate(account, user, password, origin)
         kinds = user.factors
-        if not kinds and user.email and self._outbox.mails and not knows(user, origin.network):
+        if not kinds and user.email and self._outbox.can_mail and not knows(user, origin.network):
             kinds = (EMAIL,) if await self._throttles.is_pressed(account, origin.network) else ()
         if kinds:
             raise await self._factors.ask(user, kinds, origin)
@@ -113,7 +113,7 @@ class SignIn:
             raise Conflict(f"{user.name} has no e-mail address; set one first", code="NotMailed", status=409)
         code = await self._proofs.begin(user, RESET, INVITED_S)
         if mail:
-            await self._outbox.mail_at_once(user.email, self._mails.invitation(user.name, code, INVITED_S))
+            await self._outbox.mail_now(user.email, self._mails.invitation(user.name, code, INVITED_S))
         return code
 
     async def hand_over(self, user: User, challenge: str) -> str:
@@ -150,7 +150,7 @@ class SignIn:
         is_due = not knows(user, origin.network) or now_us - signed_in_us(user) > SIGNED_IN_S * SECOND_US
         if user.sso or is_due:
             with nullcontext() if user.sso else suppress(AtollError):  # the next sign-in stores it
-                await self._users.change(user.id, lambda now: with_sign_in(now, origin.network, now_us))
+                await self._users.change(user.id, lambda old: with_sign_in(old, origin.network, now_us))
         return begun
 
     async def logout(self, principal: Principal, origin: Origin, *, everywhere: bool = False) -> None:
@@ -247,8 +247,8 @@ class SignIn:
 
 
 def _check_lengths(login: str, password: str) -> str:
-    if len(login) > LOGIN_CHARACTERS or len(password.encode("utf-8", "replace")) > MAX_PASSWORD_BYTES:
+    if len(login) > MAX_LOGIN_LENGTH or len(password.encode("utf-8", "replace")) > MAX_PASSWORD_BYTES:
         raise invalid_argument(
-            f"a name has at most {LOGIN_CHARACTERS} characters, a password {MAX_PASSWORD_BYTES} bytes"
+            f"a name has at most {MAX_LOGIN_LENGTH} characters, a password {MAX_PASSWORD_BYTES} bytes"
         )
     return login

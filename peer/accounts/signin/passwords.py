@@ -1,6 +1,6 @@
 """Passwords: which are allowed, and their hashes (Argon2id with 19 MiB, two passes and one lane, as OWASP advises).
 
-A hash is expensive on purpose: it takes some 25 ms of a core and 19 MiB. So a peer computes at most AT_ONCE hashes at a
+A hash is expensive on purpose: it takes some 25 ms of a core and 19 MiB. So a peer computes at most HASH_THREADS hashes at a
 time, in threads of their own, and queues up to MAX_QUEUED more. Further ones are refused with 503, so that sign-ins do
 not delay the peer's other work.
 """
@@ -25,7 +25,7 @@ from peer.errors import Invalid, Unavailable, invalid_argument
 MEMORY_KIB: Final = 19 * 1024
 PASSES: Final = 2
 LANES: Final = 1
-AT_ONCE: Final = 2
+HASH_THREADS: Final = 2
 NICE: Final = 5
 """The niceness of these threads. Where processors are scarce, the event loop runs first."""
 MAX_QUEUED: Final = 50
@@ -51,7 +51,7 @@ class Argon2:
     def __init__(self) -> None:
         self._hasher = PasswordHasher(time_cost=PASSES, memory_cost=MEMORY_KIB, parallelism=LANES)
         self._threads = ThreadPoolExecutor(
-            AT_ONCE, thread_name_prefix="password", initializer=_lower_priority
+            HASH_THREADS, thread_name_prefix="password", initializer=_lower_priority
         )
         self._waiting = 0
         self._dummy_hash = ""
@@ -73,7 +73,7 @@ class Argon2:
             return False
 
     async def _run(self, work: Callable[[], T]) -> T:
-        if self._waiting >= AT_ONCE + MAX_QUEUED:
+        if self._waiting >= HASH_THREADS + MAX_QUEUED:
             raise Unavailable("too many people are signing in; try again in a few seconds", code="SlowDown")
         self._waiting += 1
         try:

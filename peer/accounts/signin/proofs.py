@@ -102,18 +102,18 @@ class Proofs:
     async def change_code(self, proof: Proof, code: str) -> None:
         """Replace the stored row's codes by this one. Its tries and its expiry stay."""
         await self._table.change(
-            proof.key, lambda now: expired() if now is None else self.with_code(now, code)
+            proof.key, lambda current: expired() if current is None else self.with_code(current, code)
         )
 
     async def count(self, proof: Proof) -> Proof:
         """Count a try before its code is checked, and return the updated row. Raises Denied after TRIES, or once expired."""
 
-        def update(now: Proof | None) -> Proof | Denied:
-            if now is None or self._env.wall_us() >= now.until_us:
+        def update(current: Proof | None) -> Proof | Denied:
+            if current is None or self._env.wall_us() >= current.until_us:
                 return expired()
-            if now.tries >= TRIES:
+            if current.tries >= TRIES:
                 return Denied("too many wrong codes were entered; begin again", code="CodeExpired")
-            return now._replace(tries=now.tries + 1)
+            return current._replace(tries=current.tries + 1)
 
         counted = await self._table.change(proof.key, update)
         assert counted is not None
@@ -121,26 +121,26 @@ class Proofs:
 
     async def use(self, proof: Proof) -> None:
         """Consume a row. Raises Denied if it is already gone (PROOF-1)."""
-        await self._table.change(proof.key, lambda now: expired() if now is None else None)
+        await self._table.change(proof.key, lambda current: expired() if current is None else None)
 
     async def use_code(self, proof: Proof, code: str) -> None:
         """Remove one of a row's several codes. Raises Denied if the row does not accept it, or no longer does (PROOF-1)."""
         mark = self.mark(proof, code)
 
-        def update(now: Proof | None) -> Proof | Denied:
-            if now is None or mark not in now.marks:
+        def update(current: Proof | None) -> Proof | Denied:
+            if current is None or mark not in current.marks:
                 return wrong_code("this recovery code is wrong, or was used before; try another one")
-            return now._replace(marks=tuple(other for other in now.marks if other != mark))
+            return current._replace(marks=tuple(other for other in current.marks if other != mark))
 
         await self._table.change(proof.key, update)
 
     async def use_step(self, proof: Proof, step: int) -> None:
         """Consume a TOTP time step. Raises Denied if it or a later one was already used (PROOF-1)."""
 
-        def update(now: Proof | None) -> Proof | Denied:
-            if now is None or now.step >= step:
+        def update(current: Proof | None) -> Proof | Denied:
+            if current is None or current.step >= step:
                 return wrong_code("this code was used already; wait until the app shows the next one")
-            return now._replace(step=step)
+            return current._replace(step=step)
 
         await self._table.change(proof.key, update)
 

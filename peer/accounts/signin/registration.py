@@ -49,7 +49,7 @@ class Registration:
         self._outbox = outbox
         self._mails = mails
         self._audit = audit
-        self._lacks_mails = mode != OFF and bool(domains) and not outbox.mails
+        self._lacks_mails = mode != OFF and bool(domains) and not outbox.can_mail
         self.mode = OFF if self._lacks_mails else mode
         self.domains = {domain.lower() for domain in domains}
         self._ascii_domains = set(map(ascii_domain, domains))
@@ -72,7 +72,7 @@ class Registration:
 
     async def _open(self, new: NewUser, origin: Origin) -> User:
         """Create an active account, and ask to confirm its address. Without a mail server the address is dropped."""
-        email = new.email if self._outbox.mails else ""
+        email = new.email if self._outbox.can_mail else ""
         user = await self._users.create(new._replace(email="", fields={UNCONFIRMED: email}))
         if email:
             self._outbox.begin("a mail for a registration", partial(self._mail_from, origin, user, new.email))
@@ -81,13 +81,13 @@ class Registration:
     async def ask_email(self, user: User, email: str, origin: Origin) -> None:
         """Mail a code to a user's new address; the old one stays until `confirm`. Over the mail limits, nothing is sent."""
         email = self._check_email(email)
-        if not email or not self._outbox.mails:
+        if not email or not self._outbox.can_mail:
             raise invalid_argument(
                 "give an e-mail address"
-                if self._outbox.mails
+                if self._outbox.can_mail
                 else "this cluster has no mail server; ask an operator"
             )
-        await self._users.change(user.id, lambda now: updated(now, {UNCONFIRMED: email}))
+        await self._users.change(user.id, lambda current: updated(current, {UNCONFIRMED: email}))
         self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
 
     async def _mail_from(self, origin: Origin, user: User, email: str) -> None:

@@ -1,6 +1,6 @@
-"""Sessions: what a user has after signing in. A token consists of the user's id and random bytes (`tokens`).
+"""Sign-in sessions. A token consists of the user's id and random bytes (`tokens`).
 
-SESSION-1  A session is void if it was ended, was not used for `idle_s`, or began more than `most_s` ago. It is also void
+SESSION-1  A session is invalid if it was ended, was idle for `idle_s`, or is older than `lifetime_s`. It is also invalid
     if the user's generation has changed since the password was checked (USER-2).
 """
 
@@ -9,18 +9,17 @@ from __future__ import annotations
 import secrets
 from typing import Final, NamedTuple
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.records import TOKEN_BYTES, Session, User
 from peer.accounts.sealing import url_text
 from peer.accounts.tables import Tables, in_batches
-from peer.accounts.tokens import row_of
+from peer.accounts.tokens import secret_row_key
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, NotFound
 from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
 
-NOTED_EVERY_S: Final = 600.0
-"""The last use of a session is stored at most this often."""
+TOUCH_INTERVAL_S: Final = 600.0
 MAX_SESSIONS: Final = 200
 """Per user; the least recently used are evicted. Only one sign-in in 16 checks this, so there may be a few more."""
 
@@ -34,22 +33,22 @@ class NewSession(NamedTuple):
 
 
 class Sessions:
-    def __init__(self, env: Env, tables: Tables, *, idle_s: float, most_s: float) -> None:
+    def __init__(self, env: Env, tables: Tables, *, idle_s: float, lifetime_s: float) -> None:
         self._env = env
         self._table = tables.sessions
         self._idle_us = int(idle_s * SECOND_US)
-        self.most_s = most_s
-        self._most_us = int(most_s * SECOND_US)
-        self.fresh = Fresh(env, self._table.get)
-        self._noting: set[bytes] = set()
+        self.lifetime_s = lifetime_s
+        self._lifetime_us = int(lifetime_s * SECOND_US)
+        self.fresh = RecordCache(env, self._table.get)
+        self._touching: set[bytes] = set()
 
     async def begin(self, user: User, client: str = "") -> NewSession:
         """`user` must be the record that the password was checked against. `client`: User-Agent and network, for display."""
         secret = user.id + secrets.token_bytes(TOKEN_BYTES)
         now_us = self._env.wall_us()
-        key = row_of(secret)
+        key = secret_row_key(secret)
         session = Session(
-            user.id, key[ID_BYTES:], user.generation, now_us, now_us + self._most_us, now_us, client[:300]
+            user.id, key[ID_BYTES:], user.generation, now_us, now_us + self._lifetime_us, now_us, client[:300]
         )
         if not self._env.rng.getrandbits(4):
             await self._evict_oldest(user.id)
@@ -57,12 +56,12 @@ class Sessions:
         return NewSession(session, url_text(secret), user.name)
 
     async def _evict_oldest(self, user: bytes) -> None:
-        known = await self.of(user)
-        for old in sorted(known, key=lambda other: other.used_us)[: max(0, len(known) + 1 - MAX_SESSIONS)]:
+        stored = await self.of(user)
+        for old in sorted(stored, key=lambda other: other.used_us)[: max(0, len(stored) + 1 - MAX_SESSIONS)]:
             await self._table.delete(old.user + old.id)
 
     async def of(self, user: bytes) -> list[Session]:
-        """A user's sessions, void ones included."""
+        """A user's sessions, invalid ones included."""
         return await self._table.all(user, 2 * MAX_SESSIONS)
 
     async def end(self, user: bytes, session: bytes) -> None:
@@ -80,34 +79,33 @@ class Sessions:
             self.fresh.forget(row)
 
     async def keep(self, user: bytes, session: bytes, generation: int) -> None:
-        """Let one session survive the change that raised its user's generation. One that was already void stays void."""
+        """Let one session survive the change that raised its user's generation. An invalid one stays invalid."""
 
-        def update(now: Session | None) -> Session | None:
-            if now is None or now.generation != generation - 1:
-                return now
-            return now._replace(generation=generation)
+        def update(current: Session | None) -> Session | None:
+            if current is None or current.generation != generation - 1:
+                return current
+            return current._replace(generation=generation)
 
         await self._table.change(user + session, update)
         self.fresh.forget(user + session)
 
-    def is_void(self, session: Session, user: User) -> bool:
+    def is_invalid(self, session: Session, user: User) -> bool:
         """See SESSION-1."""
-        return session.generation != user.generation or self.is_over(session)
+        return session.generation != user.generation or self.is_expired(session)
 
-    def is_over(self, session: Session, now_us: int | None = None) -> bool:
-        """Whether a session is too old, or was not used for too long."""
+    def is_expired(self, session: Session, now_us: int | None = None) -> bool:
         now_us = self._env.wall_us() if now_us is None else now_us
         return now_us >= min(session.until_us, session.used_us + self._idle_us)
 
-    def note_use(self, session: Session) -> None:
-        """Store in the background that a session was used, unless that was stored a short while ago."""
+    def touch(self, session: Session) -> None:
+        """Update the session's last use in the background, unless it was updated recently."""
         now_us = self._env.wall_us()
-        every_us = min(int(NOTED_EVERY_S * SECOND_US), self._idle_us // 10)
-        if now_us - session.used_us >= every_us and session.id not in self._noting:
-            self._noting.add(session.id)
-            self._env.spawn(self._note(session, now_us), "session use")
+        every_us = min(int(TOUCH_INTERVAL_S * SECOND_US), self._idle_us // 10)
+        if now_us - session.used_us >= every_us and session.id not in self._touching:
+            self._touching.add(session.id)
+            self._env.spawn(self._store_last_use(session, now_us), "session use")
 
-    async def _note(self, session: Session, now_us: int) -> None:
+    async def _store_last_use(self, session: Session, now_us: int) -> None:
         def update(current: Session | None) -> Session | None:
             return None if current is None else current._replace(used_us=max(current.used_us, now_us))
 
@@ -118,4 +116,4 @@ class Sessions:
         except AtollError:
             pass  # a later request stores it
         finally:
-            self._noting.discard(session.id)
+            self._touching.discard(session.id)

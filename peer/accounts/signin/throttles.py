@@ -41,7 +41,7 @@ STEPS: Final = 100
 RETRY: Final = Backoff(0.05, 0.5, jitter=(0.5, 1.5))
 WAIT_S: Final = 10.0
 """How long a try waits for the results of others (THROTTLE-4). Those of a peer that has died never come."""
-WAITING_MOST: Final = 200
+MAX_WAITING: Final = 200
 NETWORKS: Final = "networks"
 """In `User.more`: hashes of the networks from which the user has signed in, the latest one last."""
 MAX_NETWORKS: Final = 20
@@ -147,7 +147,7 @@ class Throttles:
             except Denied:
                 if self._env.now() >= until_s or await self.count(wrong, subject) >= limit:
                     raise
-            if self._waiting >= WAITING_MOST:
+            if self._waiting >= MAX_WAITING:
                 raise Unavailable(
                     "too many people are signing in; try again in a few seconds", code="SlowDown"
                 )

@@ -384,7 +384,7 @@ async def list_sessions(call: Call) -> Sessions:
         principal.need_account()
         user = await accounts.users.get(principal.caller.user)
         known = await accounts.sessions.of(user.id)
-        found = [one for one in known if not accounts.sessions.is_void(one, user)]
+        found = [one for one in known if not accounts.sessions.is_invalid(one, user)]
     found.sort(key=lambda one: one.used_us, reverse=True)
     return Sessions([_session(one, principal.session) for one in found])
 

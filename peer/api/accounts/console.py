@@ -199,7 +199,7 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
         chunk_bytes=call.context.replica.epoch.chunk_bytes,
         registration=accounts.registration.mode,
         domains=sorted(accounts.registration.domains),
-        mails=accounts.outbox.mails,
+        mails=accounts.outbox.can_mail,
         providers=await _buttons(call),
     )
     if principal is not None and principal.session and not ends:
@@ -224,7 +224,7 @@ def keep_session(call: Call, response: web.Response, token: str) -> None:
     cookie, path = _cookie(call)
     response.set_cookie(
         cookie, token, path=path, httponly=True, samesite="Strict", secure=over_tls(call),
-        max_age=int(call.context.accounts.sessions.most_s),
+        max_age=int(call.context.accounts.sessions.lifetime_s),
     )  # fmt: skip
 
 

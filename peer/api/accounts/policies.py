@@ -12,8 +12,8 @@ from peer.access.actions import Action
 from peer.access.identity import check_policy, need_level, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
+from peer.accounts.named_records import MAX_NAME_BYTES, NamedRecords, R
 from peer.accounts.schema import Group, GroupToSet, Text, shown
-from peer.accounts.shelf import NAME_BYTES, NamedRecords, R
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Time, about
@@ -21,7 +21,7 @@ from peer.base.times import iso_time
 from peer.errors import AtollError, NotFound
 
 MEMBERS_SHOWN: Final = 1000
-Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=NAME_BYTES)]
+Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=MAX_NAME_BYTES)]
 InTenant: TypeAlias = Annotated[str | None, about("For operators: this tenant instead of your own.")]
 
 
@@ -135,8 +135,8 @@ async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> N
 async def _twin(shelf: NamedRecords[R], record: R) -> str:
     """The warning for a record that was created without naming a tenant."""
     with suppress(AtollError):  # the change is made
-        if other := await shelf.elsewhere(record):
-            return f"tenant {other} has a {shelf.word} of this name; add --tenant {shlex.quote(other)} to change that one"
+        if other := await shelf.other_tenant_with(record):
+            return f"tenant {other} has a {shelf.noun} of this name; add --tenant {shlex.quote(other)} to change that one"
     return ""
 
 

@@ -16,7 +16,7 @@ from peer.access.public import Public, granted_in, public_of
 from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
 from peer.accounts.schema import Limits
-from peer.accounts.tables import READS_AT_ONCE
+from peer.accounts.tables import READ_CONCURRENCY
 from peer.accounts.wording import quota_words
 from peer.api.context import Call
 from peer.api.data.objects import operation_of
@@ -203,16 +203,16 @@ async def _with_tenant(call: Call, bucket: heads.Bucket) -> Bucket:
 async def _entries(call: Call, buckets: Sequence[heads.Bucket], *, with_tenant: bool) -> list[Bucket]:
     describe = _with_tenant if with_tenant else entry_of
     entries: list[Bucket] = []
-    for at in range(0, len(buckets), READS_AT_ONCE):
-        entries += await asyncio.gather(*(describe(call, one) for one in buckets[at : at + READS_AT_ONCE]))
+    for at in range(0, len(buckets), READ_CONCURRENCY):
+        entries += await asyncio.gather(*(describe(call, one) for one in buckets[at : at + READ_CONCURRENCY]))
     return entries
 
 
 async def _with_folders(call: Call, entries: list[Bucket]) -> list[Bucket]:
     if candidates := named_folders(call.principal):
         sight = Visibility(call.context.gate, call.principal, call)
-        for at in range(0, len(entries), READS_AT_ONCE):
-            some = entries[at : at + READS_AT_ONCE]
+        for at in range(0, len(entries), READ_CONCURRENCY):
+            some = entries[at : at + READ_CONCURRENCY]
             found = await asyncio.gather(*(open_folders(sight, one.name, candidates) for one in some))
             for entry, folders in zip(some, found, strict=True):
                 entry.folders = folders or UNSET

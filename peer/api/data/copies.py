@@ -25,7 +25,7 @@ from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Found, Head
-from peer.objects.metadata import HEADERS, RESERVED, split
+from peer.objects.metadata import HEADERS, RESERVED_PREFIX, split
 from peer.objects.names import check_key
 from peer.objects.tags import check_tags
 
@@ -183,7 +183,7 @@ def _metadata(source: Head, described: dict[str, str] | None, own: dict[str, str
     old_headers, old_own = split(source.metadata)
     headers = CIMultiDict(old_headers if described is None else described)
     for name in headers:
-        if RESERVED + name.lower() not in HEADERS:
+        if RESERVED_PREFIX + name.lower() not in HEADERS:
             raise invalid_argument(
                 f"headers: {name[:80]!r} cannot be stored; known here: {', '.join(HEADERS.values())}"
             )

@@ -9,7 +9,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Params
+from peer.access.facts import NO_PARAMS, Params
 from peer.access.gate import Permit
 from peer.access.public import is_public_object
 from peer.api.arguments import time_us
@@ -164,7 +164,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     conditions = write_conditions(headers)
     operation = operation_of(headers)
     tags = tags_of(headers) if TAGS.name in headers else None
-    permit = await call.need(Action.PutObject, bucket, key, None, Params(tags=tags) if tags else PLAIN)
+    permit = await call.need(Action.PutObject, bucket, key, None, Params(tags=tags) if tags else NO_PARAMS)
     conditions = conditions and await permit.guarded(conditions)
     body = Body(request, call.context.transfers)
     try:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import TypeAlias
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Params
+from peer.access.facts import NO_PARAMS, Params
 from peer.access.folders import named_folders
 from peer.access.following import received
 from peer.access.gate import Permit, separate_permits
@@ -168,7 +168,7 @@ async def _page(call: Call, bucket: str, prefix: bytes, after: bytes, limit: int
 
 
 async def _permit(
-    call: Call, action: Action, bucket: str, key: bytes = b"", params: Params = PLAIN
+    call: Call, action: Action, bucket: str, key: bytes = b"", params: Params = NO_PARAMS
 ) -> Permit:
     """As `call.need`, but the key does not become the request's subject in the access log."""
     return await call.context.gate.permit(call.principal, action, bucket, key, None, call, params)

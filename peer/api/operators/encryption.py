@@ -17,7 +17,7 @@ from peer.bucketsettings.table import ENCRYPTION, Encrypted
 from peer.errors import AtollError, Conflict, Unavailable
 from peer.objects.encryption.backfill import checked_mark
 from peer.objects.encryption.masters import FIRST_KEY_STEPS, MissingMaster, missing_master
-from peer.objects.lifecycle.upkeep import BUCKETS_A_PAGE, Upkeep
+from peer.objects.lifecycle.upkeep import BUCKETS_PER_PAGE, Upkeep
 from peer.objects.store import Objects
 
 MASTER_MISSING: Final = (
@@ -122,7 +122,7 @@ async def _due_mark(call: Call) -> str | None:
     after: str | None = ""
     while after is not None:
         try:
-            buckets, after = await call.objects.buckets.page(after, BUCKETS_A_PAGE)
+            buckets, after = await call.objects.buckets.page(after, BUCKETS_PER_PAGE)
         except Unavailable:
             return None
         encrypted += [bucket.id for bucket in buckets if bucket.key_number]

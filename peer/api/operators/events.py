@@ -20,7 +20,7 @@ from peer.status.timeline.events import TYPES
 
 RETRY_MS = 2000
 CHECKED_EVERY_S = 0.8
-"""How often the listener's rights are checked. Cached records of accounts are TRUSTED_S old at most, so a stream ends
+"""How often the listener's rights are checked. Cached records of accounts are `fresh.TTL_S` old at most, so a stream ends
 within 5 s of a revocation."""
 
 

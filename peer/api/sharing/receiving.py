@@ -20,7 +20,7 @@ from peer.access.actions import Action
 from peer.access.following import LinkContext, settled
 from peer.access.gate import Permit
 from peer.accounts.intake import AlreadyStored, Reservation
-from peer.accounts.links import no_link, without_files
+from peer.accounts.links import files_gone, no_link
 from peer.accounts.records import Grant, Link
 from peer.api.context import Call
 from peer.api.data.objects import operation_of
@@ -140,7 +140,7 @@ class Arrival:
         call = self._call
         self._link = link = await settled(self._ctx, link)
         if link.lost_files:
-            raise without_files()
+            raise files_gone()
         granted = Grant(link.bucket, link.key.decode(), False, True)
         principal = await self._ctx.accounts.credentials.without_session(link.user, (granted,), link)
         if principal is None:

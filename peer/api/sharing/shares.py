@@ -17,7 +17,7 @@ from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link, Recipient
-from peer.accounts.shares import NAMES_TRIED
+from peer.accounts.shares import MAX_WRONG_NAMES
 from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
@@ -115,9 +115,9 @@ async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us:
     _audit_share(call, "share.create", f"{asked.bucket}/{text_of(target.key)}", whom or "", edit=asked.edit)
     if asked.edit:
         await _need_versions(call, asked.bucket)
-    accounts.links.check_end(until_us)
+    accounts.links.check_expiry(until_us)
     narrowed = narrowing(call.principal, tenant)
-    async with accounts.throttles.trying("recipient", user, NAMES_TRIED):
+    async with accounts.throttles.trying("recipient", user, MAX_WRONG_NAMES):
         if asked.group is None:
             to = await accounts.shares.user_called(asked.user or "")
         else:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from peer.accounts import tenants, users
+from peer.accounts.named_records import name_key
 from peer.accounts.names import MAX_CHARACTERS, Index, folded
 from peer.accounts.providers import LAPSE, Provider
 from peer.accounts.records import (
@@ -28,7 +29,6 @@ from peer.accounts.records import (
     User,
 )
 from peer.accounts.service import Accounts
-from peer.accounts.shelf import row_of
 from peer.accounts.signin.proofs import MARKING
 from peer.accounts.tables import Table, level_of
 from peer.backup.catalog.accounts import (
@@ -152,7 +152,7 @@ class AccountsRestore:
 
         overwrites = await self._should_overwrite(kind, record)
         # A new link must also be entered in the indexes by which it is found, before and after its row is written.
-        async with self._links.entering(record) if is_new and isinstance(record, Link) else nullcontext():
+        async with self._links.indexing(record) if is_new and isinstance(record, Link) else nullcontext():
             stored = await table.change(
                 column, lambda current: record if current is None or overwrites else current
             )
@@ -258,7 +258,7 @@ def _expected_column(record: Any, default: bytes) -> bytes:
     if isinstance(record, Link):
         return record.user + record.id
     if isinstance(record, Policy | Group):
-        return row_of(record.tenant, record.name)
+        return name_key(record.tenant, record.name)
     if isinstance(record, Target | Provider):
         return record.name.encode()
     return record.key if isinstance(record, Proof) else default

@@ -2,7 +2,7 @@
 
 ciphers      how the bytes of an encrypted bucket are encrypted
 masters      the master keys, which seal the keys of buckets
-bucketkeys   makes, opens, reseals and removes the keys of buckets
+bucketkeys   creates, unseals, reseals and deletes the keys of buckets
 rekeying     encrypts stored bytes with another key
 backfill     encrypts what a bucket held before it was encrypted
 customer     customer-provided keys (SSE-C)

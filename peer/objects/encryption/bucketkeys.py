@@ -59,7 +59,7 @@ CACHE_SIZE: Final = 10_000
 RELOAD_EVERY_S: Final = 5.0
 """If a key does not open, the masters are read again, but at most this often."""
 BUFFER_WAIT_S: Final = 30.0
-ROWS_A_PAGE: Final = 500
+ROWS_PER_PAGE: Final = 500
 CHECK_EVERY_S: Final = 10.0
 FIRST_CHECK_EVERY_S: Final = 0.25
 TRIES: Final = 8
@@ -337,7 +337,7 @@ class BucketKeys:
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""
         while True:
-            page = await self._replica.scans.page(self._space, start, b"", ROWS_A_PAGE, NO_GATE)
+            page = await self._replica.scans.page(self._space, start, b"", ROWS_PER_PAGE, NO_GATE)
             for column, _ in page.entries:
                 if column != _POLICY:
                     sealed += await self._ensure_sealed(_key_in(column))

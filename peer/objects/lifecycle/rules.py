@@ -31,7 +31,7 @@ import msgpack
 from peer.errors import Corrupt, Invalid
 from peer.objects.heads import Head
 from peer.objects.names import MAX_KEY_BYTES
-from peer.objects.tags import MAX_TAGS, NAME_CHARACTERS, VALUE_CHARACTERS
+from peer.objects.tags import MAX_NAME_LENGTH, MAX_TAGS, MAX_VALUE_LENGTH
 
 SETTING: Final = "lifecycle"
 DAY_S: Final = 86_400.0
@@ -201,7 +201,6 @@ class Lifecycle:
         return min((at_us for at_us in times if at_us > now_us), default=inf)
 
     def upload_expiry(self, key: bytes, begun_us: int) -> tuple[int, str] | None:
-        """Like `expiry`, for an unfinished upload."""
         times = [
             (self._after(begun_us, rule.abort_days), rule.id)
             for rule in self.rules
@@ -380,12 +379,12 @@ def _is_utf8(value: str) -> bool:
 def _tags(value: dict[Any, Any]) -> str:
     valid = len(value) <= MAX_TAGS and all(
         type(name) is type(text) is str
-        and 1 <= len(name) <= NAME_CHARACTERS
-        and len(text) <= VALUE_CHARACTERS
+        and 1 <= len(name) <= MAX_NAME_LENGTH
+        and len(text) <= MAX_VALUE_LENGTH
         and _is_utf8(name + text)
         for name, text in value.items()
     )
-    limit = f"names of 1 to {NAME_CHARACTERS} characters and values of up to {VALUE_CHARACTERS}"
+    limit = f"names of 1 to {MAX_NAME_LENGTH} characters and values of up to {MAX_VALUE_LENGTH}"
     return "" if valid else f"must be up to {MAX_TAGS}, with {limit}"
 
 

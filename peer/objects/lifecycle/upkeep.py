@@ -13,7 +13,7 @@ UPKEEP-3  Rows of deleted buckets are deleted. A bucket counts as deleted if its
     buckets that began after the rows were found. Rows are kept while any part of that listing fails.
 UPKEEP-4  A bucket's rows are not read again while its settings and this peer's shards are the same (`Visited`), and nothing
     in them can have expired. Only the keys whose rows have changed since are examined, unless they number more than
-    CHANGED_MOST. The gates of a partition behind which no row was left are not read again while its digest is the same.
+    MAX_CHANGED_KEYS. The gates of a partition behind which no row was left are not read again while its digest is the same.
 UPKEEP-5  A peer reports encrypted buckets as checked only after a pass that met no plain version and no failure. With a
     master key, a further pass follows within RECHECK_S after a plain version, a row that the peer had missed, or a changed
     gate, which may mean that its bucket was encrypted.
@@ -101,21 +101,21 @@ RECHECK_S: Final = 60.0
 SAVE_EVERY_S: Final = 5.0
 STARTING_S: Final = 30.0
 """Listing errors are tolerated for this long after a start, because the other peers may be starting, too."""
-ROWS_A_PAGE: Final = 500
-SHARDS_A_STEP: Final = 256
-BUCKETS_A_PAGE: Final = 100
-VERSIONS_A_PAGE: Final = 500
-PARTITIONS_A_STEP: Final = 64
-GATES_A_STEP: Final = 500
+ROWS_PER_PAGE: Final = 500
+SHARDS_PER_STEP: Final = 256
+BUCKETS_PER_PAGE: Final = 100
+VERSIONS_PER_PAGE: Final = 500
+PARTITIONS_PER_STEP: Final = 64
+GATES_PER_STEP: Final = 500
 """A step begins no further partition after this many gates. Each closed one costs a scan of every table."""
-AT_ONCE: Final = 8
+CONCURRENCY: Final = 8
 KEY_AGE_S: Final = 3600.0
 """A key without a bucket is an orphan from this age on. A younger one may belong to a bucket that is being created."""
-STRAYS_MOST: Final = 15_000
+MAX_STRAYS: Final = 15_000
 """The limit on rows of possibly deleted buckets per pass. Settings, keys and gated rows each get at least a third."""
 MAX_RENAMES: Final = 5000
-CHANGED_MOST: Final = 50_000
-KEYS_A_STEP: Final = 100
+MAX_CHANGED_KEYS: Final = 50_000
+KEYS_PER_STEP: Final = 100
 _WALK = b"upkeep/walk"
 
 
@@ -236,7 +236,7 @@ class Upkeep(PassWorker):
             self._changed_keys -= len(changed.heads)
             changed.heads.add(bytes((OBJECT,)) + row[1:PREFIX_BYTES] + key_in(row))
             self._changed_keys += len(changed.heads)
-            if self._changed_keys > CHANGED_MOST:
+            if self._changed_keys > MAX_CHANGED_KEYS:
                 self._take_changed(max(self._changed, key=lambda id: len(self._changed[id].heads)))
 
     def _take_changed(self, bucket: bytes) -> set[bytes] | None:
@@ -279,7 +279,7 @@ class Upkeep(PassWorker):
         jobs, row = await (
             self._examine(visit) if self._heads is None else self._examine_keys(visit, self._heads)
         )
-        await self._replica.throttle.each(jobs, self._do, AT_ONCE)
+        await self._replica.throttle.each(jobs, self._do, CONCURRENCY)
         self._mark = mark
         if row:
             self._at = self._at._replace(row=row)
@@ -313,9 +313,9 @@ class Upkeep(PassWorker):
     async def _end(self) -> None:
         intents = islice(self._rows_of(renames_space(self._power)), MAX_RENAMES)
         renames = [partial(self._resume_rename, row[PREFIX_BYTES:]) for row, _ in intents]
-        await self._replica.throttle.each(renames, self._do, AT_ONCE)
+        await self._replica.throttle.each(renames, self._do, CONCURRENCY)
         strays = [partial(self._delete_stray, *stray) for stray in self._strays.items()]
-        await self._replica.throttle.each(strays, self._do, AT_ONCE)
+        await self._replica.throttle.each(strays, self._do, CONCURRENCY)
         self._objects.keys.checked = "" if self._failures else checked_mark(self._tag, self._encrypted)
         self._encrypted.clear()
         self._unsure &= not self._failures  # then PASS_AGAIN_S applies
@@ -345,7 +345,7 @@ class Upkeep(PassWorker):
             if not self._buckets:
                 if self._list_after is None:
                     return None
-                page, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_A_PAGE)
+                page, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_PER_PAGE)
                 self._buckets.extend(page)
                 ids = {bucket.id for bucket in page}
                 self._listed |= ids
@@ -410,11 +410,11 @@ class Upkeep(PassWorker):
         bucket, tables = visit.bucket, visit.tables
         jobs: list[Job] = []
         row = self._at.row if _bucket_of(self._at.row) == bucket.id else self._shard(bucket, tables[0], 0)
-        for _ in range(SHARDS_A_STEP):
+        for _ in range(SHARDS_PER_STEP):
             if self._own.is_mine(row):
                 page = await self._page(bucket, row, prefix_end(row[:PREFIX_BYTES]))
                 skip_to = self._collect_jobs(visit, page, jobs)
-                if len(page) == ROWS_A_PAGE:
+                if len(page) == ROWS_PER_PAGE:
                     return jobs, max(page[-1][0] + b"\0", skip_to)
             elif row[PREFIX_BYTES - 2 : PREFIX_BYTES] in self._mine:
                 self._revisit()  # it was this peer's when the mark was taken
@@ -428,8 +428,8 @@ class Upkeep(PassWorker):
     async def _examine_keys(self, visit: ExaminedBucket, heads: list[bytes]) -> tuple[list[Job], bytes]:
         """As `_examine`, for the next changed keys, which are taken out of `heads`."""
         jobs: list[Job] = []
-        enough = self.detail["rows"] + ROWS_A_PAGE
-        for _ in range(min(KEYS_A_STEP, len(heads))):
+        enough = self.detail["rows"] + ROWS_PER_PAGE
+        for _ in range(min(KEYS_PER_STEP, len(heads))):
             head = heads.pop()
             for table in visit.tables:
                 start = bytes((table,)) + head[1:PREFIX_BYTES] + escaped(head[PREFIX_BYTES:])
@@ -437,14 +437,14 @@ class Upkeep(PassWorker):
                 while start:
                     page = await self._page(visit.bucket, start, end)
                     skip_to = self._collect_jobs(visit, page, jobs)
-                    start = max(page[-1][0] + b"\0", skip_to) if len(page) == ROWS_A_PAGE else b""
+                    start = max(page[-1][0] + b"\0", skip_to) if len(page) == ROWS_PER_PAGE else b""
             if self.detail["rows"] >= enough:
                 break
         return jobs, b""
 
     async def _page(self, bucket: Bucket, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
         """Read the next rows. If they are cold, the history that `_is_untidy` compares with them is fetched, too."""
-        scan = partial(self._rows.scan, "rows", start, end, ROWS_A_PAGE)
+        scan = partial(self._rows.scan, "rows", start, end, ROWS_PER_PAGE)
 
         def touch() -> None:
             for row, _ in scan():
@@ -580,7 +580,7 @@ class Upkeep(PassWorker):
         after: int | None = 0
         while after is not None:
             page = await self._objects.multipart.parts(
-                bucket.name, entry.key, version_at(entry.upload), after=after, limit=ROWS_A_PAGE
+                bucket.name, entry.key, version_at(entry.upload), after=after, limit=ROWS_PER_PAGE
             )
             if any(rules.corrected_us(part.modified_us) > since_us for part in page.parts):
                 return
@@ -610,7 +610,12 @@ class Upkeep(PassWorker):
         versions, after, more = VersionsOfKey(rules, key, now_us), "", True
         while more:
             lister = VersionLister(
-                self._replica, bucket, self._objects.current, prefix=key, delimiter=b"", limit=VERSIONS_A_PAGE
+                self._replica,
+                bucket,
+                self._objects.current,
+                prefix=key,
+                delimiter=b"",
+                limit=VERSIONS_PER_PAGE,
             )
             page = await lister.of_key(key, after)
             for version in page.entries:
@@ -638,13 +643,13 @@ class Upkeep(PassWorker):
 
     def _find_strays(self) -> None:
         """Collect rows that may belong to deleted buckets: settings, encryption keys, and rows behind closed gates."""
-        partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
+        partitions = range(self._partition, self._partition + PARTITIONS_PER_STEP)
         self._partition, examined = partitions.stop, 0
         if not partitions.start:
-            self._add_strays(self._setting_rows(), STRAYS_MOST // 3)
-            self._add_strays(self._old_key_rows(), 2 * STRAYS_MOST // 3)
+            self._add_strays(self._setting_rows(), MAX_STRAYS // 3)
+            self._add_strays(self._old_key_rows(), 2 * MAX_STRAYS // 3)
         for partition in partitions:
-            if examined >= GATES_A_STEP:
+            if examined >= GATES_PER_STEP:
                 self._partition = partition
                 return
             prefix = bytes((GATE,)) + partition.to_bytes(2, "big")
@@ -652,13 +657,15 @@ class Upkeep(PassWorker):
                 mark, before = self._digests.mark([partition]), len(self._strays)
                 if mark is None or self._no_strays.get(partition) != mark:
                     examined += len(gates := list(self._own.live(prefix)))
-                    self._add_strays(self._behind_closed_gates(gates), STRAYS_MOST)
-                    if mark is not None and len(self._strays) == before < STRAYS_MOST:
+                    self._add_strays(self._behind_closed_gates(gates), MAX_STRAYS)
+                    if mark is not None and len(self._strays) == before < MAX_STRAYS:
                         self._no_strays[partition] = mark
 
     def _touch_strays(self, first: int) -> None:
         """Read the gates and settings that `_find_strays` looks at next (COLD-2)."""
-        prefixes = [bytes((GATE,)) + at.to_bytes(2, "big") for at in range(first, first + PARTITIONS_A_STEP)]
+        prefixes = [
+            bytes((GATE,)) + at.to_bytes(2, "big") for at in range(first, first + PARTITIONS_PER_STEP)
+        ]
         for space in () if first else (settings_space(self._power), keys_space(self._power)):
             prefixes += map(space.prefix, range(space.shards))
         for prefix in prefixes:

@@ -37,7 +37,7 @@ from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.fields import By, More
 from peer.objects.heads import NEVER, PIECE_MANIFESTS, Bucket, Head, envelope_in, stored_by
 from peer.objects.layout import MANIFESTS_IN_HEAD, Lists, Pieces, in_manifest, is_packed, is_sized, too_large
-from peer.objects.metadata import with_own
+from peer.objects.metadata import with_user_metadata
 from peer.objects.multipart.parts import (
     COMPLETING,
     LIST_IN_HEAD,
@@ -49,7 +49,7 @@ from peer.objects.multipart.parts import (
     encode_parts,
     no_such_upload,
 )
-from peer.objects.upload import REFERRED_AT_ONCE, Sealed, Uploads
+from peer.objects.upload import REFERENCE_BATCH, Sealed, Uploads
 from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.env import Env
@@ -306,7 +306,7 @@ class Completion:
                     sealed = Sealed(sealed.etag, envelope=self._customer.envelope(sealed.sums))
                 more = sealed.into(fields.carried(record.more, By.COMPLETION))
                 more = stored_by(record.payer, fields.merged(more, listed))
-                metadata = with_own(record.metadata, self._user_metadata)
+                metadata = with_user_metadata(record.metadata, self._user_metadata)
                 head = Head(
                     size, sealed.etag or etag_of_parts([part.etag for part in parts]), await self._env.clocks.stamp_us(),
                     record.content_type, metadata, attempt, kind, names, tags=record.tags, upload=self._upload,
@@ -354,7 +354,7 @@ class Completion:
             while piece := await pieces.next():
                 await lists.add(piece.name, piece.length, piece.salt, piece.saved, piece.tagged)
                 names.append(piece.name)
-                if len(names) >= REFERRED_AT_ONCE:
+                if len(names) >= REFERENCE_BATCH:
                     await self._flush_references(names, attempt, back)
         await self._flush_references(names, attempt, back)
 

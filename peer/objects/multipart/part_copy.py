@@ -14,7 +14,7 @@ from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.heads import INLINE, Found
 from peer.objects.layout import Lists, Piece, Pieces, is_packed, is_sized
-from peer.objects.upload import REFERRED_AT_ONCE, EtagOfDigests, Stored, StoredChunk, Uploads
+from peer.objects.upload import REFERENCE_BATCH, EtagOfDigests, Stored, StoredChunk, Uploads
 from peer.replication.chunks.coordinator import Chunks
 
 
@@ -96,7 +96,7 @@ class PartCopy:
         """Return a chunk with the object's bytes [start, stop): `piece` itself if possible, else a new one."""
         if self._same_key and (start, stop) == (piece.start, piece.stop):
             self._names.append(piece.name)
-            if len(self._names) >= REFERRED_AT_ONCE:
+            if len(self._names) >= REFERENCE_BATCH:
                 await self._flush_references()
             digest = await self._digest(piece) if piece.saved and self._cipher is None else piece.name
             return StoredChunk(piece.name, digest, piece.salt, piece.saved, piece.tagged)

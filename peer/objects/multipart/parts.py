@@ -35,7 +35,7 @@ from peer.replication.replica import Replica
 OPEN, COMPLETING = 1, 2
 MAX_PARTS = 10_000
 KEY_NUMBER, PARTS = fields.KEY_NUMBER.name, fields.PARTS.name  # released names
-DROPPED_AT_ONCE = 16
+DROP_CONCURRENCY = 16
 LIST_IN_HEAD = 512
 """The longest list of parts, in bytes, that a head holds. A longer one is stored in chunks (`fields.PART_LISTS`)."""
 
@@ -113,7 +113,6 @@ class Part(NamedTuple):
 
 
 def upload_in(upload: str) -> bytes:
-    """Decode an upload id."""
     place = place_in(upload)
     if place is None:
         raise no_such_upload()
@@ -195,7 +194,7 @@ class UploadRows:
     async def drop_parts(self) -> None:
         after, more = 0, True
         while more:
-            parts, more = await self.parts(after, DROPPED_AT_ONCE)
+            parts, more = await self.parts(after, DROP_CONCURRENCY)
             await asyncio.gather(*[self.put_part(number, None) for number, _ in parts])
             after = parts[-1][0] if parts else after
 

@@ -28,7 +28,7 @@ from peer.objects.fields import More
 from peer.objects.heads import Attributes, Bucket, Found, Head, envelope_in, place_in, stored_by, version_at
 from peer.objects.layout import too_large
 from peer.objects.levels import need
-from peer.objects.metadata import redirects
+from peer.objects.metadata import has_redirect
 from peer.objects.multipart.completion import Completion, RequestedPart, UploadSeal, cancel, is_stale, made_by
 from peer.objects.multipart.part_copy import PartCopy, PartKey
 from peer.objects.multipart.parts import (
@@ -152,7 +152,7 @@ class Multipart:
     ) -> str:
         """Begin an upload, and return its id. `customer`: the SSE-C key that each part must use."""
         metadata, tags, more = attributes.metadata or None, attributes.tags or None, attributes.more or None
-        need(self._replica.epoch, CONTENT_LEVEL if redirects(metadata) else PARTS_LEVEL)
+        need(self._replica.epoch, CONTENT_LEVEL if has_redirect(metadata) else PARTS_LEVEL)
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             more = fields.CUSTOMER.into(more, customer.envelope())
@@ -312,7 +312,7 @@ class Multipart:
         limit: int = MAX_LIMIT, user: bytes | None = None, shows: Callable[[bytes], bool] | None = None,
     ) -> UploadsPage:  # fmt: skip
         """Return a page of unfinished uploads, optionally only those of `user`. Keys that `shows` rejects do not even
-        appear in `next`, so a page may take longer than `pages.LONGEST_S`."""
+        appear in `next`, so a page may take longer than `pages.PAGE_TIMEOUT_S`."""
 
         async def page(known: Bucket) -> UploadsPage:
             builder: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)

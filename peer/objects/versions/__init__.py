@@ -1,9 +1,9 @@
 """The versions of a key. Start at `history`.
 
-history       the versions of a key that are not current
+history       noncurrent versions
 listing       the versions of a bucket, in pages
-locks         versions that cannot be removed for a time
+locks         object lock: retention and legal holds
 past          what a key held at an earlier time
-rewind        the writes of a rewind
-from_backup   puts a version from a backup back at its place
+rewind        the writes with which `peer.rewind` returns a key to an earlier state
+from_backup   restores a version from a backup to its position in the history
 """

@@ -50,7 +50,7 @@ from peer.objects.heads import (
 )
 from peer.objects.layout import too_large
 from peer.objects.levels import need
-from peer.objects.metadata import redirects
+from peer.objects.metadata import has_redirect
 from peer.objects.multipart.parts import LIST_IN_HEAD, Part, encode_parts
 from peer.objects.names import check_key
 from peer.objects.upload import (
@@ -331,7 +331,7 @@ class _Restore:
         if self._saved.encrypted and not known.key_number and not saved.is_marker:
             return "it comes from an encrypted bucket, and this bucket is not encrypted; encrypt it first"
         if self._replica.epoch.format_level < CONTENT_LEVEL and (
-            saved.needs_key or redirects(saved.metadata)
+            saved.needs_key or has_redirect(saved.metadata)
         ):
             what = (
                 "encrypted with a key of its client (SSE-C)" if saved.needs_key else "a redirect of a website"

@@ -9,9 +9,9 @@ from aiohttp import web
 from peer.bucketsettings.table import TAGS_MOST, BucketTags
 from peer.errors import Invalid
 from peer.http.urls import parse_query
+from peer.objects.tags import MAX_NAME_LENGTH as KEY_CHARACTERS
 from peer.objects.tags import MAX_TAGS as MOST_OF_OBJECT
-from peer.objects.tags import NAME_CHARACTERS as KEY_CHARACTERS
-from peer.objects.tags import VALUE_CHARACTERS
+from peer.objects.tags import MAX_VALUE_LENGTH
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.auth.signature import Headers
 from peer.s3.context import S3Call
@@ -106,7 +106,7 @@ def _checked(pairs: Iterable[tuple[str, str]], most: int) -> dict[str, str] | No
             raise S3Error("InvalidTag", "Cannot provide multiple Tags with the same key", TagKey=key)
         if not 1 <= len(key) <= KEY_CHARACTERS:
             raise S3Error("InvalidTag", "The TagKey you have provided is invalid", TagKey=key)
-        if len(value) > VALUE_CHARACTERS:
+        if len(value) > MAX_VALUE_LENGTH:
             raise S3Error("InvalidTag", "The TagValue you have provided is invalid", TagKey=key)
         found[key] = value
     if len(found) > most:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from peer.accounts.records import ACTIVE, OPERATOR, USER, User
-from peer.accounts.signin.first import make_first
+from peer.accounts.signin.first import create_first_operator
 from peer.accounts.users import NewUser
 from tests.support.accounts.world import PASSWORD, accounts_of
 from tests.support.cluster.world import ClusterWorld
@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 
 
 def make(peer: Peer, name: str = "admin") -> Any:
-    return make_first(peer.env, accounts_of(peer).users, name, PASSWORD)
+    return create_first_operator(peer.env, accounts_of(peer).users, name, PASSWORD)
 
 
 async def operators(peer: Peer) -> list[User]:

@@ -65,7 +65,7 @@ def test_a_try_beyond_the_wrong_ones_is_refused_without_waiting() -> None:
 
 def test_waiting_for_a_try_whose_result_never_comes_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: such a try, as of a peer that has died or is of an earlier version, counts as a wrong one."""
-    monkeypatch.setattr("peer.accounts.signin.throttles.WAITING_MOST", 3)
+    monkeypatch.setattr("peer.accounts.signin.throttles.MAX_WAITING", 3)
 
     async def scenario(world: SimPeers, *peers: Peer) -> None:
         throttles = accounts_of(peers[0]).throttles

@@ -10,7 +10,7 @@ from urllib.parse import quote, urlsplit
 
 import pytest
 
-from peer.accounts.shares import NAMES_TRIED
+from peer.accounts.shares import MAX_WRONG_NAMES
 from tests.support.api.steps import Api, mailed
 from tests.support.cluster.world import Answer, ClusterWorld
 
@@ -187,7 +187,7 @@ def test_a_share_with_a_group_follows_a_rename_into_another_bucket(family: Famil
 @pytest.mark.slow
 def test_wrong_names_are_throttled_and_a_right_one_does_not_reset_the_count(family: Family) -> None:
     family.add("eve", tenant=family.names["ann"])
-    for number in range(NAMES_TRIED):
+    for number in range(MAX_WRONG_NAMES):
         if number % 10 == 0:
             assert family.ask("trip/", "eve", user=family.names["bob"]).status == 201
         assert family.ask("trip/", "eve", user=f"nobody-{number}").status == 404

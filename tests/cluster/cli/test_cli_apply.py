@@ -306,7 +306,7 @@ def test_a_start_undoes_nothing_by_a_crash_a_new_secret_or_an_old_file(
         return not root.give_access_key(desk("key"), text, user=desk("ann"), replace=True, plan=True).changed
 
     with monkeypatch.context() as patch:
-        patch.setattr(changes, "PAUSES_S", ())
+        patch.setattr(changes, "RETRY_DELAYS_S", ())
         patch.setattr(root, "change_bucket", crash)
         with pytest.raises(Unavailable, match=r"\[buckets.one-"):
             desk.start(SMALL)
@@ -395,7 +395,7 @@ def test_a_user_that_a_crash_left_new_is_finished_but_no_unconfirmed_registratio
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Method: the answers about an active user are given the state `new`."""
-    monkeypatch.setattr(changes, "PAUSES_S", ())
+    monkeypatch.setattr(changes, "RETRY_DELAYS_S", ())
     real = Client.user
     monkeypatch.setattr(Client, "user", lambda client, name: replace(real(client, name), state="new"))
     desk.root.create_user(desk("ann"), password=SECRET)

@@ -273,7 +273,7 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
         )
 
     def pause(seconds: float) -> None:
-        if seconds == changes.TRUSTED_S:
+        if seconds == changes.TTL_S:
             del cached[:-1]
         else:
             time.sleep(seconds)

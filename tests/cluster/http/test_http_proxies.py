@@ -14,7 +14,7 @@ from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 from multidict import CIMultiDict
 
-from peer.accounts.links import TRIES
+from peer.accounts.links import MAX_GUESSES
 from peer.errors import Invalid, StartupError
 from peer.http.proxies import HOPS_MOST, WARN_EVERY_S, Proxies
 from peer.runtime.preflight import refuse_options, warn_of_options
@@ -262,7 +262,7 @@ def test_links_have_the_proxys_address_and_count_passwords_by_the_clients_networ
         form = {"Content-Type": "application/x-www-form-urlencoded", FOR: client, PROTO: "https"}
         return peer.call("POST", f"/s/{token}", f"password={password}".encode(), form, authorised=False)
 
-    assert [typed(BOB, "wrong").status for _ in range(TRIES + 1)][-1] == 429
+    assert [typed(BOB, "wrong").status for _ in range(MAX_GUESSES + 1)][-1] == 429
     assert "; Secure" in typed(ANN, PASSWORD).headers["set-cookie"]
     assert post(peer, "/v1/users", {"name": "bob", "password": PASSWORD}, {}).status == 201
     assert post(peer, "/v1/users/bob/link", {}, proxied).json["url"].startswith(f"{start}/#/~in/")

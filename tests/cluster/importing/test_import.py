@@ -25,7 +25,7 @@ from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 from tools.cli.data import import_command
 from tools.clikit.profiles import write_profile
-from tools.importing import taking
+from tools.importing import bucket_sync
 
 
 @pytest.fixture
@@ -196,9 +196,9 @@ def test_follow_imports_later_changes_and_deletions_and_keeps_local_objects(
         )  # fmt: skip
     passes: list[int] = []
     is_down = iter((False, True, True))
-    run = taking.BucketSync.run
+    run = bucket_sync.BucketSync.run
 
-    def counted(self: taking.BucketSync, *arguments: Any, **options: Any) -> bool:
+    def counted(self: bucket_sync.BucketSync, *arguments: Any, **options: Any) -> bool:
         if ended.is_set():
             raise KeyboardInterrupt
         if next(is_down, False):
@@ -208,7 +208,7 @@ def test_follow_imports_later_changes_and_deletions_and_keeps_local_objects(
         return done
 
     ended = threading.Event()
-    monkeypatch.setattr(taking.BucketSync, "run", counted)
+    monkeypatch.setattr(bucket_sync.BucketSync, "run", counted)
 
     def change() -> None:
         try:

@@ -28,7 +28,7 @@ from tools.cli import main
 
 def shrink_caches() -> None:
     promises.ENTRIES_KEPT = coordinator.CHOSEN_KEPT = attempt_state.DEAD_KEPT = purge.NOTED_MOST = 64
-    history.KEPT = upkeep.CHANGED_MOST = 2
+    history.KEPT = upkeep.MAX_CHANGED_KEYS = 2
     run.COLLECT_EVERY_S = 5.0
     object.__setattr__(options.DEFAULT, "journal_bytes", 64 << 10)
     times._iso_second = times._iso_second.__wrapped__

@@ -12,13 +12,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Ask
+from peer.access.facts import NO_PARAMS, Ask
 from peer.access.gate import Visibility, need_grantable
 from peer.access.identity import check_policy
 from peer.access.layers import layers_of, opened_by, opened_by_acl
 from peer.access.policy import Policy
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.principal import Layer, NamedPolicy, Principal
 from peer.errors import Denied, Invalid
 from peer.objects.callers import CALLER, JUDGED, NOBODY
 from tests.support.accounts.gate_scene import (
@@ -58,12 +58,12 @@ def text_of(*statements: Any) -> str:
 
 
 def under(*statements: Any, who: Principal = ANN, of: Any = "user", text: str | None = None) -> Principal:
-    policy = Named("mine", text_of(*statements) if text is None else text)
+    policy = NamedPolicy("mine", text_of(*statements) if text is None else text)
     return replace(who, limits=(*who.limits, Layer(of, (policy,))), access_key="KEY")
 
 
 def may(who: Principal, action: Action, key: str = "", prefix: str | None = None, **told: str) -> bool:
-    does = PLAIN._replace(prefix=None if prefix is None else prefix.encode())
+    does = NO_PARAMS._replace(prefix=None if prefix is None else prefix.encode())
     facts = S3({f"s3:x-amz-{name.replace('_', '-')}": value for name, value in told.items()})
     return layers_of(who).refusal(Ask(who, action, "box", key.encode(), None, facts, does), 0) is None
 
@@ -163,12 +163,12 @@ def test_a_name_stays_one_segment_and_escapes_are_text() -> None:
 def test_backup_removes_no_version_and_changes_no_setting() -> None:
     who = under(text=BUILT_IN["backup"])
     writes = {
-        action.in_policies(version)
+        action.policy_name(version)
         for action in Action
         for version in (None, "v")
         if action.on_bucket
-        and layers_of(who).refusal(Ask(who, action, "box", b"a", version, S3(), PLAIN), 0) is None
-        and not action.in_policies(version).startswith(("s3:Get", "s3:List"))
+        and layers_of(who).refusal(Ask(who, action, "box", b"a", version, S3(), NO_PARAMS), 0) is None
+        and not action.policy_name(version).startswith(("s3:Get", "s3:List"))
     }
     assert writes == {"s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:PutObjectRetention"}
 
@@ -229,8 +229,12 @@ async def test_a_layer_never_widens_a_right(scene: SimGate) -> None:
 
 @in_scene
 async def test_what_is_missing_or_empty_allows_nothing(scene: SimGate) -> None:
-    whole = Named("readwrite", BUILT_IN["readwrite"])
-    for policies in ((), (whole, Named("gone", "")), (whole, Named("newer", text_of(ALL | {"Since": 1})))):
+    whole = NamedPolicy("readwrite", BUILT_IN["readwrite"])
+    for policies in (
+        (),
+        (whole, NamedPolicy("gone", "")),
+        (whole, NamedPolicy("newer", text_of(ALL | {"Since": 1}))),
+    ):
         who = replace(ANN, limits=(Layer("user", policies),))
         assert await scene.answer(who, Action.GetObject, b"plain") == NO
         assert await scene.answer(who, Action.DescribeBucket) == NO
@@ -310,7 +314,9 @@ async def test_lists_show_the_names_that_the_policies_reach(scene: SimGate) -> N
 
 @in_scene
 async def test_an_explanation_names_what_decides(scene: SimGate) -> None:
-    staff = Named("docs", text_of(ALL, says("Deny", on="box/secret/*") | {"Sid": "Secrets"}), "group staff")
+    staff = NamedPolicy(
+        "docs", text_of(ALL, says("Deny", on="box/secret/*") | {"Sid": "Secrets"}), "group staff"
+    )
     who = under(says("Allow", "Get*"), who=replace(ANN, limits=(Layer("user", (staff,)),)), of="key")
     tagged = under(ALL, says("Deny", StringEquals={"s3:ExistingObjectTag/colour": "red"}))
     await scene.govern(rule("Allow", "GetObject", on="box/plain"), rule("Deny", on="box/closed"))

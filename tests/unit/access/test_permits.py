@@ -10,9 +10,9 @@ import pytest
 
 from peer.access import notice
 from peer.access.actions import Action
-from peer.access.facts import PLAIN
+from peer.access.facts import NO_PARAMS
 from peer.access.rules import BLOCK, ENFORCED, IGNORE_ACLS, OWNERSHIP, POLICY, RESTRICT
-from peer.accounts.principal import ROOT, STRANGER, Principal
+from peer.accounts.principal import ANONYMOUS, ROOT, Principal
 from peer.accounts.records import Grant
 from peer.errors import Denied, Unavailable
 from peer.objects.callers import CALLER, Caller, acting_for, as_system
@@ -82,7 +82,7 @@ async def test_roles_and_grants_allow_what_the_table_says(scene: SimGate) -> Non
         asked = {"prefix": b"d/"} if action.name.startswith("ListBucket") else {"key": b"d/a"}
         answers = {name: await scene.answer(who, action, **asked) for name, who in SENDERS.items()}
         assert answers == {name: OK if name in wanted.split() else NO for name in SENDERS}, action
-        assert (await scene.s3(STRANGER, action) == OK) == (action is Action.Anybody), action
+        assert (await scene.s3(ANONYMOUS, action) == OK) == (action is Action.Anybody), action
     assert len(Action) == len(Action.__members__), "an action is another's alias"
 
 
@@ -218,7 +218,7 @@ async def test_policies_know_actions_by_the_names_of_s3(scene: SimGate) -> None:
         (Action.HeadBucket, None, "ListBucket"),
         (Action.ListOwnUploads, None, "ListBucketMultipartUploads"),
     ):
-        assert action.in_policies(version) == f"s3:{name}"
+        assert action.policy_name(version) == f"s3:{name}"
     await scene.govern(rule("Deny", "GetObjectVersion*"))
     assert await scene.answer(ANN, Action.GetObject, b"red", "null") == NO
     permit = await scene.permit(ANN, Action.DeleteObject, b"red", "null")
@@ -256,9 +256,9 @@ async def test_nobody_is_locked_out_and_nobody_else_gets_the_policy(scene: SimGa
 @in_scene
 async def test_an_allow_admits_others_only_at_the_s3_port(scene: SimGate) -> None:
     await scene.govern(rule("Allow", "GetObject", "rivals"), rule("Allow", "ListBucket", on="box"))
-    assert await scene.s3(EVE, Action.GetObject, b"red") == await scene.s3(STRANGER, Action.ListBucket) == OK
+    assert await scene.s3(EVE, Action.GetObject, b"red") == await scene.s3(ANONYMOUS, Action.ListBucket) == OK
     assert (
-        await scene.s3(STRANGER, Action.GetObject, b"red")
+        await scene.s3(ANONYMOUS, Action.GetObject, b"red")
         == await scene.s3(EVE, Action.PutObject, b"red")
         == NO
     )
@@ -407,7 +407,7 @@ async def test_the_acl_of_a_bucket_lets_others_list_and_add(scene: SimGate) -> N
         ({}, set(), set()),
     ):
         await scene.govern(**rights)  # type: ignore[arg-type]
-        for who, wanted in ((EVE, of_eve), (STRANGER, of_stranger)):
+        for who, wanted in ((EVE, of_eve), (ANONYMOUS, of_stranger)):
             assert {
                 one.name for one in Action if one.has_rules and await scene.s3(who, one, b"red") == OK
             } == wanted
@@ -433,7 +433,7 @@ async def test_an_acl_reaches_nothing_that_others_have_stored(scene: SimGate) ->
     assert (await scene.permit(EVE, put, b"free", by=S3(), also=(Action.PutObjectAcl,))).guard(
         wanted
     ) is wanted
-    senders = (EVE, STRANGER, ROOT)
+    senders = (EVE, ANONYMOUS, ROOT)
     for owner in senders:
         permit = await scene.permit(owner, put, b"a", by=S3())
         upload = await permit.objects.multipart.begin("box", b"a", content_type="", more=permit.begun_by())
@@ -473,7 +473,7 @@ async def test_outdated_rights_neither_refuse_nor_allow(scene: SimGate) -> None:
 
     await scene.govern(rule("Deny"))
     await scene.govern(heard=False)
-    assert await scene.gate.offer(ANN, Action.GetObject, "box", b"red", None, Api(), PLAIN) is None
+    assert await scene.gate.offer(ANN, Action.GetObject, "box", b"red", None, Api(), NO_PARAMS) is None
     assert await request(reads(Api())) == OK
     for rules, by, wanted in (
         ([rule("Deny")], Api(), NO),

@@ -139,7 +139,7 @@ def test_a_policy_with_a_malformed_or_unsupported_part_is_refused(
 def test_a_misspelt_action_is_refused_by_name() -> None:
     """Goal: a misspelt action is refused by name, since it would never apply; every action that Atoll checks is known."""
     asked = {
-        operation.action.in_policies(None)
+        operation.action.policy_name(None)
         for table in (SERVICE, BUCKET, OBJECT)
         for operation in table
         if operation.action
@@ -205,7 +205,7 @@ def test_the_actions_of_operations_have_the_kind_of_their_resource() -> None:
     """Goal: no policy that would work is refused because an action is taken for one of the other kind."""
     for table in (BUCKET, OBJECT):
         for action in filter(None, {operation.action for operation in table}):
-            assert (action.in_policies(None).lower() in ON_OBJECTS) == (table is OBJECT), action
+            assert (action.policy_name(None).lower() in ON_OBJECTS) == (table is OBJECT), action
 
 
 def test_the_parts_of_a_pattern_match_in_their_order() -> None:
@@ -244,7 +244,7 @@ def test_a_policy_knows_what_its_conditions_ask_for() -> None:
         ("aws:Referer", "aws:referer", False, False),
     ):
         found = policy({"Condition": {"Null": {key: True}}})
-        assert (found.keys, found.asks_for_tags, found.asks_for_headers) == ({kept}, tags, headers)
+        assert (found.keys, found.needs_tags, found.needs_headers) == ({kept}, tags, headers)
 
 
 STATEMENT = {"Sid": "a", "Effect": "Deny", "Principal": "*", "Action": "S3:*", "Resource": "arn:aws:s3:::box"}

@@ -12,7 +12,7 @@ from peer.access.actions import Action
 from peer.access.facts import ACL_KEY, Facts
 from peer.access.gate import Gate
 from peer.access.shares import Share
-from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.principal import Layer, NamedPolicy, Principal
 from peer.accounts.records import Grant
 from peer.objects import pages
 from peer.objects.callers import acting_for, as_system
@@ -52,7 +52,7 @@ async def share(scene: SimGate, *shares: Share) -> None:
 
 def limited(who: Principal, *allowed: str, **more: Any) -> Principal:
     text = json.dumps({"Statement": {"Effect": "Allow", "Action": allowed, "Resource": "*", **more}})
-    return replace(who, limits=(Layer("user", (Named("p", text),)),))
+    return replace(who, limits=(Layer("user", (NamedPolicy("p", text),)),))
 
 
 async def put(scene: SimGate, key: bytes, **more: Any) -> Head:
@@ -161,7 +161,7 @@ async def test_listings_and_cursors_stay_within_a_share(scene: SimGate) -> None:
     with as_system():
         for key in (b"d/gone", b"d0"):
             await scene.elsewhere.delete("box", key)
-    with patch.object(pages, "LONGEST_S", 0):
+    with patch.object(pages, "PAGE_TIMEOUT_S", 0):
         for delimiter in (b"", b"/"):
             told = await listed(scene, b"d/", delimiter)
             assert b"d/a" in told and all(name.startswith(b"d/") for name in told)

@@ -1,5 +1,5 @@
 """Accounts changed through several peers at once: one change wins on all peers, and a revoked credential is refused
-everywhere after TRUSTED_S."""
+everywhere after TTL_S."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 import tests
 from peer.accounts import providers
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.names import check_name
 from peer.accounts.networks import Origin
 from peer.accounts.passes import PASS_S, VIEWS
@@ -185,7 +185,7 @@ def test_a_new_password_ends_sessions_that_begin_meanwhile() -> None:
         )
         assert len(won) == len(lost) == 1 and isinstance(lost[0], Conflict)
         late = await there.sessions.begin(checked)
-        await world.peers[0].env.sleep(TRUSTED_S)
+        await world.peers[0].env.sleep(TTL_S)
         for one, begun in itertools.product((here, there, third), (before, late)):
             error = await error_of(one.credentials.check(f"Bearer {begun.token}"))
             assert isinstance(error, Denied) and error.code == "SessionEnded"
@@ -227,7 +227,7 @@ def test_a_sign_in_link_works_once_expires_and_does_not_replace_the_second_facto
 
 @pytest.mark.parametrize("way", ["key revoked", "user disabled", "tenant disabled", "user deleted"])
 def test_every_peer_refuses_a_revoked_key_once_its_cache_has_expired(way: str) -> None:
-    """Goal: a key in constant use is refused by every peer TRUSTED_S after the key was revoked, its user disabled or
+    """Goal: a key in constant use is refused by every peer TTL_S after the key was revoked, its user disabled or
     deleted, or its tenant disabled. While the key is valid and in use, it stays in every peer's cache."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
@@ -252,7 +252,7 @@ def test_every_peer_refuses_a_revoked_key_once_its_cache_has_expired(way: str) -
             assert tenant is not None
             await every[1].tenants.change(tenant.id, lambda now: now._replace(state=DISABLED))
         ended_s = world.now
-        while world.now < ended_s + TRUSTED_S:
+        while world.now < ended_s + TTL_S:
             for one in every:
                 try:
                     await one.credentials.check(header)
@@ -266,7 +266,7 @@ def test_every_peer_refuses_a_revoked_key_once_its_cache_has_expired(way: str) -
 
 
 def test_an_isolated_peer_accepts_a_cached_key_for_a_while_and_then_answers_503() -> None:
-    """Goal: a peer that is cut off accepts a key for TRUSTED_S more. Then it answers 503 and not 403, as it cannot know
+    """Goal: a peer that is cut off accepts a key for TTL_S more. Then it answers 503 and not 403, as it cannot know
     whether the key is still valid."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
@@ -277,7 +277,7 @@ def test_an_isolated_peer_accepts_a_cached_key_for_a_while_and_then_answers_503(
         await here.credentials.check(header)
         world.isolate(a)
         assert (await here.credentials.check(header)).name == "dave"
-        await a.env.sleep(TRUSTED_S)
+        await a.env.sleep(TTL_S)
         assert (await error_of(here.credentials.check(header))).status == 503
 
     simulate(scenario)
@@ -316,7 +316,7 @@ def test_an_expired_pass_is_accepted_only_for_renewal_while_its_session_lasts() 
         assert (await error_of(there.credentials.check(f"Bearer {old}"))).code == "SessionEnded"
         assert (await there.credentials.of_pass(old, renews=True)).name == "eve"
         await here.sessions.end(begun.session.user, begun.session.id)
-        await a.env.sleep(TRUSTED_S)
+        await a.env.sleep(TTL_S)
         assert (await error_of(there.credentials.of_pass(old, renews=True))).code == "SessionEnded"
 
     simulate(scenario)
@@ -407,7 +407,7 @@ def test_a_key_in_use_follows_the_role_of_its_user() -> None:
         issued = await here.keys.create(user.id)
         for role in (OPERATOR, user.role):
             await here.users.change(user.id, lambda now, role=role: now._replace(role=role))
-            await a.env.sleep(TRUSTED_S)
+            await a.env.sleep(TTL_S)
             holder = await there.credentials.of_key(issued.key.id)
             assert holder is not None and holder.principal.operator == (role == OPERATOR)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from peer.accounts.intake import COUNTED, HOLD_S, MAX_FILES, RENEWED_S, Hold, Intake, Reservation
+from peer.accounts.intake import COUNTED, HOLD_S, MAX_FILES, RENEW_AFTER_S, Hold, Intake, Reservation
 from peer.accounts.links import SECRET_BYTES, LinkTarget
 from peer.accounts.records import ROOT_USER
-from peer.accounts.tokens import row_of_token
+from peer.accounts.tokens import token_row_key
 from peer.api.sharing.receiving import names_for
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
@@ -22,7 +22,7 @@ def test_the_size_holds_through_all_peers_and_the_room_of_a_dead_one_lapses() ->
     async def scenario(world: SimPeers, *peers: Peer) -> None:
         every = [accounts_of(peer) for peer in peers]
         link = await every[0].links.create(ROOT_USER, INBOX, receive=100)
-        assert row_of_token(every[0].links.token_of(link), SECRET_BYTES) is None, (
+        assert token_row_key(every[0].links.token_of(link), SECRET_BYTES) is None, (
             "earlier versions open nothing"
         )
 
@@ -58,7 +58,7 @@ def test_requests_that_send_the_same_file_do_not_go_on_in_one_room() -> None:
         first, again = (Reservation(env, accounts.tables.links, link, 100, b"same") for _ in range(2))
         await first.hold()
         await again.hold()
-        await env.sleep(RENEWED_S + 1)
+        await env.sleep(RENEW_AFTER_S + 1)
         assert isinstance(await error_of(first.renew()), Conflict)
         await first.end(stored=False)
         await again.renew()

@@ -6,8 +6,16 @@ from functools import partial
 
 import pytest
 
-from peer.accounts.fresh import TRUSTED_S
-from peer.accounts.links import CONTINUED_S, COUNTED_S, TRIES, Links, LinkTarget, PasswordNeeded, id_text
+from peer.accounts.fresh import TTL_S
+from peer.accounts.links import (
+    FLUSH_DELAY_S,
+    MAX_GUESSES,
+    RESUME_WINDOW_S,
+    Links,
+    LinkTarget,
+    PasswordNeeded,
+    id_text,
+)
 from peer.accounts.records import DISABLED, ROOT_USER, UNNARROWED, Moving, Recipient
 from peer.accounts.users import NewUser
 from peer.errors import NotFound
@@ -66,7 +74,7 @@ def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> Non
 
 
 def test_shares_with_one_recipient_in_one_bucket_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("peer.accounts.shares.INTO_MOST", 1)
+    monkeypatch.setattr("peer.accounts.shares.MAX_PER_RECIPIENT", 1)
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         shares = accounts_of(a).shares
@@ -81,7 +89,7 @@ def test_shares_with_one_recipient_in_one_bucket_are_bounded(monkeypatch: pytest
 
 def test_a_download_that_is_continued_counts_once() -> None:
     """Goal (GUEST-3): a download continued with Range is not counted again if version and network are the same and at most
-    CONTINUED_S have passed."""
+    RESUME_WINDOW_S have passed."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a).links, accounts_of(b).links
@@ -98,7 +106,7 @@ def test_a_download_that_is_continued_counts_once() -> None:
             ("192.0.2.3", b"v1", True),
         ):
             assert (await error_of(here.count(link, network, content, continued=continued))).status == 410
-        later_us = a.env.wall_us() + (CONTINUED_S + 1) * 1_000_000
+        later_us = a.env.wall_us() + (RESUME_WINDOW_S + 1) * 1_000_000
         a.env.wall_us = lambda: later_us  # type: ignore[method-assign]
         assert (await error_of(here.count(link, "192.0.2.1", b"v1", continued=True))).status == 410
 
@@ -113,7 +121,7 @@ def test_downloads_of_a_link_without_a_limit_are_summed_over_all_peers() -> None
         link = await here.create(ROOT_USER, SHARED)
         for links, continued in ((here, False), (here, True), (there, False), (here, False)):
             await links.count(link, "192.0.2.1", b"v1", continued=continued)
-        await a.env.sleep(2 * COUNTED_S)
+        await a.env.sleep(2 * FLUSH_DELAY_S)
         (now,) = await there.of(ROOT_USER)
         assert now.used == 3
 
@@ -138,7 +146,7 @@ def test_a_used_up_link_allows_head_only_for_a_download_that_can_continue() -> N
 
 @pytest.mark.parametrize("way", ["revoked", "expired", "user disabled", "user deleted"])
 def test_a_link_that_has_ended_opens_nothing_through_any_peer(way: str) -> None:
-    """Goal (GUEST-1): a link in constant use opens nothing through any peer TRUSTED_S after it expired or was revoked, or
+    """Goal (GUEST-1): a link in constant use opens nothing through any peer TTL_S after it expired or was revoked, or
     its user was disabled or deleted."""
 
     async def scenario(world: SimPeers, *peers: Peer) -> None:
@@ -166,7 +174,7 @@ def test_a_link_that_has_ended_opens_nothing_through_any_peer(way: str) -> None:
             await every[1].users.delete(user)
             assert not await every[0].links.of(user.id)
         ended_s = world.now
-        while world.now < ended_s + TRUSTED_S:
+        while world.now < ended_s + TTL_S:
             for one in range(3):
                 await opens(one)
             await peers[0].env.sleep(0.25)
@@ -191,7 +199,7 @@ def test_a_link_with_a_password_needs_the_right_one_and_throttles_guesses() -> N
         assert isinstance(await error_of(there.open(token, "wrong", "192.0.2.0/24")), PasswordNeeded)
         garbled = there.open(token, None, "192.0.2.0/24", proof="\udcff")  # a cookie's byte 0xFF
         assert isinstance(await error_of(garbled), PasswordNeeded)
-        for _ in range(TRIES):
+        for _ in range(MAX_GUESSES):
             await error_of(there.open(token, "wrong", "198.51.100.0/24"))
         assert (await error_of(here.open(token, PASSWORD, "198.51.100.0/24"))).status == 429
         for unknown in (token[:-1], token[:-1] + "~", "A" * 32, ""):

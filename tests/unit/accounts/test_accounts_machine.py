@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from peer.accounts.machine import LIFE_S, SKEW_S, is_machine_secret, machine_secret
+from peer.accounts.machine import LIFETIME_S, MAX_SKEW_S, is_machine_secret, machine_secret
 from peer.accounts.sealing import Sealer
 from ring.changes import ChangeRefused, joint_of, rekeyed
 from ring.epoch import Epoch
@@ -22,7 +22,7 @@ def test_a_pass_holds_for_an_hour_and_only_in_its_cluster() -> None:
     sealer = Sealer(bytes(32))
     secret = machine_secret(sealer, NOW_S)
     assert is_machine_secret(sealer, ISSUED, NOW_S)
-    ages = (-SKEW_S - 1, 0, LIFE_S - 1, LIFE_S)
+    ages = (-MAX_SKEW_S - 1, 0, LIFETIME_S - 1, LIFETIME_S)
     assert [is_machine_secret(sealer, secret, NOW_S + age) for age in ages] == [False, True, True, False]
     assert not is_machine_secret(Sealer(b"\1" * 32), secret, NOW_S)
     for other in ("", ".", "².0", "9" * 5000, f"0{secret}", f"{secret}ä", secret[:-2]):

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from peer.accounts.audit import KEPT_S
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.audit import RETENTION_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.links import LinkTarget
+from peer.accounts.named_records import name_key
 from peer.accounts.records import GROUPS, OPERATORS_TENANT, UNNARROWED, Recipient, updated
 from peer.accounts.service import Accounts
-from peer.accounts.shelf import row_of
 from peer.accounts.sweep import KEY_SHOWN_S, PASSES, Sweep, rules
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.objects.buckets import Buckets
@@ -73,11 +73,11 @@ def test_a_share_ends_with_its_maker_its_recipient_or_its_group() -> None:
             await here.shares.create(maker.id, target, to, False, 0, UNNARROWED)
 
         async def received() -> int:
-            await asyncio.sleep(TRUSTED_S)
+            await asyncio.sleep(TTL_S)
             return len(await there.shares.into(Caller(bob.tenant, bob.id), target.bucket))
 
         assert await received() == 3
-        await here.tables.groups.delete(row_of(bob.tenant, "kids"))
+        await here.tables.groups.delete(name_key(bob.tenant, "kids"))
         await here.groups.set(bob.tenant, "kids", ())
         assert await received() == 2 and await here.shares.name_of(group) is None
         await here.users.delete(amy)
@@ -93,7 +93,7 @@ def test_a_share_ends_with_its_maker_its_recipient_or_its_group() -> None:
 
 def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
     """Goal: the sweep deletes a key KEY_SHOWN_S after it expired, a session once it was unused for too long, and an audit
-    entry after KEPT_S. It deletes nothing earlier, and nothing else."""
+    entry after RETENTION_S. It deletes nothing earlier, and nothing else."""
 
     async def scenario(world: SimPeers, *peers: Peer) -> None:
         cluster = SweepPeers(*peers)
@@ -112,7 +112,7 @@ def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
         assert await left(one) == whole | {"sessions": 0}
         cluster.wait(KEY_SHOWN_S)
         assert await cluster.sweep() == 5
-        cluster.wait(KEPT_S)
+        cluster.wait(RETENTION_S)
         assert await cluster.sweep() == 5
         assert await left(one) == whole | {"sessions": 0, "keys": 5, "audit": 0}
 

@@ -10,7 +10,7 @@ from hypothesis import given as for_all
 from hypothesis import strategies as st
 
 from peer.accounts import applied, keys
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.keys import Given
 from peer.accounts.records import AccessKey, Applied, Grant, decode, encode
 from peer.accounts.sweep import KEY_SHOWN_S, rules
@@ -41,12 +41,12 @@ def test_a_given_key_works_changes_and_never_comes_back_once_it_is_revoked(name:
         assert (await error_of(here.keys.give(second))).code == "KeyTaken"
         assert (await error_of(here.keys.give(second._replace(user=bob.id), replace=True))).code == "KeyTaken"
         assert (await here.keys.give(second, replace=True)).changed == ["secret_key"]
-        await a.env.sleep(TRUSTED_S)
+        await a.env.sleep(TTL_S)
         assert (await error_of(there.credentials.check(f"Bearer {name}:{SECRET}"))).status == 403
         assert await there.credentials.check(f"Bearer {name}:another secret") == who, "the rest stays"
 
         await here.keys.revoke(name)
-        await a.env.sleep(TRUSTED_S)
+        await a.env.sleep(TTL_S)
         assert await there.credentials.of_key(name) is None
         assert await here.keys.of(ann.id) == (await here.keys.page()).records == []
         for again in (first, first._replace(user=bob.id)):
@@ -122,7 +122,7 @@ def test_an_expired_given_key_is_neither_swept_nor_renewed_and_lasts_no_longer_t
 def test_revoked_keys_leave_room_and_level_3_has_neither_keys_nor_notes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(keys, "MOST", 1)
+    monkeypatch.setattr(keys, "MAX_USER_KEYS", 1)
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)

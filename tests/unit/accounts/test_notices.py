@@ -93,7 +93,7 @@ def test_only_the_confirmed_address_of_an_active_user_is_mailed() -> None:
 
 def test_notices_that_hang_do_not_hold_up_a_new_password(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: MAIL-2."""
-    monkeypatch.setattr(outbox, "WAITING_MOST", 2)
+    monkeypatch.setattr(outbox, "MAX_WAITING", 2)
 
     class Slow(Letterbox):
         async def send(self, to: str, mail: Mail) -> None:

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from peer.accounts import shelf
+from peer.accounts import named_records
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.keys import Given
 from peer.accounts.links import LinkTarget
 from peer.accounts.policies import MAX_MAKERS, OWN, is_within, narrowing
-from peer.accounts.principal import ROOT, Layer, Named, Principal
+from peer.accounts.principal import ROOT, Layer, NamedPolicy, Principal
 from peer.accounts.records import (
     OPERATOR,
     AccessKey,
@@ -60,9 +60,13 @@ async def sender(accounts: Accounts, key: str) -> Principal:
 
 USERS = Layer(
     "user",
-    (Named("a", "A"), Named("b", "B", "group staff"), Named("readonly", BUILT_IN["readonly"], "group staff")),
+    (
+        NamedPolicy("a", "A"),
+        NamedPolicy("b", "B", "group staff"),
+        NamedPolicy("readonly", BUILT_IN["readonly"], "group staff"),
+    ),
 )
-KEYS = Layer("key", (Named("c", "C"), Named(OWN, "TEXT")))
+KEYS = Layer("key", (NamedPolicy("c", "C"), NamedPolicy(OWN, "TEXT")))
 
 
 def test_keys_sessions_and_links_have_their_layers_and_follow_every_change() -> None:
@@ -93,7 +97,7 @@ def test_keys_sessions_and_links_have_their_layers_and_follow_every_change() -> 
             assert await sender(here, it.key) == who
             await change()
             assert await sender(here, it.key) != who, "at once where it was made"
-            await a.env.sleep(TRUSTED_S)
+            await a.env.sleep(TTL_S)
             assert not await there.credentials.has_same_rights(who)
             assert not await there.credentials.has_same_rights(person)
         assert (await sender(there, it.key)).limits == (Layer("user", ()), KEYS)
@@ -116,8 +120,8 @@ def test_what_is_in_use_stays_and_a_name_that_is_missing_has_no_text() -> None:
         await here.tables.policies.delete(it.id + b"a")  # as after a race
         await here.tables.groups.delete(it.id + b"staff")
         assert (await sender(here, it.key)).limits[0].policies == (
-            Named("a", ""),
-            Named("staff", "", "group staff"),
+            NamedPolicy("a", ""),
+            NamedPolicy("staff", "", "group staff"),
         )
 
     simulate(scenario)
@@ -132,16 +136,16 @@ def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() 
             for number in range(MAX_MAKERS + 1):
                 child = await here.keys.create(it.ann.id, narrowing=narrowing(who, it.id, (), str(number)))
                 maker, who = who, await sender(here, child.key.id)
-                assert who.limits == (*maker.limits, Layer("key", (Named(OWN, str(number)),)))
+                assert who.limits == (*maker.limits, Layer("key", (NamedPolicy(OWN, str(number)),)))
         await here.policies.set(it.id, "c", "narrower")
-        assert (await sender(here, who.access_key)).limits[1].policies[0] == Named("c", "narrower")
+        assert (await sender(here, who.access_key)).limits[1].policies[0] == NamedPolicy("c", "narrower")
 
         await here.policies.set(OPERATORS, "c", "wide")
         await here.users.set_tenant(
             it.ann, OPERATORS, lambda now: updated(now, {"policies": [], "groups": []})
         )
         moved = await sender(here, it.key)
-        assert moved.limits == (Layer("key", (Named("c", ""), Named(OWN, "TEXT"))),)
+        assert moved.limits == (Layer("key", (NamedPolicy("c", ""), NamedPolicy(OWN, "TEXT"))),)
         assert (await sender(here, who.access_key)).limits[0] == moved.limits[0]
         with pytest.raises(Denied):
             narrowing(replace(ROOT, temporary=True), OPERATORS)
@@ -197,7 +201,7 @@ def test_what_a_key_with_policies_has_made_ends_with_it(
             assert {key.id for key in await here.keys.of(it.ann.id)} - {"leak"} == {other.id}
             assert await here.links.of(it.ann.id) == []
         late = await here.keys.create(it.ann.id, narrowing=narrowing(slow, it.ann.tenant))
-        for _ in range(int(TRUSTED_S)):
+        for _ in range(int(TTL_S)):
             there.credentials.known(it.last.id)
             await a.env.sleep(1)
         for key in (it.last, it.child, late.key):
@@ -222,7 +226,7 @@ def test_what_a_key_with_policies_has_made_has_its_present_limits() -> None:
 
         assert (await after())[1].unlock
         for who in await after(policies=("writeonly",)):
-            assert who.limits == (Layer("key", (Named("writeonly", BUILT_IN["writeonly"]),)),)
+            assert who.limits == (Layer("key", (NamedPolicy("writeonly", BUILT_IN["writeonly"]),)),)
         child, *_ = await after(policies=())
         assert (await sender(here, "leak")).operator and not child.operator
         with pytest.raises(Denied, match="a policy limits this key"):
@@ -245,7 +249,7 @@ def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.Monke
         assert await here.groups.checked(it.id, ["staff", "B\xfcro", "staff"]) == ("B\xfcro", "staff")
         assert (await error_of(here.policies.checked(None, ["a"]))).code == "NoSuchPolicy"
         assert (await error_of(here.policies.checked(it.id, list(map(str, range(21)))))).status == 400
-        monkeypatch.setattr(shelf, "MOST", 3)
+        monkeypatch.setattr(named_records, "MAX_PER_TENANT", 3)
         assert (await error_of(here.policies.set(it.id, "d", "T"))).code == "TooMany"
         await here.policies.set(it.id, "c", "T")
 

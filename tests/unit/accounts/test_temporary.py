@@ -9,9 +9,9 @@ import pytest
 
 from peer.accounts import temporary
 from peer.accounts.credentials import Holder
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.keys import Given
-from peer.accounts.principal import Layer, Named
+from peer.accounts.principal import Layer, NamedPolicy
 from peer.accounts.providers import WebIdentity
 from peer.accounts.records import DISABLED, updated
 from peer.accounts.service import Accounts
@@ -59,7 +59,7 @@ def test_a_temporary_key_in_use_ends_with_its_parent_or_its_time(end: str) -> No
             await here.users.set_state(ann.id, DISABLED)
         elif end == "deleted":
             await here.users.delete(ann)
-        await a.env.sleep(LIFE_S if end == "time" else TRUSTED_S)
+        await a.env.sleep(LIFE_S if end == "time" else TTL_S)
         await there.credentials.of_key("loki")  # the parent is in use, too
         code = "ExpiredToken" if end == "time" else "InvalidAccessKeyId"
         assert (await error_of(use(there, issued))).code == code
@@ -82,7 +82,7 @@ def test_a_temporary_key_has_the_present_policies_of_its_parent_and_waits_for_no
         here, there = accounts_of(a), accounts_of(b)
         ann = await here.users.create(NewUser("ann"))
         issued = await issue(here, (await here.keys.create(ann.id)).key.id, POLICY)
-        session = Layer("session", (Named("session policy", POLICY),))
+        session = Layer("session", (NamedPolicy("session policy", POLICY),))
         first = await use(there, issued)
         assert first.principal.limits == (session,)
         for _ in range(10):
@@ -91,7 +91,7 @@ def test_a_temporary_key_has_the_present_policies_of_its_parent_and_waits_for_no
         await here.users.change(
             ann.id, lambda now: updated(now, {"policies": [], "groups": [], "confined": True})
         )
-        await a.env.sleep(TRUSTED_S)
+        await a.env.sleep(TTL_S)
         assert (await use(there, issued)).principal.limits == (Layer("user", ()), session)
 
     simulate(scenario)
@@ -137,7 +137,7 @@ def test_every_changed_character_of_a_token_is_noticed() -> None:
 
 
 def test_the_cache_is_bounded_and_what_it_drops_still_works(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(temporary, "KEPT_BYTES", 4 * temporary.ENTRY_BYTES)
+    monkeypatch.setattr(temporary, "MAX_CACHE_BYTES", 4 * temporary.ENTRY_BYTES)
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         set_ring(a, root_access_key="admin", root_secret_key=SECRET)

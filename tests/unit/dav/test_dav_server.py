@@ -5,7 +5,7 @@ from http.client import IncompleteRead
 
 import pytest
 
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.records import DISABLED, Limits
 from peer.api.dav import documents, server
 from peer.errors import Unavailable
@@ -29,7 +29,7 @@ def slowly(dav, *steps):
         connection.connection_made(wire := Wire(connection))
         for step in steps:
             connection.data_received(step) if isinstance(step, bytes) else await step
-            await asyncio.sleep(TRUSTED_S + 1)
+            await asyncio.sleep(TTL_S + 1)
         wire.close()
         return bytes(wire.sent)
 
@@ -62,7 +62,7 @@ def test_a_key_that_has_ended_is_challenged(dav):
     assert [dav.ask("OPTIONS", "", key=key).status for key in keys] == [200] * 3
     dav.run(dav.accounts.keys.revoke(dav.key.partition(":")[0]))
     dav.run(dav.accounts.users.set_state(bob.id, DISABLED))
-    dav.run(asyncio.sleep(TRUSTED_S))
+    dav.run(asyncio.sleep(TTL_S))
     assert all(is_challenge(dav.ask("OPTIONS", "", key=key)) for key in keys)
 
 

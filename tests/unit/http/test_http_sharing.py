@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.base import machine
 from peer.base.machine import API, S3, SLOTS, Board, DiskNotice, Fitness, Notice
 from peer.http.sharing import PATIENCE_S, SLACK, Turns
@@ -92,7 +92,7 @@ def test_a_change_of_an_account_holds_at_once_on_the_siblings() -> None:
             await asyncio.sleep(0.01)
             return found
 
-        here, sibling = Fresh(a.env, read), Fresh(a.env, read)
+        here, sibling = RecordCache(a.env, read), RecordCache(a.env, read)
         here.stamps = sibling.stamps = Board().stamps
         assert [await sibling.get(key) for key in (b"key", b"other", b"key")] == ["old", "same", "old"]
         stored[b"key"] = "new"

@@ -20,7 +20,7 @@ from tests.support.importing.minio_rights import document, statement, zipped
 from tools.importing import minio_export
 from tools.importing.minio_accounts import BLANK, Accounts
 from tools.importing.minio_export import read_export
-from tools.importing.minio_policies import DENY_ALL, rewritten
+from tools.importing.minio_policies import DENY_ALL, rewrite_policy
 
 EMPTY = {
     name: {} for name in ("policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings", "stsuser_mappings")
@@ -29,7 +29,7 @@ ANN = {"ann": {"secretKey": "very-secret", "status": "enabled"}}
 
 
 def allows(statements: list[dict[str, Any]], action: str, resource: str) -> bool:
-    text = rewritten({"Statement": statements}, lambda _: None)
+    text = rewrite_policy({"Statement": statements}, lambda _: None)
     policy = Policy(tuple(one.statement for one in read(text, "ann")) if text else ())
     return policy.judge(RequestedAction(f"s3:{action}", resource, frozenset(), lambda _: None)) == "Allow"
 
@@ -77,7 +77,7 @@ def test_what_is_unknown_never_allows(odd: dict[str, Any]) -> None:
     assert not allows([statement("Allow", "*"), statement("Deny", "*") | odd], "GetObject", "data/a")
     for effect in ("Allow", "Deny"):
         said: list[str] = []
-        rewritten({"Statement": [statement(effect, "*") | odd]}, said.append)
+        rewrite_policy({"Statement": [statement(effect, "*") | odd]}, said.append)
         assert sum("the Allow" in one or "the Deny" in one for one in said) == 1
 
 
@@ -208,13 +208,15 @@ def test_a_damaged_foreign_or_huge_zip_is_refused(tmp_path: Path, monkeypatch: p
     with zipfile.ZipFile(zipped(path, EMPTY), "a") as archive:
         archive.writestr("other/iam-assets/users.json", "{}")
     refused(path, "more than one")
-    monkeypatch.setattr(minio_export, "BYTES_MOST", 1 << 20)
+    monkeypatch.setattr(minio_export, "MAX_BYTES", 1 << 20)
     refused(zipped(path, EMPTY | {"users": " " * (1 << 20)}), "users.json has more than 1 MiB")
 
 
 def test_a_deny_of_making_keys_is_kept() -> None:
     denial = {"Effect": "Deny", "Action": ["admin:CreateServiceAccount", "sts:*"]}
     said: list[str] = []
-    (kept,) = account_denials(rewritten({"Statement": [statement("Allow", "*"), denial]}, said.append), "ann")
+    (kept,) = account_denials(
+        rewrite_policy({"Statement": [statement("Allow", "*"), denial]}, said.append), "ann"
+    )
     assert kept.statement.names("admin:CreateServiceAccount") and kept.statement.names("sts:AssumeRole")
     assert not kept.statement.names("admin:ListServiceAccounts") and not said

@@ -120,10 +120,10 @@ def test_the_time_left_counts_neither_a_pause_nor_the_work_before_a_restart() ->
 
 @pytest.mark.parametrize("make", [damage, upkeep, sweep, None])
 def test_progress_grows_in_small_steps_and_ends_with_the_pass(make, monkeypatch) -> None:
-    monkeypatch.setattr(counting, "PARTITIONS_A_STEP", 1)
-    monkeypatch.setattr(damage_search, "JOBS_A_STEP", 2)
-    monkeypatch.setattr(upkeep_module, "SHARDS_A_STEP", 8)
-    monkeypatch.setattr("peer.accounts.sweep.SHARDS_A_STEP", 1)
+    monkeypatch.setattr(counting, "PARTITIONS_PER_STEP", 1)
+    monkeypatch.setattr(damage_search, "JOBS_PER_STEP", 2)
+    monkeypatch.setattr(upkeep_module, "SHARDS_PER_STEP", 8)
+    monkeypatch.setattr("peer.accounts.sweep.SHARDS_PER_STEP", 1)
 
     async def parts_of(worker: Worker) -> list[float]:
         parts = []

@@ -18,7 +18,7 @@ from zstandard import FRAME_HEADER, ZstdCompressor
 from peer.base.etag import etag_of
 from peer.bucketsettings.table import COMPRESSION, Compressed
 from peer.errors import Corrupt
-from peer.objects.compression import looks_compressible, pack, unpack
+from peer.objects.compression import compress_chunk, decompress_chunk, looks_compressible
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import CHUNKS, ENABLED, MANIFEST, PACKED, PACKED_MANIFESTS, PIECES, Head
@@ -57,8 +57,8 @@ def test_a_frame_gains_an_eighth_and_unpacks_to_its_chunk(runs: list[tuple[bool,
     chunk = b"".join(
         NOISE[9000 * at :][:size] if noisy else bytes(size) for at, (noisy, size) in enumerate(runs)
     )
-    if (frame := pack(chunk)) is not None:
-        assert 8 * len(frame) <= 7 * len(chunk) and unpack(frame, len(chunk), CHUNK) == chunk
+    if (frame := compress_chunk(chunk)) is not None:
+        assert 8 * len(frame) <= 7 * len(chunk) and decompress_chunk(frame, len(chunk), CHUNK) == chunk
     else:
         assert sum(size for noisy, size in runs if not noisy) < len(chunk) / 4 + 100
 
@@ -66,7 +66,7 @@ def test_a_frame_gains_an_eighth_and_unpacks_to_its_chunk(runs: list[tuple[bool,
 def test_the_sample_comes_from_all_over_the_chunk() -> None:
     assert looks_compressible(memoryview(NOISE[: 40 * CHUNK] + text(24 * CHUNK)))
     assert not looks_compressible(memoryview(text(CHUNK // 16) + NOISE[: 63 * CHUNK]))
-    assert pack(NOISE[: CHUNK - CHUNK // 10] + bytes(CHUNK // 10)) is None
+    assert compress_chunk(NOISE[: CHUNK - CHUNK // 10] + bytes(CHUNK // 10)) is None
 
 
 def stating(size: int, frame: bytes) -> bytes:
@@ -79,7 +79,7 @@ def test_a_frame_with_other_content_than_its_entry_says_is_corrupt_in_bounded_me
     """Goal (PACK-2)."""
     honest, silent = ZstdCompressor().compress, ZstdCompressor(write_content_size=False).compress
     good, huge = honest(text(5000)), 64 << 20
-    assert unpack(stating(5000, silent(text(5000))), 5000, CHUNK) == text(5000)
+    assert decompress_chunk(stating(5000, silent(text(5000))), 5000, CHUNK) == text(5000)
     bad = [
         (good, 4999), (good, 5001), (good[:-1], 5000), (good + good, 5000), (good + b"x", 5000), (b"", 5000),
         (NOISE[:99], 5000), (honest(b""), 0), (silent(text(5000)), 5000), (honest(bytes(huge)), 5000),
@@ -89,11 +89,11 @@ def test_a_frame_with_other_content_than_its_entry_says_is_corrupt_in_bounded_me
     try:
         for frame, length in bad:
             with pytest.raises(Corrupt):
-                unpack(frame, length, CHUNK)
+                decompress_chunk(frame, length, CHUNK)
         assert tracemalloc.get_traced_memory()[1] < 4 * CHUNK
     finally:
         tracemalloc.stop()
-    assert unpack(good, 5000, CHUNK) == text(5000), "the thread's context still works"
+    assert decompress_chunk(good, 5000, CHUNK) == text(5000), "the thread's context still works"
 
 
 # --- objects

@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from peer.errors import AtollError, Conflict, Unavailable, UnknownOutcome
-from peer.objects.deletions import ALL_AT_ONCE, CALL_AT_ONCE, MAX_EXTRA, Deletion, Deletions
+from peer.objects.deletions import CALL_SLOTS, MAX_EXTRA, TOTAL_SLOTS, Deletion, Deletions
 from peer.objects.store import Deleted
 from peer.replication.registers.coordinator import ROUND_S
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -80,7 +80,7 @@ def test_results_have_the_order_of_the_request() -> None:
 
 @pytest.mark.parametrize(
     ("seek_s", "calls", "most"),
-    [(0.008, 1, CALL_AT_ONCE), (0.008, 9, ALL_AT_ONCE), (0, 1, CALL_AT_ONCE + MAX_EXTRA), (0, 9, ALL_AT_ONCE + MAX_EXTRA)],
+    [(0.008, 1, CALL_SLOTS), (0.008, 9, TOTAL_SLOTS), (0, 1, CALL_SLOTS + MAX_EXTRA), (0, 9, TOTAL_SLOTS + MAX_EXTRA)],
 )  # fmt: skip
 def test_concurrent_deletions_are_bounded_per_call_and_in_total(seek_s: float, calls: int, most: int) -> None:
     """Goal: a disk that seeks gets few deletions at a time, so that other clients get their turn. Fast ones get more."""
@@ -92,7 +92,7 @@ def test_concurrent_deletions_are_bounded_per_call_and_in_total(seek_s: float, c
 
 def test_deletions_of_one_key_are_bounded() -> None:
     objects = Objects(seek_s=0)
-    assert objects.run(keys(1) * 1000) == [DELETED] * 1000 and objects.most == CALL_AT_ONCE
+    assert objects.run(keys(1) * 1000) == [DELETED] * 1000 and objects.most == CALL_SLOTS
 
 
 def test_a_call_that_was_too_wide_for_its_uncached_keys_succeeds() -> None:
@@ -126,7 +126,7 @@ def test_a_cancelled_call_gives_back_its_extra_workers(turns: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("seek_s", "most"), [(0.008, 100 + 3 * CALL_AT_ONCE), (0, 100 + 3 * CALL_AT_ONCE + MAX_EXTRA)]
+    ("seek_s", "most"), [(0.008, 100 + 3 * CALL_SLOTS), (0, 100 + 3 * CALL_SLOTS + MAX_EXTRA)]
 )
 def test_without_a_majority_the_rest_is_not_tried(seek_s: float, most: int) -> None:
     """Goal: once deletions fail for want of a majority, the remaining keys are not tried. Each of them gets the error, so

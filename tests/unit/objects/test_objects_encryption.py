@@ -395,7 +395,7 @@ def test_many_settings_do_not_hide_a_leftover_key(monkeypatch: pytest.MonkeyPatc
         assert deleted == 1
 
     monkeypatch.setattr(upkeep, "KEY_AGE_S", 0.0)
-    monkeypatch.setattr(upkeep, "STRAYS_MOST", 6)
+    monkeypatch.setattr(upkeep, "MAX_STRAYS", 6)
     simulate(scenario)
 
 

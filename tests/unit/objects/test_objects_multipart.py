@@ -164,7 +164,7 @@ def test_a_timed_out_page_of_uploads_does_not_name_a_hidden_key_as_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Goal: a page whose time is up passes hidden keys, so that its `next` does not name one."""
-    monkeypatch.setattr(pages, "LONGEST_S", 0.0)
+    monkeypatch.setattr(pages, "PAGE_TIMEOUT_S", 0.0)
 
     async def scenario(it: Uploading) -> None:
         for key in (b"b", b"c", b"d", b"y", b"z"):

@@ -161,7 +161,7 @@ def test_an_old_version_that_is_current_again_is_not_lost(marker: bool) -> None:
 @pytest.fixture(params=[500, 2])
 def page(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Have upkeep read the versions of a key in one page, or in several."""
-    monkeypatch.setattr(upkeep, "VERSIONS_A_PAGE", request.param)
+    monkeypatch.setattr(upkeep, "VERSIONS_PER_PAGE", request.param)
 
 
 @pytest.mark.usefixtures("page")
@@ -195,7 +195,7 @@ def test_old_versions_and_delete_markers_expire() -> None:
 
 
 def test_a_pass_over_changed_keys_reads_all_pages_of_a_history(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upkeep, "ROWS_A_PAGE", 2)
+    monkeypatch.setattr(upkeep, "ROWS_PER_PAGE", 2)
 
     async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.set_rules({"expire_old": {"days": 1, "keep": 2}})
@@ -432,7 +432,7 @@ def test_rows_of_a_bucket_that_is_gone_are_deleted() -> None:
 
 
 def test_many_closed_gates_take_several_steps_and_none_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upkeep, "GATES_A_STEP", 1)
+    monkeypatch.setattr(upkeep, "GATES_PER_STEP", 1)
 
     async def scenario(cluster: UpkeepPeers) -> None:
         await cluster.a.buckets.create("gone", 64)
@@ -442,7 +442,7 @@ def test_many_closed_gates_take_several_steps_and_none_is_skipped(monkeypatch: p
             row, passes = known.objects(POWER).row_key(b"%d" % number), -2 - (known.generation + 1)
             await cluster.a._replica.registers.change(row, lambda _: Assign(b"late"), gate=passes)
         await cluster.upkeep[0].step()
-        assert 0 < cluster.upkeep[0]._partition < upkeep.PARTITIONS_A_STEP
+        assert 0 < cluster.upkeep[0]._partition < upkeep.PARTITIONS_PER_STEP
         await cluster.run()
         assert cluster.count("strays") == 40
 

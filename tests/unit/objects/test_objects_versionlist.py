@@ -315,7 +315,7 @@ def test_a_key_whose_head_is_a_delete_marker_is_not_listed_as_an_object() -> Non
 def test_a_slow_page_ends_early_without_missing_or_repeating_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if many deleted keys make a page slow, it ends early with what was found and where to continue. No key is
     missing or repeated, also if a deleted key equals a common prefix."""
-    monkeypatch.setattr(pages, "LONGEST_S", 0.0)
+    monkeypatch.setattr(pages, "PAGE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(scan, "WALK_ROWS", 16)
 
     async def scenario(world: SimPeers, *stores: Store) -> None:

@@ -324,7 +324,7 @@ def test_changes_are_dealt_with_whether_or_not_they_can_be_noted(
         monkeypatch.setattr(garbage, "NOTED_MOST", room)
         monkeypatch.setattr(audit, "NOTES_MOST", room)
         monkeypatch.setattr(purge, "NOTED_MOST", room)
-        monkeypatch.setattr(upkeep, "CHANGED_MOST", room)
+        monkeypatch.setattr(upkeep, "MAX_CHANGED_KEYS", room)
         first, rows = cluster.peers[0].store, cluster.rows("rows")
         back = next(key for key in first.peer.disk.tables["rows"] if key[0] == OBJECT)
         with first.peer.replica.attempts.one() as attempt:

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ring import changes
-from ring.epoch import CLUSTER_KEY_LEVEL, VOTERS, Epoch, choose_voters
+from ring.epoch import CLUSTER_KEY_LEVEL, MAX_VOTERS, Epoch, choose_voters
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table
@@ -205,7 +205,7 @@ def test_at_most_five_voters_are_spread_over_zones_and_change_little_on_a_leave(
     a member leaves, at most one other voter changes."""
     voters = choose_voters(cluster)
     assert voters == choose_voters(cluster[::-1]) == tuple(sorted(set(voters)))
-    assert len(voters) == min(len(cluster), VOTERS)
+    assert len(voters) == min(len(cluster), MAX_VOTERS)
     zone_of = {one.id: one.zone for one in cluster}
     sizes, votes = Counter(zone_of.values()), Counter(zone_of[one] for one in voters)
     for zone in sizes:

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ring.members import Member
-from ring.shares import fair_shares, whole_targets, zone_bounds
+from ring.shares import fair_shares, partition_targets, zone_bounds
 from tests.support.effort import examples
 from tests.support.ring_samples import clusters, member, members
 
@@ -124,7 +124,7 @@ def test_rounding_to_whole_partitions_keeps_the_sum_and_is_off_by_less_than_one(
     zones = sorted({one.zone for one in cluster})
     zone_of = [zones.index(one.zone) for one in ordered]
     held = data.draw(st.lists(st.integers(0, 256), min_size=len(cluster), max_size=len(cluster)))
-    targets = whole_targets(shares, zone_of, held, 256)
+    targets = partition_targets(shares, zone_of, held, 256)
     assert sum(targets) == min(replicas, len(cluster)) * 256
     for share, target in zip(shares, targets, strict=True):
         assert abs(share * 256 - target) < 1
@@ -137,8 +137,8 @@ def test_rounding_moves_nothing() -> None:
     """Goal: rounding moves no replica. Of five members with a share of 153.6 partitions, the three that hold 154 keep
     them."""
     held = [154, 153, 154, 153, 154]
-    assert whole_targets([Fraction(3, 5)] * 5, [0] * 5, held, 256) == held
-    assert whole_targets([Fraction(3, 5)] * 5, [0, 1, 2, 3, 4], held, 256) == held
+    assert partition_targets([Fraction(3, 5)] * 5, [0] * 5, held, 256) == held
+    assert partition_targets([Fraction(3, 5)] * 5, [0, 1, 2, 3, 4], held, 256) == held
 
 
 def test_a_cluster_without_members_is_refused() -> None:

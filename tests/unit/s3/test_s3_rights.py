@@ -80,7 +80,7 @@ def test_a_put_can_lock_its_object_although_the_cached_bucket_is_outdated() -> N
 def test_a_late_page_names_no_key_in_a_folder_that_is_seen_from_outside(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(pages, "LONGEST_S", 0.0)
+    monkeypatch.setattr(pages, "PAGE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(scan, "WALK_ROWS", 4)
     monkeypatch.setattr(scan, "SEEKS_LEVEL", 99)  # with the index, a scan passes few deleted keys
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::box"}

@@ -189,7 +189,7 @@ key.add_command(key_root)
 def _actions(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     from peer.access.actions import Action
 
-    names = {one.in_policies(version) for one in Action if one.has_rules for version in (None, "")}
+    names = {one.policy_name(version) for one in Action if one.has_rules for version in (None, "")}
     names |= {"s3:CreateBucket", "s3:ListAllMyBuckets"}
     written = names if ":" in incomplete else {name.removeprefix("s3:") for name in names}
     return sorted(name for name in written if name.lower().startswith(incomplete.lower()))

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from peer.access.identity import check_policy, warning_about
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.fresh import TTL_S
 from peer.accounts.names import folded
 from peer.accounts.records import ACTIVE, DISABLED, NARROWING, NEW, OPERATOR, OPERATORS_TENANT
 from peer.base.denials import policy_warnings
@@ -48,7 +48,7 @@ from tools.cli.data.aws_forms import Json
 from tools.cli.data.lifecycle_words import deletions
 from tools.clikit.output import size_text
 
-PAUSES_S: Final = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
+RETRY_DELAYS_S: Final = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The delays between attempts to apply one entry."""
 _LIMITS: Final = ("max_bytes", "max_objects")
 _LABELS: Final = {
@@ -104,9 +104,9 @@ class Comparison:
                 on_change(entry, change)
 
         if entry is self._first_deferred:
-            time.sleep(TRUSTED_S)  # APPLY-1
+            time.sleep(TTL_S)  # APPLY-1
         with error_context(f"{self._spec.source}: {entry.heading}"):
-            for pause_s in PAUSES_S:
+            for pause_s in RETRY_DELAYS_S:
                 try:
                     return attempt()
                 except (Conflict, Unavailable):
@@ -168,7 +168,7 @@ class Comparison:
         # Read the tenant first, because a new user is written before its own tenant.
         namesake = get_or_none(client.tenant, entry.name)
         actual = get_or_none(client.user, entry.name)
-        for pause_s in PAUSES_S:
+        for pause_s in RETRY_DELAYS_S:
             if actual is not None and actual.state == NEW:  # another machine may be creating it
                 time.sleep(pause_s)
                 actual = get_or_none(client.user, entry.name)
@@ -478,7 +478,6 @@ def _shown(name: str, value: Any) -> str:
 
 
 def _normalised(document: Json | None) -> Any:
-    """Normalise a setting for comparison."""
     if document is not None and "policy" in document:
         return json.loads(document["policy"])
     return None if document == {"rules": []} else document

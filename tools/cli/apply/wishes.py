@@ -17,11 +17,11 @@ from peer.accounts.applied import MAX_ENTRIES
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.groups import Groups
 from peer.accounts.keys import check_given, check_key
+from peer.accounts.named_records import MAX_ATTACHED
 from peer.accounts.names import check_name, folded
 from peer.accounts.policies import Policies
 from peer.accounts.principal import ROOT
 from peer.accounts.schema import TENANT_FIELDS, USER_FIELDS, Limits, checked
-from peer.accounts.shelf import MAX_ATTACHED
 from peer.accounts.signin.passwords import check_password
 from peer.api.arguments import decode
 from peer.bucketsettings.table import checked_title

@@ -10,8 +10,8 @@ import asyncio
 
 from msgspec.structs import replace
 
+from peer.accounts.named_records import name_key
 from peer.accounts.records import Group
-from peer.accounts.shelf import row_of
 from peer.backup import takeover
 from peer.backup.catalog.accounts import GROUPS
 from peer.backup.takeover import RepeatAction, RestoreState, TakeoverDecision, TargetChange
@@ -62,7 +62,7 @@ class Drill:
             await store.objects.rights.change(BUCKET, {ACL: self._rng.choice(("private", "public-read"))})
             return
         table, group = GROUPS.table(store.peer.live_replica), Group(b"", "readers", (), 0)
-        await table.change(row_of(b"", group.name), lambda now: None if now else group)
+        await table.change(name_key(b"", group.name), lambda now: None if now else group)
 
     async def _restore(self, *, ends: bool) -> None:
         target, state = self._world.target, self._state

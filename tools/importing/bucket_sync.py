@@ -31,17 +31,16 @@ class _CopiedKeys:
         self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
         self._execute("create table copied (key primary key, etag, pass) without rowid")
 
-    def record(self, key: str, etag: str | None, number: int) -> None:
-        """Record that pass `number` has copied the source's version with this ETag. None: it has deleted the key."""
-        self._execute("replace into copied values (?, ?, ?)", json.dumps(key), etag, number)
+    def record(self, key: str, etag: str | None, pass_number: int) -> None:
+        """Record the ETag of the source version that was copied, or None if the key was deleted."""
+        self._execute("replace into copied values (?, ?, ?)", json.dumps(key), etag, pass_number)
 
     def etag(self, key: str) -> str | None:
-        """The ETag that was last recorded for the key; None if there is none, or if a deletion was recorded."""
         row = self._execute("select etag from copied where key = ?", json.dumps(key))
         return row[0] if row else None
 
-    def forget_before(self, number: int) -> None:
-        self._execute("delete from copied where pass < ?", number)
+    def forget_before(self, pass_number: int) -> None:
+        self._execute("delete from copied where pass < ?", pass_number)
 
     def close(self) -> None:
         self._database.close()
@@ -102,17 +101,19 @@ class BucketSync:
         self._thorough &= not complete
         return complete
 
-    def look(self, context: PassContext) -> None:
+    def dry_run(self, context: PassContext) -> None:
         """Dry run: report the differences that would remain among the first DRY_RUN_KEYS keys."""
 
-        def count(key: str, error: Exception | None) -> bool:
+        def on_outcome(key: str, error: Exception | None) -> bool:
             if error is not None:
                 self._report.key(key, "not copied", str(error))
             return True
 
         self._context = context
         tasks = self._tasks(lambda _: None)
-        self._run_tasks(islice(tasks, DRY_RUN_KEYS), lambda task: self._sync_key(task, lambda _: None), count)
+        self._run_tasks(
+            islice(tasks, DRY_RUN_KEYS), lambda task: self._sync_key(task, lambda _: None), on_outcome
+        )
 
     def close(self) -> None:
         self._copied.close()
@@ -120,9 +121,9 @@ class BucketSync:
             self._seen.close()
 
     def _run_tasks(
-        self, tasks: Iterator[Task], work: Callable[[Task], object], count: Callable[[str, Exception | None], bool]
+        self, tasks: Iterator[Task], work: Callable[[Task], object], on_outcome: Callable[[str, Exception | None], bool]
     ) -> bool:  # fmt: skip
-        """Run the tasks in parallel until `count` returns False for an outcome. Return whether all have run."""
+        """Run the tasks in parallel until `on_outcome` returns False for an outcome. Return whether all have run."""
         places = self._context.copier.source.place, self._context.copier.target.place
 
         def stop() -> None:
@@ -132,7 +133,7 @@ class BucketSync:
 
         try:
             with closing(run_parallel(tasks, work, workers=self._jobs, stop=stop)) as outcomes:
-                return all(count(outcome.job.key, outcome.error) for outcome in outcomes)
+                return all(on_outcome(outcome.job.key, outcome.error) for outcome in outcomes)
         finally:
             for place in places:
                 place.resume()
@@ -152,19 +153,19 @@ class BucketSync:
                 merged(source, target if context.exists else ()), _read_seen(self._seen)
             ):
                 at_source, at_target = (side or [] for side in both or ([], []))
-                last_etag, was_here = last or (None, False)
+                last_etag, was_at_target = last or (None, False)
                 if (copied := self._copied.etag(key)) is not None:
-                    last_etag, was_here = copied, True
+                    last_etag, was_at_target = copied, True
                 if at_source:
                     self._warn_if_folder(key)
-                    is_deleted_here = was_here and not at_target and at_source[-1].etag == last_etag
-                    seen.write(
-                        json.dumps([key, at_source[-1].etag, bool(at_target) or is_deleted_here]) + "\n"
+                    copy_deleted = was_at_target and not at_target and at_source[-1].etag == last_etag
+                    seen.write(json.dumps([key, at_source[-1].etag, bool(at_target) or copy_deleted]) + "\n")
+                    matches = len(at_source) == len(at_target) and all(
+                        map(looks_copied, at_source, at_target)
                     )
-                    alike = len(at_source) == len(at_target) and all(map(looks_copied, at_source, at_target))
-                    if is_deleted_here:
+                    if copy_deleted:
                         self._report.key(key, "differs: the copy was deleted, and stays so")
-                    if is_deleted_here or (alike and not self._thorough):
+                    if copy_deleted or (matches and not self._thorough):
                         on_unchanged(at_source)
                     else:
                         yield Task(key, at_source, at_target, last_etag)
@@ -199,5 +200,5 @@ def _read_seen(file: IO[str] | None) -> Iterator[tuple[str, tuple[str, bool]]]:
     if file is not None:
         file.seek(0)
         for line in file:
-            key, etag, was_here = json.loads(line)
-            yield key, (etag, was_here)
+            key, etag, was_at_target = json.loads(line)
+            yield key, (etag, was_at_target)

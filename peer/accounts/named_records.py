@@ -1,7 +1,7 @@
 """The base class of policies and groups: records of a tenant to which others refer by name.
 
-SHELF-1  A record that is in use is not deleted. If a use is added during the deletion, its name is missing afterwards,
-    and a missing name denies everything. So no race widens a right.
+SHELF-1  A record that is in use is not deleted. A reference that is added during the deletion dangles, and a dangling
+    reference denies everything. So no race widens access.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import ClassVar, Final, Generic, TypeVar
 
-from peer.accounts.fresh import Fresh
+from peer.accounts.fresh import RecordCache
 from peer.accounts.records import Group, Policy
 from peer.accounts.tables import Table, in_batches
 from peer.accounts.tenants import Tenants
@@ -22,61 +22,60 @@ from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
 
-MOST: Final = 1000
-"""Policies, and groups, of one tenant."""
+MAX_PER_TENANT: Final = 1000
 MAX_ATTACHED: Final = 20
 """Policies of one user, group or key, and groups of one user."""
-NAME_BYTES: Final = 128
-USES_NAMED: Final = 5
+MAX_NAME_BYTES: Final = 128
+MAX_USES_SHOWN: Final = 5
 MAX_SEARCHED: Final = 2000
 _NAME: Final = re.compile(r"\w([\w +=.@:-]*[\w+=.@:-])?")
 
 R = TypeVar("R", Policy, Group)
 
 
-def row_of(tenant: bytes, name: str) -> bytes:
-    """The operators' tenant has the empty id, which would be a prefix of all rows."""
+def name_key(tenant: bytes, name: str) -> bytes:
+    """The id is padded, because the operators' tenant has the empty id, which would be a prefix of all rows."""
     return tenant.ljust(ID_BYTES, b"\0") + name.encode()
 
 
 class NamedRecords(ABC, Generic[R]):
-    word: ClassVar[str]
-    words: ClassVar[str]
+    noun: ClassVar[str]
+    plural: ClassVar[str]
 
     def __init__(self, env: Env, table: Table[R], tenants: Tenants) -> None:
         self._env = env
         self._table: Table[R] = table
         self._tenants = tenants
-        self.fresh: Fresh[R] = Fresh(env, table.get)
+        self.fresh: RecordCache[R] = RecordCache(env, table.get)
 
     @classmethod
     def check_name(cls, name: str) -> str:
         """Validate a name, and return it in NFC. Names are case-sensitive."""
         name = unicodedata.normalize("NFC", name)
-        if not _NAME.fullmatch(name) or len(name.encode()) > NAME_BYTES:
+        if not _NAME.fullmatch(name) or len(name.encode()) > MAX_NAME_BYTES:
             raise invalid_argument(
-                f"{name[:80]!r} cannot be the name of a {cls.word}: use up to {NAME_BYTES} bytes of letters, digits and"
+                f"{name[:80]!r} cannot be the name of a {cls.noun}: use up to {MAX_NAME_BYTES} bytes of letters, digits and"
                 " _ + = . @ : - with blanks between them, and begin with a letter or a digit"
             )
         return name
 
     async def get(self, tenant: bytes, name: str) -> R:
         """Raises NotFound."""
-        record = await self._table.get(row_of(tenant, self.check_name(name)))
+        record = await self._table.get(name_key(tenant, self.check_name(name)))
         if record is None:
             known = await self._tenants.get(tenant)
             owner = known.name if known else ""
             raise NotFound(
-                f"tenant {owner!r} has no {self.word} {name!r};"
-                f" `atoll {self.word} list --tenant {shlex.quote(owner)}` shows all",
-                code=f"NoSuch{self.word.title()}",
+                f"tenant {owner!r} has no {self.noun} {name!r};"
+                f" `atoll {self.noun} list --tenant {shlex.quote(owner)}` shows all",
+                code=f"NoSuch{self.noun.title()}",
             )
         return record
 
     async def has(self, tenant: bytes, name: str) -> bool:
-        return await self._table.get(row_of(tenant, self.check_name(name))) is not None
+        return await self._table.get(name_key(tenant, self.check_name(name))) is not None
 
-    async def elsewhere(self, record: R) -> str:
+    async def other_tenant_with(self, record: R) -> str:
         """The name of another tenant that has a record of this name, among the first MAX_SEARCHED; else ""."""
         seen = 0
         async for other in self._table.each():
@@ -89,55 +88,54 @@ class NamedRecords(ABC, Generic[R]):
 
     async def of(self, tenant: bytes) -> list[R]:
         """A tenant's records, ordered by name."""
-        return await self._table.all(row_of(tenant, ""), 2 * MOST)
+        return await self._table.all(name_key(tenant, ""), 2 * MAX_PER_TENANT)
 
     async def checked(self, tenant: bytes | None, names: Sequence[str]) -> tuple[str, ...]:
         """Return the names sorted and deduplicated; NotFound unless all exist. `tenant` is None if not yet created."""
         unique = sorted({self.check_name(name) for name in names})
         if len(unique) > MAX_ATTACHED:
-            raise invalid_argument(f"name at most {MAX_ATTACHED} {self.words}")
+            raise invalid_argument(f"name at most {MAX_ATTACHED} {self.plural}")
         stored = [name for name in unique if not self._is_built_in(name)]
         if stored and tenant is None:
             raise NotFound(
-                f"a user with a new tenant of its own has no {self.word} {stored[0]!r}; name the tenant that has it",
-                code=f"NoSuch{self.word.title()}",
+                f"a user with a new tenant of its own has no {self.noun} {stored[0]!r}; name the tenant that has it",
+                code=f"NoSuch{self.noun.title()}",
             )
         await in_batches(partial(self.get, tenant or b""), stored)
         return tuple(unique)
 
     async def delete(self, tenant: bytes, name: str) -> None:
-        """Raises Conflict, which says where, if the record is in use (SHELF-1)."""
+        """Raises Conflict, listing the uses, if the record is in use (SHELF-1)."""
         name = (await self.get(tenant, name)).name
         uses: list[str] = []
         async for use in self._uses(tenant, name):
-            uses.append(use if len(uses) < USES_NAMED else "more")
-            if len(uses) > USES_NAMED:
+            uses.append(use if len(uses) < MAX_USES_SHOWN else "more")
+            if len(uses) > MAX_USES_SHOWN:
                 break
         if uses:
             raise Conflict(
-                f"{self.word} {name!r} is in use by {', '.join(uses)}; take it away there first",
-                code=f"{self.word.title()}InUse",
+                f"{self.noun} {name!r} is in use by {', '.join(uses)}; take it away there first",
+                code=f"{self.noun.title()}InUse",
                 status=409,
             )
         try:
-            await self._table.delete(row_of(tenant, name))
+            await self._table.delete(name_key(tenant, name))
         finally:
-            self.fresh.forget(row_of(tenant, name))
+            self.fresh.forget(name_key(tenant, name))
 
     async def clear(self, tenant: bytes) -> None:
-        """Delete all records of a deleted tenant."""
         for record in await self.of(tenant):
-            await self._table.delete(row_of(tenant, record.name))
+            await self._table.delete(name_key(tenant, record.name))
 
     async def _put(self, new: R, change: Callable[[R], R]) -> R:
-        row = row_of(new.tenant, new.name)
+        row = name_key(new.tenant, new.name)
         before = await self._table.get(row)
-        if before is None and len(await self.of(new.tenant)) >= MOST:
+        if before is None and len(await self.of(new.tenant)) >= MAX_PER_TENANT:
             raise Conflict(
-                f"a tenant has at most {MOST} {self.words}; delete one", code="TooMany", status=409
+                f"a tenant has at most {MAX_PER_TENANT} {self.plural}; delete one", code="TooMany", status=409
             )
         try:
-            stored = await self._table.change(row, lambda now: new if now is None else change(now))
+            stored = await self._table.change(row, lambda old: new if old is None else change(old))
         finally:
             self.fresh.forget(row)
         try:
@@ -153,4 +151,4 @@ class NamedRecords(ABC, Generic[R]):
 
     @abstractmethod
     def _uses(self, tenant: bytes, name: str) -> AsyncIterator[str]:
-        """Yield what refers to a record, in words."""
+        """Yield a description of each reference to the record, for the error message."""
