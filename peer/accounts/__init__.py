@@ -15,7 +15,7 @@ fresh         caches records for a few seconds
 tenants, users, groups, keys, links, shares   create, find and change these
 policies      stores policies, and builds a sender's layers
 builtin       the policies that every tenant has
-named_records the base class of policies and groups
+named_records  the base class of policies and groups
 providers     OpenID Connect providers, and their mapping rules
 applied       tracks what `atoll apply` has applied
 removal       deletes tenants, and users with their personal tenants

@@ -104,7 +104,7 @@ IDENTITIES = {"peer.backup.target.ciphers.for_identities": "identities"}
 HANDED_TO: dict[str, dict[str, Any]] = {
     "setup": {"os.geteuid": 0, "_set_up": 0, "_invite": 0, "for_identities": None},
     "peer": {"peer.runtime.run.run_peer": None, "need_key": None},
-    "serve": {"peer.machine.supervisor.serve": 0, "wishes": None},
+    "serve": {"peer.machine.supervisor.serve": 0, "startup_spec": None},
     "init": {"peer.runtime.bootstrap.found_once": ""},
     "doctor": {"owner_of": 1, "need_key": None, "tools.cli.cluster.probes.of_address": ([], True)}
     | {f"peer.runtime.examine.{name}": () for name in ("machine", "directory_and_ports", "other_peers")},
