@@ -61,9 +61,9 @@ RECORDED = {
     "fragments": "34aa7e3f",
     "garbage": "994c1551",
     "registers": "34aa7e3f",
-    "sums": "3f9c747c",
+    "sums": "8aece726",
     "purge": "102b02af",
-    "upkeep": "2726612a",
+    "upkeep": "f729bcb3",
     "misplaced": "eff28b02",
     "journal": "f0df57ec",
 }
