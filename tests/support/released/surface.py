@@ -325,9 +325,13 @@ def live_page() -> str:
         tempfile.TemporaryDirectory(prefix="atoll-") as directory,
         ClusterWorld(Path(directory), 1, replicas=1, tls="auto") as world,
     ):
-        wait_until(
-            lambda: b"atoll_worker_queue_items{" in world.call("GET", "/metrics").body, "the workers run"
-        )
+
+        def has_all_workers() -> bool:  # some start only after the peer is ready
+            _metrics(present := Surface(), world.call("GET", "/metrics").body.decode())
+            return workers <= present.has
+
+        workers = {line for line in Surface.load(RECORD).has if "atoll_worker_queue_items worker=" in line}
+        wait_until(has_all_workers, "the released workers run")
         return world.call("GET", "/metrics").body.decode()
 
 

@@ -104,7 +104,7 @@ def _report(move: MoveInfo, public: list[str]) -> int:
         errors.append(AtollError(f"{count_text(move.left - len(errors), 'more object')} could not be moved"))
     if move.reason:
         errors.append(error_of_one(asdict(move.reason), "the move has stopped"))
-    if not errors and not move.moved and (folder := move.steps[0].key):
+    if not errors and not move.moved and move.steps and (folder := move.steps[0].key):
         errors.append(NotFound(f"nothing was moved: {move.bucket}/{folder} was moved or deleted meanwhile"))
     for error in errors:
         note(clean(f"atoll: {error}"))
