@@ -10,6 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from peer.errors import Corrupt
+from peer.replication.healing.transition import Transition
+from ring.changes import drained
 from tests.support.effort import SEED, few, only, seconds, seeds
 from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import Totals, run_seeds
@@ -151,6 +153,24 @@ def test_a_cluster_that_does_not_become_clean_is_reported_although_its_rows_cann
     monkeypatch.setattr(Ending, "standing", AsyncMock(side_effect=Corrupt("a damaged row")))
     options = ObjectOptions(peers=3, versions=1.0, calm_s=1.0, schedule=AsyncMock())
     assert run_object_seed(1, options).problems == ["P7 not clean 1 s after the last fault: a damaged row"]
+
+
+@pytest.mark.parametrize("was_asked", [True, False])
+def test_a_peer_may_stop_during_the_final_reads_only_if_it_was_asked_to_leave(monkeypatch, was_asked) -> None:
+    async def schedule(world: ObjectWorld) -> None:
+        async def stop_and_operate(*arguments):
+            if last.running:
+                last.crash()
+            return await operate(*arguments)
+
+        last, operate = world.cluster.peers[-1], world.operate
+        if was_asked:
+            monkeypatch.setattr(Transition, "_continue_change", AsyncMock())  # as slow as on a bad line
+            assert await world.nemesis.change(lambda base: drained(base, last.id, leave=True))
+        world.operate = stop_and_operate
+
+    problems = run_object_seed(1, ObjectOptions(peers=4, calm_s=1.0, schedule=schedule)).problems
+    assert any("not readable" in problem for problem in problems) is not was_asked
 
 
 @pytest.mark.parametrize("early", [False, True])

@@ -351,7 +351,7 @@ class BackupWorld(ObjectWorld):
 
     async def _check_the_end(self) -> None:
         """Clients read everything, which leaves no doubt about what the target must hold at the next claim."""
-        peer = self.cluster.peers[0]
+        peer = self.cluster.staying()[0]
         for key in self.keys:
             await self.operate("final", peer, linear.GET, key)
         if self.versions is not None:

@@ -202,6 +202,7 @@ class SimPeer(ReplicaMachine):
         """Set `refused` to `why`, and end the process in the next turn of the loop, like `crash`. If its peer was
         removed from the ring, the machine leaves the cluster."""
         self.refused = why
+        self.run.story.note(self.name, f"stops: {why}")
         env = self.env
 
         def end() -> None:
@@ -362,6 +363,12 @@ class Cluster:
         """The machines that the newest epoch contains; in a joint epoch only the new members count."""
         newest = self.newest()
         return [peer for peer in self.peers if newest and newest.member(peer.id) is not None]
+
+    def staying(self) -> list[SimPeer]:
+        """The members that were not asked to leave. The others may stop at any time, even after the faults."""
+        newest = self.newest()
+        leaving = {member.id for member in newest.members if member.state == LEAVING} if newest else set()
+        return [peer for peer in self.members() if peer.id not in leaving]
 
     def is_out(self, peer: SimPeer) -> bool:
         """Whether the newest epoch is final and does not have this peer."""

@@ -376,9 +376,9 @@ class VersionClients:
             found = tuple(judged(head) for head in versions)
             self._history[key].append(Op(ReadAll(found), now_s, now_s, "disks"))
             for head in versions:
-                peer = self._rng.choice(self._world.cluster.peers)
+                peer = self._rng.choice(self._world.cluster.staying())
                 await self.read("final", peer, key, head.version)
-            await self.read("final", self._rng.choice(self._world.cluster.peers), key)
+            await self.read("final", self._rng.choice(self._world.cluster.staying()), key)
 
     def judge(self) -> list[str]:
         """Check all histories and listings. Returns what is wrong."""

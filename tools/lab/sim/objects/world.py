@@ -244,7 +244,7 @@ class ObjectWorld(ObjectRun):
 
     async def _check_the_end(self) -> None:
         """Read everything through every peer, and wait until the disks are clean."""
-        for peer in self.cluster.members():
+        for peer in self.cluster.staying():
             for key in self.keys:
                 await self.operate("final", peer, linear.GET, key)
         await self.uploads.end()
