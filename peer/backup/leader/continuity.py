@@ -108,6 +108,10 @@ class Continuity:
         absent = {*self._members, *(member.id for member in epoch.everybody)}.difference(members)
         return 0 < epochs_passed <= 2 and 2 * len(absent) <= min(self._replicas, _replica_count(epoch))
 
+    def needs_saved_journals(self, epoch: Epoch, members: set[str]) -> bool:
+        """Whether a new leader would have a gap without those of these members that have restarted."""
+        return self._epoch is None and not self.has_all_changes(epoch, members - self._restarted())
+
     def advance(self, epoch: Epoch, began_s: float) -> None:
         """Record that no change before `began_s` is missing, or that a comparison is starting that will find it."""
         for member in self.trustworthy_from(began_s):

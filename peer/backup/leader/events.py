@@ -135,6 +135,10 @@ class WriteSerial(Struct):
     """Write a serial to the target soon, because a peer has continued a saved journal (LINEAGE-4)."""
 
 
+class WarnOfRollback(Struct):
+    """Only saved journals spare this leader a comparison, and they do not reveal every rollback (LINEAGE-5)."""
+
+
 class WriteClaim(Struct):
     """Write the claim to the target. Then send ClaimWritten."""
 
@@ -157,6 +161,7 @@ Action: TypeAlias = (
     | CaughtUp
     | ExpectDifferences
     | WriteSerial
+    | WarnOfRollback
     | WriteClaim
     | StoreClaim
     | StoreWithdrawal

@@ -3,6 +3,7 @@
 LINEAGE-5  Each stored claim lists a made-up record as damaged. An older leader begins with that repair. It takes the record
     for a late file of a deleted key, and writes a removal (COPIER-4). A leader that finds the removal compares everything.
     The older leader queues its other copies a round later, but does not hold them back while it retries a failed repair.
+    If it stops meanwhile, only a listing can show its copies. So a leader that skips the comparison says so in the log.
 """
 
 from __future__ import annotations

@@ -78,10 +78,10 @@ def _without_saved_entries(pull: Callable[..., PullResult], journal: Journal, cu
 
 async def snapshot_started_twice(world: BackupWorld) -> None:
     """The stopped cluster's disks are copied. It starts, copies a new object, and is rolled back before its first claim."""
-    await _roll_back(world, await _copy_after_snapshot(world))
+    await _roll_back(world, await copy_after_snapshot(world))
 
 
-async def _copy_after_snapshot(world: BackupWorld) -> dict[SimPeer, SimDisk]:
+async def copy_after_snapshot(world: BackupWorld) -> dict[SimPeer, SimDisk]:
     peers, value = world.cluster.peers, world.new_value(0)
     await asyncio.gather(*map(world.stop_cleanly, peers))
     snapshots = {peer: peer.disk.copy() for peer in peers}
@@ -101,7 +101,7 @@ async def snapshot_started_by_old_version(world: BackupWorld) -> None:
         patch.object(TargetMonitor, "require_serial", answering(None)),
         patch.object(tripwire, "real_damage", lambda stored: stored.damaged),
     ):
-        snapshots = await _copy_after_snapshot(world)
+        snapshots = await copy_after_snapshot(world)
     await _roll_back(world, snapshots)
 
 
