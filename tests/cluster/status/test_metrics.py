@@ -101,7 +101,8 @@ def test_every_metric_is_documented(cluster: ClusterWorld) -> None:
             told.add(family.name + ("_total" if family.type == "counter" else ""))
     named = set(re.findall(r"^\| `(atoll_[a-z_]+)", DOCUMENT.read_text(), re.MULTILINE))
     assert told == named
-    assert set(re.findall(r"`(atoll_[a-z_]+)", MANUAL.read_text())) <= told
+    advice = MANUAL.read_text() + DOCUMENT.read_text().split("## Where to look")[1].partition("\n## ")[0]
+    assert set(re.findall(r"`(atoll_[a-z_]+)", advice)) <= told
 
 
 def test_requests_are_counted_by_operation_and_status(cluster: ClusterWorld, bucket: str) -> None:
