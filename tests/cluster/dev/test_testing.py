@@ -19,6 +19,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
+from botocore.session import Session
 
 from atoll import testing
 from atoll.testing import Server
@@ -91,6 +92,30 @@ def test_one_address_survives_each_peer_whatever_the_callers_variables(
         for peer in (2, 2, 1):
             server.start(peer)
         assert s3.get_object(Bucket="demo", Key="key")["Body"].read() == body
+
+
+@pytest.mark.parametrize("value", ["wrong", "true"])
+def test_no_variable_of_botocore_changes_a_request(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client overrides them one by one, so this notices a new one that matters."""
+    server = Server()
+    server._access = {"endpoint_url": f"http://127.0.0.1:{free_port()}", "access_key": "a", "secret_key": "s"}
+
+    def intercept(request: Any, **_: object) -> None:
+        signer = request.headers["Authorization"].partition(b"/")[0]
+        pytest.fail(f"{request.url} {signer} {sorted(request.headers)}")  # botocore does not catch this
+
+    def describe_put() -> tuple[str, object]:
+        with closing(server.client()) as s3, pytest.raises(pytest.fail.Exception) as intercepted:
+            s3.meta.events.register("before-send", intercept)
+            s3.put_object(Bucket="demo", Key="key", Body=b"body")
+        return str(intercepted.value), s3.meta.config.retries
+
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    expected = describe_put()
+    for _, names, *_ in Session.SESSION_VARIABLES.values():
+        for name in [names] if isinstance(names, str) else names or ():
+            monkeypatch.setenv(name, value)
+    assert describe_put() == expected
 
 
 @pytest.mark.slow
