@@ -408,6 +408,13 @@ def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
     }
 
 
+def test_only_commands_that_follow_events_import_asyncio() -> None:
+    others = COMMANDS.keys() - {*LINUX_ONLY, "events", "top"}
+    modules = {COMMANDS[name].partition(":")[0] for name in others}
+    script = f"import sys; sys.modules['asyncio'] = None; import {', '.join(modules)}"
+    subprocess.run([sys.executable, "-c", script], check=True, timeout=120)
+
+
 def test_a_tool_imports_no_tool_above_it() -> None:
     packages = tuple(f"tools.{package}" for package in TOOLS)
     assert_none(
