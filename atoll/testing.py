@@ -75,30 +75,17 @@ class Server:
         from botocore.config import Config
         from botocore.session import Session
 
-        # Explicit values win over variables. Hiding the variables instead would affect the caller's other threads.
-        config = Config(
-            proxies={},
-            signature_version="s3v4",
-            defaults_mode="legacy",
-            retries={"mode": "standard", "total_max_attempts": 3},
-            use_fips_endpoint=False,
-            use_dualstack_endpoint=False,
-            account_id_endpoint_mode="disabled",
-            request_checksum_calculation="when_supported",
-            response_checksum_validation="when_supported",
-            request_min_compression_size_bytes=10240,
+        # botocore.configprovider documents a setting as (config key, variable, default, conversion).
+        settings = {name: (None, None, *setting[2:]) for name, setting in Session.SESSION_VARIABLES.items()}
+        settings["config_file"] = settings["credentials_file"] = (None, None, os.devnull, None)
+        return boto3.Session(botocore_session=Session(settings)).client(
+            "s3",
+            endpoint_url=self.endpoint_url,
+            aws_access_key_id=self.access_key,
+            aws_secret_access_key=self.secret_key,
+            region_name="us-east-1",
+            config=Config(proxies={}, signature_version="s3v4"),
         )
-        session = Session(profile="default")
-        session.set_config_variable("data_path", os.devnull)
-        session.set_config_variable("csm_enabled", False)
-        session.set_config_variable("sts_regional_endpoints", "regional")
-        session.set_config_variable("s3_disable_express_session_auth", "false")
-        with tempfile.TemporaryFile(buffering=0) as profiles:
-            profiles.write(b"[default]")  # only a profile that exists overrides AWS_PROFILE
-            for name in ("config_file", "credentials_file"):
-                session.set_config_variable(name, f"/proc/self/fd/{profiles.fileno()}")
-            aws = boto3.Session(self.access_key, self.secret_key, botocore_session=session)
-            return aws.client("s3", "us-east-1", endpoint_url=self.endpoint_url, verify=True, config=config)
 
     def kill(self, peer: int, /) -> None:
         """Kill a peer with SIGKILL, unless it is dead, and wait for its end. The first peer is 0."""

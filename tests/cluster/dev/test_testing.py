@@ -96,7 +96,6 @@ def test_one_address_survives_each_peer_whatever_the_callers_variables(
 
 @pytest.mark.parametrize("value", ["wrong", "true"])
 def test_no_variable_of_botocore_changes_a_request(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client overrides them one by one, so this notices a new one that matters."""
     server = Server()
     server._access = {"endpoint_url": f"http://127.0.0.1:{free_port()}", "access_key": "a", "secret_key": "s"}
 
