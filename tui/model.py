@@ -7,7 +7,7 @@ peer must not make the cluster look better than it is.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Literal
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from peer.reports import records
 
 DASH = "-"
-LABELS = "123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-# One colour for each peer or machine, in the table's order; none is close to the green, yellow and red that mean states.
+# One colour for each peer, in the table's order; none is close to the green, yellow and red that mean states.
 PEER_COLOURS = ("#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968")
 
 
@@ -149,13 +149,20 @@ def cluster_of(document: object, *, paused: bool = False) -> Cluster:
     nodes = sorted(
         told["nodes"], key=lambda node: (machines.get(node["zone"], 0), natural(node["name"]), node["id"])
     )
+    labels = labels_of([node["name"] for node in nodes])
     for index, node in enumerate(nodes):
         epoch = numbers_of(node["epoch"])
         behind = epoch is not None and newest is not None and epoch < newest
-        label = LABELS[index] if index < len(LABELS) else "+"
-        colour = machines.get(node["zone"], 0) if len(machines) > 1 else index
-        peers.append(Peer(node, label, PEER_COLOURS[colour % len(PEER_COLOURS)], behind))
+        peers.append(Peer(node, labels[index], PEER_COLOURS[index % len(PEER_COLOURS)], behind))
     return Cluster(told, tuple(peers))
+
+
+def labels_of(names: Sequence[str]) -> list[str]:
+    """One character for each peer: for the number that ends its name if those tell all apart, else for its position."""
+    numbers = [int(match[0]) for name in names if (match := re.search("[0-9]{1,9}$", name))]
+    if len({number for number in numbers if number < len(LABELS)}) < len(names):
+        numbers = list(range(1, len(names) + 1))
+    return [LABELS[number] if number < len(LABELS) else "+" for number in numbers]
 
 
 def refreshed(cluster: Cluster, requests: records.RequestsEvent) -> Cluster:

@@ -15,7 +15,7 @@ from peer.client import Event
 from tests.support.terminal.canned import JSON, PEERS, TERMINALS, cluster, healthy_events, play, screen, tell
 from tui import reading
 from tui.app import TopApp
-from tui.members.matrix import Matrix, differing, labels_of, only_differences
+from tui.members.matrix import Matrix, _labels, differing, only_differences
 
 
 def member(number: int) -> str:
@@ -139,7 +139,8 @@ def test_long_lists_of_names_are_shortened_and_labels_have_equal_width() -> None
     assert [names(some) for some in ("", "a", "ab", "abcd", "abcdef")] == [
         "", "a", "a and b", "a, b, c and d", "a, b, c and 3 others",
     ]  # fmt: skip
-    assert labels_of(3) == ["1", "2", "3"] and labels_of(62)[8:10] == [" 9", "10"]
+    peers = [{"name": f"peer-{number}"} for number in range(1, 63)]
+    assert _labels(peers[1:4]) == ["2", "3", "4"] and _labels(peers)[8:10] == [" 9", "10"]
 
 
 def events(told: dict[str, Any]) -> list[Event]:

@@ -23,7 +23,7 @@ from textual.strip import Strip
 
 from peer.status.verdict.opinions import belief
 from tui.clean import clean
-from tui.model import LABELS, LOOKS
+from tui.model import LABELS, LOOKS, labels_of
 
 if TYPE_CHECKING:
     from peer.reports.records import View, Views
@@ -60,10 +60,10 @@ class Shown:
     columns: Sequence[int]
 
 
-def labels_of(count: int) -> list[str]:
-    """The labels of `count` members: the characters of LABELS if they suffice, else numbers from 1, of equal width."""
-    if count <= len(LABELS):
-        return list(LABELS[:count])
+def _labels(views: Sequence[View]) -> list[str]:
+    """One character for each member if those suffice, else numbers from 1, of equal width."""
+    if (count := len(views)) < len(LABELS):
+        return labels_of([view["name"] for view in views])
     return [str(number).rjust(len(str(count))) for number in range(1, count + 1)]
 
 
@@ -110,7 +110,7 @@ class Matrix(ScrollView, can_focus=True):
         not post `Moved`."""
         pair = self.pair
         self._shown, self._dim = shown, dim
-        self._labels = labels_of(len(shown.views))
+        self._labels = _labels(shown.views)
         row, column = self._at
         if pair is not None:
             ids = [view["id"] for view in shown.views]

@@ -19,7 +19,8 @@ from peer.status.placement.partitions import CLASSES, Ranking, class_of, counts_
 from peer.status.verdict import opinions
 from tests import ROOT
 from tests.support.status.machines import Machines
-from tests.support.terminal.canned import node, ring
+from tests.support.terminal.canned import cluster, node, ring
+from tui.model import cluster_of
 from tui.widgets.newest import SEVERAL
 
 SCRIPT = """
@@ -37,6 +38,19 @@ console.log(JSON.stringify({
   SEVERAL,
 }));
 """
+
+
+def in_page(script: str, given: object) -> Any:
+    ran = subprocess.run(
+        [Path(sys.executable).with_name("deno"), "eval", script],
+        input=json.dumps(given),
+        cwd=ROOT / "peer/console/web/control",
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert ran.returncode == 0, ran.stderr
+    return json.loads(ran.stdout)
 
 
 def some_ring(seed: int) -> tuple[Any, Any]:
@@ -78,16 +92,7 @@ def test_the_page_judges_as_the_other_clients_do() -> None:
         for fragments in product(seats, repeat=2)
     ]
     views: Any = [{"id": "a", "believes": believes} for believes in (None, {}, {"a": "dead", "b": "suspect"})]
-    ran = subprocess.run(
-        [Path(sys.executable).with_name("deno"), "eval", SCRIPT],
-        input=json.dumps({"rings": rings, "nodes": nodes, "chunks": chunks, "views": views}),
-        cwd=ROOT / "peer/console/web/control",
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert ran.returncode == 0, ran.stderr
-    page = json.loads(ran.stdout)
+    page = in_page(SCRIPT, {"rings": rings, "nodes": nodes, "chunks": chunks, "views": views})
     assert page["rings"] == [classes(*one) for one in rings]
     assert set().union(*page["rings"]) == set(CLASSES) - {"unknown"}
     assert page["nodes"] == [
@@ -108,3 +113,30 @@ def test_clients_rank_partitions_as_the_peer_counts_them(replicas: int, code: st
     counts = counts_of(ranking.ranks)
     assert counts["unavailable"] > 0
     assert {key: counts.get(key, 256) for key in told["partitions"]} == told["partitions"]
+
+
+def test_a_peer_has_the_same_number_and_colour_on_the_page_and_in_top() -> None:
+    script = """
+    import { badgesOf } from "./ring/owners.js";
+    const given = await new Response(Deno.stdin.readable).json();
+    console.log(JSON.stringify(given.map((one) => Object.fromEntries(badgesOf(one.nodes, one.machines?.each ?? [])))));
+    """
+    labels = {
+        "peer-1 peer-4 peer-10": "14a",
+        "atoll-0 atoll-1": "01",
+        "Rome oslo berlin": "123",
+        "nas nas2 nas-2 nas10": "1234",
+        "n7 n101": "12",
+    }
+    clusters = [
+        cluster(nodes=[node(at) | {"name": name} for at, name in enumerate(names.split(), 1)])
+        for names in labels
+    ]
+    assert ["".join(peer.label for peer in cluster_of(one).peers) for one in clusters] == [*labels.values()]
+    clusters += [Machines(4, 2).told(), Machines(*[4] * 12).told()]
+    clusters[-1]["machines"]["each"].reverse()
+    for one, badges in zip(clusters, in_page(script, clusters), strict=True):
+        assert badges == {
+            peer.id: {"place": place, "label": peer.label, "colour": peer.colour}
+            for place, peer in enumerate(cluster_of(one).peers)
+        }

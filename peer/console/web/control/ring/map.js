@@ -70,7 +70,8 @@ function locator(found, at) {
 function map(ring, nodes) {
   const [at, found] = [signal(0), signal(/** @type {Told | null} */ (null))];
   const damaged = derived(() => hasDamage(states.value.cluster?.reasons ?? []));
-  const view = derived(() => viewOf(ring(), nodes(), damaged.value));
+  const machines = () => states.value.cluster?.machines?.each ?? [];
+  const view = derived(() => viewOf(ring(), nodes(), untracked(machines), damaged.value));
   const pins = () =>
     (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []).map((part) => part.partition);
   const legend = () =>

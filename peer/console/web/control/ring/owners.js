@@ -9,9 +9,24 @@ import { pendingIn } from "./partitions.js";
 /** @typedef {{giver: number, taker: number}} Move */
 
 export const NOBODY = -1;
+const COLOURS = ["#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968"];
+const LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const SLICES = 256;
 const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
 const UNWRITABLE = ["full", "read-only", "slow"]; // a hanging disk has only the flag "slow"
+
+/** By id, each peer's position, label and colour: those of `atoll top` (`tui/model.py`).
+ * @param {Told[]} nodes @param {Told[]} machines Empty unless the cluster is shown by machine. */
+export function badgesOf(nodes, machines) {
+  const machine = (/** @type {Told} */ { zone }) => machines.findIndex(({ name }) => name === zone);
+  const key = (/** @type {Told} */ { name }) => String(name).replace(/\d+/g, (run) => `\0${run.padStart(20, "0")}`);
+  const sorted = nodes.toSorted((a, b) => machine(a) - machine(b) || (key(a) < key(b) ? -1 : 1));
+  const own = sorted.map(({ name }) => LABELS[Number(/\d{1,9}$/.exec(name)?.[0])]);
+  const labels = new Set(own.filter(Boolean)).size === own.length ? own : LABELS.slice(1);
+  return new Map(sorted.map(({ id }, place) => {
+    return [id, { place, label: labels[place] ?? String(place + 1), colour: COLOURS[place % COLOURS.length] }];
+  }));
+}
 
 /** For each partition, the copies that change their owner. Empty without a change.
  * @param {Told} ring @returns {Move[][]} */

@@ -4,8 +4,7 @@ import { h, s, show } from "../../core/dom.js";
 import { count, counted } from "../../core/format.js";
 import { derived, signal } from "../../core/signal.js";
 import { standingOf } from "../health/judged.js";
-import { labelsOf } from "./labels.js";
-import { asReceived, movesOf, NOBODY, runsOf, shownOwners, sliced, tally } from "./owners.js";
+import { asReceived, badgesOf, movesOf, NOBODY, runsOf, shownOwners, sliced, tally } from "./owners.js";
 import { CLASSES, DEGRADED, FULL, ranked } from "./partitions.js";
 import { point } from "./ring.js";
 
@@ -15,8 +14,6 @@ import { point } from "./ring.js";
 /** The partition under the cursor, and the id of the selected peer or "".
  * @typedef {{at: {value: number}, selected: {value: string}}} Choice */
 
-/** Those of `atoll top`. */
-const COLOURS = ["#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968"];
 const [BAND, HEALTH, PINS] = [122, 152, 91];
 const CLOSE_UP = 8;
 const NAMED_MOST = 4;
@@ -24,24 +21,23 @@ const NAMED_MOST = 4;
 // These styles are not in page.css, so that the first view of a drive stays small.
 document.head.append(h("link", { rel: "stylesheet", href: new URL("../../style/wheel.css", import.meta.url) }));
 
-/** The ring's members, in the order and with the labels of the overview. @param {Told} ring @param {Told[]} nodes */
-function membersOf(ring, nodes) {
+/** A member that is being removed is no node any more, and has no number.
+ * @param {Told} ring @param {Told[]} nodes @param {Told[]} machines */
+function membersOf(ring, nodes, machines) {
   const members = /** @type {{id: string, name: string}[]} */ (ring.members);
-  const all = [...nodes, ...members.filter(({ id }) => !nodes.some((node) => node.id === id))];
-  const labels = labelsOf(all.map((peer) => peer.name));
+  const badges = badgesOf(nodes, machines);
   return members.map(({ id, name }, index) => {
-    const place = all.findIndex((peer) => peer.id === id);
-    const { word, look } = standingOf(nodes[place] ?? { state: "unknown" });
-    const style = { "--peer": COLOURS[place % COLOURS.length] };
-    return { id, name, index, place, word, look, style, label: labels[place] ?? String(place + 1) };
+    const { place = -1, label = "–", colour = "gray" } = badges.get(id) ?? {};
+    const { word, look } = standingOf(nodes.find((node) => node.id === id) ?? { state: "unknown" });
+    return { id, name, index, place, word, look, label, style: { "--peer": colour } };
   });
 }
 
-/** @param {Told} ring @param {Told[]} nodes @param {boolean} damaged */
-export function viewOf(ring, nodes, damaged) {
+/** @param {Told} ring @param {Told[]} nodes @param {Told[]} machines @param {boolean} damaged */
+export function viewOf(ring, nodes, machines, damaged) {
   const moves = movesOf(ring);
   const { kinds } = ranked(ring, damaged ? nodes : asReceived(ring, moves, nodes));
-  return { ring, kinds, moves, members: membersOf(ring, nodes) };
+  return { ring, kinds, moves, members: membersOf(ring, nodes, machines) };
 }
 
 /** @param {Member | undefined} member */
