@@ -191,7 +191,7 @@ def _show_chunks(stored: ObjectChunks | None) -> None:
     columns = [Column(title, str, right=title in CHUNK_TITLES[:3]) for title in CHUNK_TITLES]
     print_table(columns, [chunk_cells(chunk) for chunk in stored["chunks"]])
     if stored["next"] is not None:
-        note(f"the chunks from {stored['next']:,} on are not shown")
+        note(f"only the first {stored['next']:,} chunks are shown")
 
 
 @ring.command("history")

@@ -96,7 +96,7 @@ def chunk_cells(chunk: Chunk) -> list[str]:
         *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
         *map(_fragment, shown),
     ]
-    return [str(chunk["index"]), str(chunk["partition"]), size_text(chunk["size"]), word, " ".join(where)]
+    return [str(chunk["index"] + 1), str(chunk["partition"]), size_text(chunk["size"]), word, " ".join(where)]
 
 
 def _fragment(one: Fragment) -> str:
