@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Literal
 
 from peer.base.words import seconds_text, share_text
 from peer.status.node_status import used_part
+from peer.status.summary.facts import is_only_moving
 from tui import reading
 
 if TYPE_CHECKING:
@@ -116,6 +117,8 @@ class Cluster:
     @property
     def look(self) -> Look:
         """The glyph, word and colour of the cluster's verdict."""
+        if is_only_moving(self.told):
+            return Look("MOVING", "◒", "~", "cyan")
         return VERDICTS.get(self.told["verdict"], VERDICTS["unknown"])
 
     @property

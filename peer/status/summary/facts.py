@@ -36,6 +36,17 @@ def codes_of(reasons: Iterable[Reason]) -> set[str]:
     return {reason["code"] for reason in reasons}
 
 
+def is_only_moving(cluster: ClusterFacts) -> bool:
+    """Whether a planned move is all that makes the cluster degraded. People are then told "moving"; scripts are not."""
+    if (
+        cluster["verdict"] != "degraded"
+        or "redundancy" not in cluster
+        or not cluster["redundancy"].get("moving")
+    ):
+        return False
+    return codes_of(cluster["reasons"]) <= {"ring_changing", "chunks_moving", "catching_up", "leaving"}
+
+
 def message_of(cluster: ClusterFacts, code: str) -> str:
     """The message of the first reason with this code; "" if there is none. Warnings do not count."""
     return next((reason["message"] for reason in cluster["reasons"] if reason["code"] == code), "")

@@ -317,6 +317,8 @@ def pieces_text(cluster: ClusterFacts) -> str:
 
 
 def repair_text(cluster: ClusterFacts) -> str:
+    if facts.is_only_moving(cluster):
+        return "data is being moved"
     return "data is being moved or recoded" if "coding" in cluster else "copies are being made"
 
 

@@ -88,7 +88,7 @@ class Redundancy:
             "left_s": None if left_s is None else round(left_s, 1),
             "message": message or f"Every object {complete}.",
         }
-        if lacking and self._is_planned_move():
+        if self._coded is None and self._is_planned_move():
             if gaps := self._gaps_besides_move():
                 answer["besides_moving"] = gaps
             else:

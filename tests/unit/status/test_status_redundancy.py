@@ -13,6 +13,8 @@ from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
 from tests.support.replication.world import member, ring_of
 from tests.support.status.machines import Machines
+from tools.cli.cluster import text
+from tui.model import cluster_of, headline
 
 THREE = ring_of(*(member(index) for index in range(1, 4)))
 FIVE = ring_of(*(member(index) for index in range(1, 6)))
@@ -265,3 +267,38 @@ def test_a_join_stays_a_move_while_peers_catch_up_and_other_gaps_are_named() -> 
 def test_a_partition_that_three_owners_merge_counts_once() -> None:
     joint = joint_of(FIVE, drained(FIVE, member(2).id))
     assert judged(joint, infos(joint, merging=3 * 32))["lacking"] == 32 * 80
+
+
+@pytest.mark.parametrize(
+    ("report", "fault", "word"),
+    [
+        ({}, "", "moving"),
+        ({"objects": 0}, "", "moving"),
+        ({"relocating": False}, "", "degraded"),
+        ({"damaged": 1}, "", "degraded"),
+        *(({}, fault, "degraded") for fault in ("dead", "behind", "silent", "disk", "code")),
+    ],
+)
+def test_only_a_move_without_any_fault_is_headed_moving(
+    report: dict[str, Any], fault: str, word: str
+) -> None:
+    world = Machines(1, 1, 1, 1, code="2+1" if fault == "code" else "")
+    world.behind = {"m4-1"}
+    world.healing["m4-1"] = {
+        "fetching": 9,
+        "relocating": True,
+        "new": True,
+        "objects": 9,
+        "counted": 1,
+    } | report
+    if fault in ("dead", "behind", "silent"):
+        getattr(world, fault).add("m2-1")
+    cluster = world.told()
+    if fault == "disk":
+        cluster["reasons"].append({"code": "disk_failed", "message": ""})
+    assert cluster["verdict"] == "degraded", "scripts wait for the end of a move"
+    assert headline(cluster_of(cluster)).startswith(word.upper())
+    assert any(line.startswith(f"{word}: ") for line in text.summary(cluster))
+    assert ("degraded" in " ".join(text.everything(cluster))) == (word == "degraded")
+    if word == "moving":
+        assert cluster["summary"]["title"] == "Working, while data is being moved"

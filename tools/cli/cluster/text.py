@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, cast
 from peer.base.words import counted, rate_text, seconds_text, share_text
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
+from peer.status.summary.facts import is_only_moving
 from tools.clikit.output import size_text, time_text
 
 if TYPE_CHECKING:
@@ -42,6 +43,10 @@ def judged(answer: Mapping[str, object]) -> Cluster:
 def verdict(cluster: Cluster) -> str:
     """The verdict, and how many more failures are tolerated now."""
     return f"{cluster['verdict']}: {cluster['summary']['tolerance']}"
+
+
+def _headline(cluster: Cluster) -> str:
+    return f"moving: {cluster['summary']['tolerance']}" if is_only_moving(cluster) else verdict(cluster)
 
 
 def scrubbed(cluster: Cluster) -> str:
@@ -121,9 +126,9 @@ def coded(one: Reason) -> str:
 def partitions(cluster: Cluster) -> str:
     """How many partitions have all their owners, are degraded, or are unavailable."""
     words = (
-        "partitions: {full} of {total} with all their owners, {degraded} degraded, {unavailable} unavailable"
+        "partitions: {full} of {total} with all their owners, {degraded} {state}, {unavailable} unavailable"
     )
-    return words.format_map(cluster["partitions"])
+    return words.format(**cluster["partitions"], state="moving" if is_only_moving(cluster) else "degraded")
 
 
 def epoch(value: object) -> str:
@@ -167,7 +172,7 @@ def summary(cluster: Cluster) -> Iterator[str]:
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
     yield from filter(None, [space(cluster), scrubbed(cluster), round_trips(cluster)])
     yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
-    yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
+    yield f"{_headline(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
         yield whole
     yield from (f"  {coded(one)}" for one in (*cluster["reasons"], *cluster["warnings"]))
@@ -181,7 +186,7 @@ def summary(cluster: Cluster) -> Iterator[str]:
 def everything(cluster: Cluster) -> Iterator[str]:
     """The long form, without tables: health, all advice, the ring and each peer, but not the workers. Each line can
     be understood by itself."""
-    yield f"The cluster is {verdict(cluster)}."
+    yield f"The cluster is {_headline(cluster)}."
     yield from ("{question} {answer}: {because}.".format_map(one) for one in cluster["summary"]["answers"])
     if whole := redundancy(cluster):
         yield whole
