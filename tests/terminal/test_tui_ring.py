@@ -646,3 +646,19 @@ def test_a_click_in_the_footer_presses_the_key() -> None:
 def test_top_imports_no_private_module_of_textual() -> None:
     files = Path(tui.__file__).parent.rglob("*.py")
     assert not [file for file in files if re.search(r"textual[\w.]*(\.| import )_", file.read_text())]
+
+
+@pytest.mark.parametrize("size", [(80, 24), (160, 48)])
+def test_a_planned_join_counts_as_moving_and_shows_old_owners_until_data_has_moved(
+    size: tuple[int, int],
+) -> None:
+    told, ring = busy_join()
+    told |= {"verdict": "degraded", "redundancy": {"moving": True}}
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = await shown(app, pilot, "3")
+        assert all(words in text for words in ("MOVING", "moved 1,024", "moving 3,072", "degraded 0"))
+        labels = [label for label, _ in app.page._owners]
+        assert (set(labels[:1024]), set(labels[1024:])) == (set("45"), set("123"))
+
+    play(events(told, ring), story, size=size)

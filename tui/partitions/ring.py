@@ -21,6 +21,7 @@ from peer.status.placement.partitions import (
     standing_of,
     with_pending,
 )
+from peer.status.summary.facts import is_only_moving
 from tui.clean import clean, clean_name
 from tui.model import Peer, age_words
 from tui.page import Page
@@ -44,7 +45,7 @@ from tui.widgets.rows import Rows
 MEANING = (
     "A hash assigns each object and chunk to a partition, and each partition has a few owners. The map is the ring, cut"
     " into rows. A peer that joins takes a few partitions from each of the others; the rest stays in place. Percentages"
-    " are shares of all copies. Moved partitions count as degraded until their owners have caught up.\n\n"
+    " are shares of all copies. Moved partitions may count as degraded until their owners catch up.\n\n"
     "~ a new owner must fetch it     - a copy or fragment may be missing\n"
     "! too few of its peers are up   ? its owners are not known\n\n"
     "A cell of several partitions has the health of the worst. Arrows move the cursor; comma and full stop move it by one"
@@ -182,7 +183,10 @@ class Ring(Page):
         if (table := self._ranking.table) is None or not self._ranking.ranks or state.cluster is None:
             return Text("the ring is not known yet")
         counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.told["partitions"])
-        text = legend(counts, fewer, digits=view.digits, catching_up=self._drawn_ranks != self._ranking.ranks)
+        differs = self._drawn_ranks != self._ranking.ranks
+        if is_only_moving(state.cluster.told) and not view.digits:
+            counts, fewer, differs = counts_of(self._drawn_ranks), 0, False
+        text = legend(counts, fewer, digits=view.digits, catching_up=differs)
         if note := epoch_note(table, state.cluster.epoch):
             text.append(f"\n{note}", style="yellow")
         return text
