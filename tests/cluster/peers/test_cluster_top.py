@@ -65,7 +65,7 @@ def test_top_shows_deaths_and_drains_and_moves_to_a_live_peer(
         terminal.press("2")
         with paused(world, "transition", "peer-1", "peer-2", "peer-3"):
             assert world.atoll("node", "drain", "peer-4", "--yes").returncode == 0
-            terminal.wait_for("DEGRADED", "draining")
+            terminal.wait_for("MOVING", "draining")
         terminal.wait_for("HEALTHY", "drained")
 
         world.kill_all()
