@@ -12,6 +12,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until
 from tests.support.console.steps import Owner, choose
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -110,7 +111,7 @@ def test_a_copy_and_each_undo_name_what_has_vanished(page: Page, ann: Owner) -> 
     assert "No longer" not in page.inner_text("aside")
     delete(ann, f"c.txt?version={stored['version']}")
     page.keyboard.press(undo)
-    assert_reported(page, "c.txt")
+    until(page, "Not restored: “c.txt”.", ".toasts")
 
 
 def test_an_empty_shared_folder_is_not_said_to_be_renamed(page: Page, ann: Owner) -> None:
@@ -146,3 +147,98 @@ def test_the_folder_does_not_take_the_place_of_a_vanished_selection(page: Page, 
     page.get_by_label("More of this folder").click()
     page.get_by_role("menuitem", name="Details").click()
     until(page, "2 B in 2 files", "dialog")
+
+
+def bring_to_work(page: Page, *names: str, verb: str = "Move") -> None:
+    for name in names:
+        page.locator("virtual-list").get_by_text(name).click(modifiers=["Control"])
+    page.locator("virtual-list").get_by_text(names[0]).click(button="right")
+    page.get_by_role("menuitem", name=f"{verb} to…").click()
+    page.locator(".tree").get_by_text("Work").click()
+    page.get_by_role("button", name=verb, exact=True).click()
+
+
+@pytest.mark.parametrize("names", [["a.txt"], ["a.txt", "Trip"]], ids=["page", "cluster"])
+def test_undoing_a_move_is_not_fooled_by_another_file(page: Page, ann: Owner, names: list[str]) -> None:
+    bring_to_work(page, *names)
+    until(page, "moved", ".toasts")
+    delete(ann, "Work/a.txt")
+    ann.store("a.txt")
+    page.keyboard.press("Control+z")
+    assert_reported(page, "a.txt")
+    assert "Trip/x.txt" in keys(ann)
+
+
+@pytest.mark.parametrize("way", ["cluster", "page", "copy"])
+def test_a_merge_names_the_folder_that_vanishes_after_the_check(page: Page, ann: Owner, way: str) -> None:
+    def delete_trip(route: Route) -> None:
+        if route.request.method == "POST":
+            delete(ann, "Trip/x.txt")
+        route.fulfill(status=501, json={}) if way == "page" else route.continue_()
+
+    ann.store("Home/1", "Home/2", "Work/Home/0", "Work/Trip/x.txt")
+    page.reload()
+    load_rest(page)
+    page.route("**/copy" if way == "copy" else "**/v1/moves", delete_trip)
+    bring_to_work(page, "Home", "Trip", verb="Copy" if way == "copy" else "Move")
+    page.get_by_role("button", name="Continue").click()
+    assert_reported(page, "Trip")
+    assert "2 items" not in page.inner_text(".toasts")
+    assert "Work/Home/2" in keys(ann) and ("Home/2" in keys(ann)) == (way == "copy")
+
+
+@pytest.mark.parametrize("way", ["cluster", "page"])
+@pytest.mark.parametrize("choice", ["Move the rest", "Move everything back"])
+def test_what_an_earlier_try_has_settled_has_not_vanished(
+    page: Page, ann: Owner, way: str, choice: str
+) -> None:
+    def take_the_name(route: Route) -> None:
+        if route.request.method == "POST" and "Home/1" in keys(ann):
+            ann.store("Work/Trip/x.txt")
+        route.fulfill(status=501, json={}) if way == "page" else route.continue_()
+
+    ann.store("Home/1")
+    page.reload()
+    load_rest(page)
+    page.route("**/v1/moves", take_the_name)
+    bring_to_work(page, "Home", "Trip")
+    page.get_by_label(choice).check()
+    delete(ann, "Work/Trip/x.txt")
+    page.get_by_role("button", name="Continue").click()
+    until(page, "2 items moved", ".toasts")
+
+
+def test_a_deletion_names_what_has_vanished(page: Page, ann: Owner) -> None:
+    doomed: list[str] = []
+
+    def delete_first(route: Route) -> None:
+        while doomed:
+            delete(ann, doomed.pop())
+        route.continue_()
+
+    page.route("**/v1/shares/moves", delete_first)
+    doomed.append("Trip/x.txt")
+    choose(page, "Trip")
+    page.keyboard.press("Delete")
+    assert_reported(page, "Trip")
+
+    doomed.append("a.txt")
+    choose(page, "a.txt")
+    page.locator("virtual-list").get_by_text("b.txt").click(modifiers=["Control"])
+    page.keyboard.press("Delete")
+    assert "“a.txt” is no longer there" in until(page, "The rest is deleted", ".toasts")
+    page.keyboard.press("Control+z")
+    wait_until(lambda: keys(ann) == ["Work/y.txt", "b.txt", "c.txt"], "only b.txt is restored")
+
+
+def test_undoing_a_deletion_is_not_fooled_by_another_file(page: Page, ann: Owner) -> None:
+    ann.store("Trip/z.txt")
+    for name, key in (("a.txt", "a.txt"), ("Trip", "Trip/x.txt")):
+        choose(page, name)
+        page.keyboard.press("Delete")
+        until(page, f"“{name}” deleted", ".toasts")
+        ann.store(key, body=b"new")
+        page.keyboard.press("Control+z")
+        until(page, f"Not restored: “{key}”.", ".toasts")
+        assert ann.call("GET", f"{OBJECTS}/{key}").body == b"new"
+    assert "Trip/z.txt" in keys(ann)

@@ -22,7 +22,7 @@ const SILENT_MS = [1_000, 5_000];
 /** The pause after a failed attempt to renew the pass. */
 const AGAIN_MS = 20_000;
 /** The header Date has whole seconds, and an answer takes time. */
-const SKEW_MS = 5_000;
+export const SKEW_MS = 5_000;
 const VIEWED = /^\/v1\/(cluster|events)/;
 /** Paths at which the message of an error helps a user, by code: a mail was not sent; a policy has an unknown part.
  * @type {Record<string, RegExp>} */

@@ -4,7 +4,7 @@ import { signal } from "../../core/signal.js";
 
 /** @typedef {{code: string, message: string}} Reason */
 /** A move as `GET /v1/moves` describes it.
- * @typedef {{id: string, bucket: string, to_bucket: string, steps: {key: string, to_key: string, replace: boolean}[], reversible: boolean, state: "running" | "done" | "stopped", total: number | null, moved: number, left: number, problems: (Reason & {key: string})[], reason: Reason | null}} Job */
+ * @typedef {{id: string, bucket: string, to_bucket: string, steps: {key: string, to_key: string, replace: boolean}[], reversible: boolean, started: string, state: "running" | "done" | "stopped", total: number | null, moved: number, left: number, problems: (Reason & {key: string})[], reason: Reason | null}} Job */
 
 /** The user's moves that run, or have left files behind. */
 export const jobs = signal(/** @type {Job[]} */ ([]));

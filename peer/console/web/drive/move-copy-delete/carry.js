@@ -12,6 +12,7 @@ import { folderAround } from "../listing/names.js";
 
 /** `folder`: stands for every object whose key begins with `key`. @typedef {{key: string, folder: boolean}} Item */
 /** @typedef {Item & {to: string, replace?: boolean}} Step */
+/** `from`: the key of its step. @typedef {Omit<Step, "folder"> & {modified?: string, from?: string}} Source */
 /** Reports how many are done, and of how many (0 if unknown). @typedef {(done: number, total: number) => void} Tell */
 /** A delete marker, which hides an object. @typedef {{key: string, version: string}} Marker */
 
@@ -44,24 +45,35 @@ async function listed(bucket, key) {
   return key.endsWith("/") || first?.key === key ? first : undefined;
 }
 
-/** Those of these files and folders that do not exist. One that the user may not list is taken to exist.
- * @param {string} bucket @param {string[]} keys @param {AbortSignal} [ended] */
-export async function absent(bucket, keys, ended) {
+/** Whether the file, or one in the folder, exists and has come there at `since` or later.
+ * @param {string} bucket @param {string} key @param {number} since @param {AbortSignal} ended */
+async function present(bucket, key, since, ended) {
+  const recent = (/** @type {{modified: string}} */ { modified }) => Date.parse(modified) >= since;
+  const first = await listed(bucket, key);
+  if (!first || recent(first)) return Boolean(first);
+  for await (const page of key.endsWith("/") ? everything(bucket, key, ended) : []) if (page.some(recent)) return true;
+  return false;
+}
+
+/** Those of these files and folders that are not `present`. One that the user may not list is taken to be.
+ * @param {string} bucket @param {string[]} keys @param {AbortSignal} ended */
+export async function absent(bucket, keys, ended, since = 0) {
   const missing = new Set();
   await each(keys.filter(Boolean), async (key) => { // "" is the drive
-    ended?.throwIfAborted();
-    const exists = await listed(bucket, key).catch((error) => error.status === 403 || Promise.reject(error));
-    if (!exists) missing.add(key);
+    ended.throwIfAborted();
+    const work = present(bucket, key, since, ended);
+    if (!(await work.catch((error) => error.status === 403 || Promise.reject(error)))) missing.add(key);
   });
   return keys.filter((key) => missing.has(key));
 }
 
+/** A shared folder is listed even if it has no files. @param {string} bucket @param {string} key */
+const isShared = (bucket, key) => key.endsWith("/") && sharedFolders.of(bucket).some((one) => one.startsWith(key));
+
 /** The error for absent files and folders. @param {string} bucket @param {string[]} keys @param {string} [outcome] */
 export function vanished(bucket, [key = "", ...others], outcome = "") {
   const name = `“${key.slice(folderAround(key).length).replace(/\/$/, "")}”`;
-  if (!others.length && key.endsWith("/") && sharedFolders.of(bucket).some((folder) => folder.startsWith(key))) {
-    return new Error(`The shared folder ${name} has no files. ${outcome}`);
-  }
+  if (!others.length && isShared(bucket, key)) return new Error(`The shared folder ${name} has no files. ${outcome}`);
   const [what, it] = others.length
     ? [`${name} and ${counted(others.length, "other item")} are`, "They"]
     : [`${name} is`, "It"];
@@ -76,14 +88,14 @@ export async function takenAs(bucket, key) {
   return "";
 }
 
-/** The objects that the steps stand for, in pages, each with its new key. `modified` is missing for single files.
+/** The objects that the steps stand for, in pages, each with its new key. Single files lack `modified` and `from`.
  * @param {string} bucket @param {Step[]} steps @param {AbortSignal} ended
- * @returns {AsyncGenerator<(Omit<Step, "folder"> & {modified?: string})[]>} */
+ * @returns {AsyncGenerator<Source[]>} */
 export async function* sources(bucket, steps, ended) {
   yield steps.filter((one) => !one.folder);
   for (const { key: from, to, replace } of steps.filter((one) => one.folder)) {
     for await (const page of everything(bucket, from, ended)) {
-      yield page.map(({ key, modified }) => ({ key, to: to + key.slice(from.length), replace, modified }));
+      yield page.map(({ key, modified }) => ({ key, to: to + key.slice(from.length), replace, modified, from }));
     }
   }
 }
@@ -113,24 +125,25 @@ export async function checkOriginals(bucket, to_bucket, steps, ended) {
 
 /** Moves or copies files and folders one object at a time. Throws if a name is taken and must not be replaced. Repeating
  * it after an error does the rest. Returns the objects that are still under their old name, because they were stored
- * meanwhile or after `until`; none that was stored after `until` is replaced either. `carried` counts those that
- * this call has moved or copied.
+ * meanwhile or after `until`; none that was stored after `until` is replaced either. `skipped` has the steps of which
+ * this call has found nothing.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {"move" | "copy"} way @param {Tell} tell @param {AbortSignal} ended */
 export async function carry(bucket, to_bucket, steps, way, tell, ended, until = Infinity) {
   const total = steps.some((one) => one.folder) ? 0 : steps.length;
   const stayed = { count: 0, first: "" };
-  let [done, carried] = [0, 0];
+  const carried = new Set();
+  let done = 0;
   const newer = async (/** @type {string} */ where, /** @type {string} */ key, modified = "") =>
     until < Infinity && Date.parse(modified || (await listed(where, key))?.modified) > until;
-  /** Whether the object has left. @param {Omit<Step, "folder"> & {modified?: string}} step */
-  const one = async ({ key, to, replace, modified }) => {
+  /** Whether the object has left. @param {Source} step */
+  const one = async ({ key, to, replace, modified, from = key }) => {
     if (await newer(bucket, key, modified)) return false;
     const replaces = replace && !(await newer(to_bucket, to));
     const headers = /** @type {Record<string, string>} */ (replaces ? {} : { "if-none-match": "*" });
     const json = { key, to_bucket, to_key: to, rename: way === "move" || undefined };
     try {
       const { removed } = await ask(at(bucket, way), { method: "POST", json, headers });
-      carried += 1;
+      carried.add(from);
       return removed !== false;
     } catch (error) {
       if (error instanceof Problem && error.status === 412) throw new Error(`“${to}” exists already.`);
@@ -147,31 +160,14 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
       tell(done += 1, total);
     });
   }
-  return { ...stayed, carried };
-}
-
-/** An error that names the steps of which nothing is at the new name, if there are any. A move skips a missing source,
- * so that it can be repeated; so its end alone does not prove that anything has arrived.
- * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {number} carried How many objects have. */
-export async function shortfall(bucket, to_bucket, steps, carried) {
-  if (carried >= steps.length && (steps.length === 1 || !steps.some((step) => step.folder))) return null;
-  if (!carried && steps.some((step) => step.replace)) { // what is at the new name may have been there before
-    return vanished(bucket, steps.map((step) => step.key), "Nothing was moved or copied by this try.");
-  }
-  const missing = new Set(await absent(to_bucket, steps.map((step) => step.to)));
-  const keys = steps.filter((step) => missing.has(step.to)).map((step) => step.key);
-  if (carried + keys.length < steps.length && steps.some((step) => step.replace)) {
-    return new Error(`This try moved or copied only ${counted(carried, "file")}. The other items are no longer there.`);
-  }
-  return keys.length ? vanished(bucket, keys, keys.length < steps.length ? "The rest is done." : "") : null;
+  return { ...stayed, skipped: steps.filter(({ key }) => !carried.has(key)) };
 }
 
 /** Copies files and folders. Throws if one of them has vanished.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {Tell} tell @param {AbortSignal} ended */
 export async function copyAll(bucket, to_bucket, steps, tell, ended) {
-  const { carried } = await carry(bucket, to_bucket, steps, "copy", tell, ended);
-  const error = await shortfall(bucket, to_bucket, steps, carried);
-  if (error) throw error;
+  const keys = (await carry(bucket, to_bucket, steps, "copy", tell, ended)).skipped.map(({ key }) => key);
+  if (keys.length) throw vanished(bucket, keys, keys.length < steps.length ? "The rest is copied." : "");
 }
 
 /** Deletes objects, or versions of them, in one request. Returns what became of each. Throws the first error; others may
@@ -187,17 +183,19 @@ async function deleteTogether(bucket, objects, batch) {
 }
 
 /** Deletes files and folders. If the drive keeps old versions, the returned markers can restore them; null if there are
- * too many to remember.
- * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended @returns {Promise<Marker[] | null>} */
+ * too many to remember. `missing` has the keys of the items that were not there.
+ * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended */
 export async function removeAll(bucket, items, tell, ended) {
   /** @type {Marker[]} */
   const markers = [];
   const files = items.filter((one) => !one.folder);
   const total = files.length === items.length ? files.length : 0;
   let done = 0;
-  const some = async (/** @type {{key: string}[]} */ objects, batch = "") => {
+  const missing = new Set(items.map(({ key }) => key).filter((key) => !isShared(bucket, key)));
+  const some = async (/** @type {{key: string}[]} */ objects, batch = "", folder = "") => {
     ended.throwIfAborted();
     for (const one of await deleteTogether(bucket, objects, batch || undefined)) {
+      if (one.existed) missing.delete(folder || one.key);
       if (one.marker && markers.length <= MARKERS_MOST) markers.push({ key: one.key, version: one.version });
     }
     done += objects.length;
@@ -209,20 +207,30 @@ export async function removeAll(bucket, items, tell, ended) {
   for (const { key } of items.filter((one) => one.folder)) {
     const batch = `${key.split("/").length - 1}.${random(4)}`; // by this, Deleted shows it as one entry
     for await (const page of everything(bucket, key, ended)) {
-      if (page.length) await some(page.map(({ key }) => ({ key })), batch);
+      if (page.length) await some(page.map(({ key }) => ({ key })), batch, key);
     }
   }
-  return markers.length > MARKERS_MOST ? null : markers;
+  return { markers: markers.length > MARKERS_MOST ? null : markers, missing: [...missing] };
 }
 
-/** Removes delete markers, so that the objects that they hide exist again.
- * @param {string} bucket @param {Marker[]} markers @param {Tell} [tell] */
-export async function removeMarkers(bucket, markers, tell = () => {}) {
+/** Undoes `removeAll`. Returns the keys that have not come back: their names were taken, or their versions are gone.
+ * @param {string} bucket @param {Item[]} items @param {Marker[]} markers @param {Tell} tell @param {AbortSignal} ended */
+export async function restoreAll(bucket, items, markers, tell, ended) {
+  const vacant = async () => {
+    const keys = new Set(await absent(bucket, items.filter((one) => !one.folder).map(({ key }) => key), ended));
+    for (const { key: folder } of items.filter((one) => one.folder)) {
+      for (const { key } of markers) if (key.startsWith(folder)) keys.add(key);
+      for await (const page of everything(bucket, folder, ended)) for (const { key } of page) keys.delete(key);
+    }
+    return keys;
+  };
+  const before = await vacant();
   for (let start = 0; start < markers.length; start += KEYS_MOST) {
-    const objects = markers.slice(start, start + KEYS_MOST).map(({ key, version }) => ({ key, version }));
-    await deleteTogether(bucket, objects);
-    tell(start + objects.length, markers.length);
+    const results = await deleteTogether(bucket, markers.slice(start, start + KEYS_MOST));
+    tell(start + results.length, markers.length);
   }
+  const after = await vacant();
+  return markers.map(({ key }) => key).filter((key) => !before.has(key) || after.has(key));
 }
 
 /** Deletes everything in a drive, including old versions and unfinished uploads, then the drive. If it stops half way,

@@ -43,17 +43,20 @@ Deno.test("a move names the objects whose source has stayed", async () => {
   }
 });
 
-Deno.test("a replacing move that has carried too little is no success", async () => {
+Deno.test("what was at a name before a move does not count as arrived", async () => {
   const { fetch: real } = globalThis;
   Object.defineProperty(globalThis, "location", { value: new URL(PEER), configurable: true });
-  const { shortfall } = await import("./carry.js");
-  globalThis.fetch = () => Promise.resolve(Response.json({ objects: [{ key: "b" }] }));
+  const { absent } = await import("./carry.js");
+  const years = { a: "2020", ab: "2022", "merged/1": "2020", "merged/2": "2021", "old/1": "2020" };
+  globalThis.fetch = (url) => {
+    const { prefix = "", after = "" } = Object.fromEntries(new URL(String(url), PEER).searchParams);
+    const [key, modified] = Object.entries(years).find(([key]) => key.startsWith(prefix) && key > after) ?? [];
+    return Promise.resolve(Response.json({ objects: key ? [{ key, modified }] : [], next: key }));
+  };
   try {
-    const error = await shortfall("box", "box", [{ key: "a", to: "b", folder: false, replace: true }], 0);
-    if (!error?.message.includes("Nothing was moved")) throw new Error(String(error));
-    const steps = ["a", "c"].map((key) => ({ key, to: "b", folder: false, replace: true }));
-    const partly = await shortfall("box", "box", steps, 1);
-    if (!partly?.message.includes("only 1 file")) throw new Error(String(partly));
+    const names = ["a", "ab", "merged/", "none/", "old/"];
+    const missing = await absent("box", names, new AbortController().signal, Date.parse("2021"));
+    if (String(missing) !== "a,none/,old/") throw new Error(String(missing));
   } finally {
     globalThis.fetch = real;
   }

@@ -6,8 +6,8 @@ import { isOlder } from "../../link/older.js";
 import { progress } from "../../ui/progress.js";
 import { jobs } from "../drives/moving.js";
 
-/** `what` names the files for people.
- * @typedef {{what: string, bucket: string, to_bucket: string, steps: import("./carry.js").Step[]}} Move */
+/** `what` names the files for people. `since`: what has come to the new names from then on counts as moved by earlier tries.
+ * @typedef {{what: string, bucket: string, to_bucket: string, steps: import("./carry.js").Step[], since?: number}} Move */
 /** @typedef {import("../drives/moving.js").Job} Job */
 
 const POLL_MS = 250;

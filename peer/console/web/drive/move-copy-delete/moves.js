@@ -5,13 +5,13 @@
 import { h } from "../../core/dom.js";
 import { count, counted, exactly, size } from "../../core/format.js";
 import { random } from "../../core/random.js";
-import { ask, at, peersNow, Problem, user } from "../../link/api.js";
+import { ask, at, peersNow, Problem, SKEW_MS, user } from "../../link/api.js";
 import { cannot, isOlder } from "../../link/older.js";
 import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { fail, toast } from "../../ui/toast.js";
-import { carry, each, shortfall, sources } from "./carry.js";
+import { absent, carry, each, sources, vanished } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { choose } from "./clash.js";
 import { dismiss, preview, start, succeeded, watch } from "./cluster-moves.js";
@@ -48,6 +48,9 @@ export const reversed = ({ what, bucket, to_bucket, steps }) =>
   steps.some((one) => one.replace)
     ? null
     : { what, bucket: to_bucket, to_bucket: bucket, steps: steps.map((one) => ({ ...one, key: one.to, to: one.key })) };
+
+/** The move for a later try. @param {Move} move @param {number} began When this try did, at the earliest. */
+const repeated = (move, began = peersNow() - 2 * SKEW_MS) => ({ ...move, since: move.since ?? began });
 
 /** Throws if a file of the move is locked, so that no folder is left half moved. @param {Move} move */
 async function checkLocks({ bucket, steps }) {
@@ -114,14 +117,26 @@ export async function run(move, title = `Moving ${move.what}`, earlier = undefin
   const job = await watch(started, title);
   refresh(move);
   if (job && !succeeded(job) && !document.querySelector("dialog[open]")) review(move, job).catch(fail);
-  return Boolean(job && succeeded(job) && await arrived(move, job.moved));
+  return await completed(move, job);
 }
 
-/** Whether each item of a finished move is at its new name; if not, tells the user. @param {Move} move @param {number} moved */
-export async function arrived({ bucket, to_bucket, steps }, moved) {
-  const error = await shortfall(bucket, to_bucket, steps, moved);
-  if (error) fail(error);
-  return !error;
+/** Whether the cluster has moved each item. It tells only a total, which proves that for one item, or for plain files.
+ * @param {Move} move @param {Job} [job] */
+export async function completed(move, job) {
+  if (!job || !succeeded(job)) return false;
+  const { steps, since = job.moved ? Date.parse(job.started) : undefined } = move;
+  const proven = job.moved >= steps.length && (steps.length === 1 || !steps.some((step) => step.folder));
+  return proven || await arrived({ ...move, since }, steps);
+}
+
+/** Whether something of each doubtful step has arrived; if not, tells the user. A move skips a missing source, so that it
+ * can be repeated, and an older file at the new name proves nothing. @param {Move} move @param {Move["steps"]} doubtful */
+async function arrived({ bucket, to_bucket, steps, since }, doubtful) {
+  let names = doubtful.map((step) => step.to);
+  if (since !== undefined) names = await progress("Checking", (_, ended) => absent(to_bucket, names, ended, since));
+  const keys = doubtful.filter((step) => names.includes(step.to)).map((step) => step.key);
+  if (keys.length) fail(vanished(bucket, keys, keys.length < steps.length ? "The rest is moved." : ""));
+  return !keys.length;
 }
 
 /** Reads the lists and links of both places again. @param {Move} move */
@@ -135,7 +150,8 @@ export function refresh({ bucket, to_bucket }) {
 /** @param {Move} move @param {string} title */
 function runHere(move, title) {
   const id = random(8);
-  if (!keep(PLAN + id, { user: user.value?.name, move })) toast("Keep this page open until the move is finished.");
+  const plan = { user: user.value?.name, move: repeated(move) };
+  if (!keep(PLAN + id, plan)) toast("Keep this page open until the move is finished.");
   return attempt(id, move, title, Infinity);
 }
 
@@ -143,6 +159,7 @@ function runHere(move, title) {
  * @param {number} until What was stored later than this stays where it is. @returns {Promise<boolean>} */
 async function attempt(id, move, title, until) {
   const { what, bucket, to_bucket, steps } = move;
+  const again = repeated(move);
   let done = 0;
   const beat = () => keep(ALIVE + id, { at: Date.now(), until: Math.min(until, peersNow()) });
   const timer = setInterval(beat, BEAT_MS);
@@ -153,7 +170,7 @@ async function attempt(id, move, title, until) {
       const told = (/** @type {number} */ now, /** @type {number} */ of) => tell(done = now, of);
       return follow(bucket, to_bucket, steps, () => carry(bucket, to_bucket, steps, "move", told, ended, until));
     }, "The move is stopped");
-    const complete = !stayed.count && await arrived(move, stayed.carried);
+    const complete = !stayed.count && await arrived(move, stayed.skipped);
     forget(id);
     if (stayed.count) {
       const others = stayed.count > 1 ? ` and ${counted(stayed.count - 1, "other file")} were` : " was";
@@ -174,7 +191,7 @@ async function attempt(id, move, title, until) {
     } else {
       forget(id);
       if (!done && until === Infinity) throw error;
-      halfway(move, done, why).catch(fail);
+      halfway(again, done, why).catch(fail);
     }
     return false;
   } finally {
@@ -206,7 +223,7 @@ export function review(move, job) {
       consequences(job.problems.map((problem) => ["warn", `“${problem.key}”: ${why(problem)}`]), Infinity),
     unnamed > 0 && h("p", { class: "soft" }, `And ${counted(unnamed, "more file")}.`),
   );
-  return decide(move, text, job.left > 0, job);
+  return decide(repeated(move, Date.parse(job.started)), text, job.left > 0, job);
 }
 
 /** Asks what to do with a move of the page that was stopped or refused half way. @param {Move} move @param {number} done @param {string} why */
@@ -231,9 +248,9 @@ async function decide(move, text, refused, job) {
   const proposed = refused && back ? "back" : refused && job ? "leave" : "rest";
   const way = await choose(headline(move, job?.moved ?? true), text, ways, proposed);
   if (job && way === "leave") await dismiss(job);
-  const next = way === "rest" ? move : way === "back" && back;
+  const next = way === "rest" ? move : way === "back" && back && { ...back, since: 0 }; // some never left
   if (!next || (job && !(await beforeMove(next.bucket, next.to_bucket, next.steps)))) return;
-  if (await shown(next, run(next, undefined, job))) toast(`${move.what} moved${next === back ? " back" : ""}`);
+  if (await shown(next, run(next, undefined, job))) toast(`${move.what} moved${way === "back" ? " back" : ""}`);
 }
 
 /** Finishes the user's moves on which no tab works. */
@@ -246,8 +263,9 @@ async function finish() {
     const plan = JSON.parse(localStorage.getItem(name) ?? "{}");
     if (!(peersNow() - alive.until < KEPT_MS)) forget(id);
     else if (plan.user === user.value?.name) {
-      const work = attempt(id, plan.move, `Finishing the move of ${plan.move.what}`, alive.until);
-      if (await shown(plan.move, work)) toast(`The interrupted move of ${plan.move.what} is finished`);
+      const move = repeated(plan.move, 0); // plans of earlier versions have no time
+      const work = attempt(id, move, `Finishing the move of ${move.what}`, alive.until);
+      if (await shown(move, work)) toast(`The interrupted move of ${move.what} is finished`);
     }
   }
 }

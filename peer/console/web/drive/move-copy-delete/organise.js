@@ -9,7 +9,7 @@ import { object, Problem, request } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { fail, toast } from "../../ui/toast.js";
-import { absent, checkOriginals, copyAll, each, removeAll, removeMarkers, takenAs, vanished } from "./carry.js";
+import { absent, checkOriginals, copyAll, each, removeAll, restoreAll, takenAs, vanished } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
@@ -270,12 +270,9 @@ export async function place(carried, to) {
   const undo = () => {
     const back = progress(`Undoing: ${named}`, async (tell, ended) => {
       await checkOriginals(bucket, to.bucket, stepsOf(steps), ended);
-      const missing = await absent(to.bucket, made.map((copy) => copy.key), ended);
-      const rest = made.filter((copy) => !missing.includes(copy.key));
-      await removeAll(to.bucket, rest, tell, ended);
-      if (missing.length) {
-        fail(vanished(to.bucket, missing, rest.length ? "The rest is undone." : "Nothing was undone."));
-      }
+      const { missing } = await removeAll(to.bucket, made, tell, ended);
+      const outcome = missing.length < made.length ? "The rest is undone." : "Nothing was undone.";
+      if (missing.length) fail(vanished(to.bucket, missing, outcome));
     });
     changed(to.bucket, { gone: made.map((one) => one.key) }, back);
     return back.catch(fail);
@@ -321,18 +318,21 @@ export async function remove(here, entries) {
     (tell, ended) => follow(here.bucket, null, entries, () => removeAll(here.bucket, entries, tell, ended)),
   );
   changed(here.bucket, { gone: keys }, work);
-  const markers = await work;
-  if (owner || !drive.versions) toast(`${what} deleted`);
-  else if (!markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
-  else toast(`${what} deleted`, { undo: () => restore(here, markers, entries).catch(fail) });
+  const { markers, missing } = await work;
+  const restorable = !owner && drive.versions;
+  const undo = restorable && markers?.length ? () => restore(here, markers, entries).catch(fail) : undefined;
+  const rest = missing.length < keys.length ? "The rest is deleted." : "";
+  if (missing.length) toast(vanished(here.bucket, missing, rest).message, { undo, error: true });
+  else if (restorable && !markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
+  else toast(`${what} deleted`, { undo });
 }
 
-/** Removes delete markers, so that the files that they hide exist again.
- * @param {Here} here @param {import("./carry.js").Marker[]} markers @param {Entry[]} [entries] Restored entries, which the list shows at once. */
-export async function restore(here, markers, entries = []) {
-  const work = progress("Restoring", (tell) => removeMarkers(here.bucket, markers, tell));
+/** @param {Here} here @param {import("./carry.js").Marker[]} markers @param {Entry[]} entries */
+async function restore(here, markers, entries) {
+  const work = progress("Restoring", (tell, ended) => restoreAll(here.bucket, entries, markers, tell, ended));
   changed(here.bucket, { come: entries }, work);
-  await work;
+  const [key, ...others] = await work;
   here.changed();
-  await checkPresent(here.bucket, entries, entries.length > 1 ? "Any others are restored." : "Nothing was restored.");
+  const what = `“${key}”${others.length ? ` and ${counted(others.length, "other file")}` : ""}`;
+  if (key) throw new Error(`Not restored: ${what}. Replaced or removed meanwhile; look in Old versions and Deleted.`);
 }

@@ -12,7 +12,7 @@ import { fail, messages, tasks, toast } from "../../ui/toast.js";
 import { jobs, namesIn } from "../drives/moving.js";
 import { nameAt } from "../sharing/shared.js";
 import { followed, succeeded, watch } from "./cluster-moves.js";
-import { arrived, headline, refresh, review } from "./moves.js";
+import { completed, headline, refresh, review } from "./moves.js";
 
 /** @typedef {import("../drives/moving.js").Job} Job */
 
@@ -20,10 +20,11 @@ const LOOK_MS = 30_000;
 const MAX_CARDS = 3;
 
 /** @param {Job} job @returns {import("./cluster-moves.js").Move} */
-const moveOf = ({ bucket, to_bucket, steps }) => ({
+const moveOf = ({ bucket, to_bucket, steps, reversible }) => ({
   what: steps.length === 1 ? `“${nameAt(bucket, steps[0]?.key ?? "")}”` : counted(steps.length, "item"),
   bucket,
   to_bucket,
+  since: reversible ? 0 : undefined, // it may finish or take back an earlier move
   steps: steps.map(({ key, to_key, replace }) => ({ key, to: to_key, replace, folder: !key || key.endsWith("/") })),
 });
 
@@ -46,7 +47,7 @@ async function adopt(job) {
   const move = moveOf(job);
   const ended = await watch(job, `Moving ${move.what}`);
   refresh(move);
-  if (ended && succeeded(ended) && await arrived(move, ended.moved)) toast(`${move.what} moved`);
+  if (await completed(move, ended)) toast(`${move.what} moved`);
 }
 
 /** Fetches the user's moves. If that fails, the known ones stay. */
