@@ -86,7 +86,7 @@ def test_a_user_stores_organises_and_shares_files_that_another_user_does_not_see
         page.keyboard.press("Escape")
         choose(page, "<b>letter<b>.txt")
         page.locator("virtual-list").press("Delete")
-        until(page, "deleted", ".toasts")
+        until(page, "” deleted", ".toasts")
         page.get_by_role("button", name="Undo").click()
         until(page, "<b>letter<b>.txt", "virtual-list")
         organise(page)

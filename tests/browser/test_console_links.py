@@ -114,7 +114,7 @@ def test_moves_and_deletions_say_first_what_becomes_of_links(cluster: ClusterWor
         page.keyboard.press("Delete")
         until(page, "Your link to “Party” ends.", "dialog")
         press(page, "Delete")
-        until(page, "deleted", ".toasts")
+        until(page, "” deleted", ".toasts")
         assert status(party) == 410
         page.get_by_role("button", name="Undo").click()
         until(page, "Shared", "virtual-list")
@@ -171,7 +171,7 @@ def test_at_an_older_peer_the_page_says_that_a_link_ends_and_revokes_it(
         page.keyboard.press("Delete")
         until(page, "Your link to “Trip” ends")
         press(page, "Delete")
-        until(page, "deleted", ".toasts")
+        until(page, "” deleted", ".toasts")
         assert not links(owner)
 
 
@@ -215,7 +215,7 @@ def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_
         until(page, "What you upload is visible to links-ben.", ".toasts")
         row(page, "diary.txt").click()
         page.keyboard.press("Delete")
-        until(page, "deleted", ".toasts")
+        until(page, "” deleted", ".toasts")
         until(page, "What you put here is visible to links-ben.")
 
         page.locator(".crumbs a").first.click()

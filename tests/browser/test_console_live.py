@@ -54,8 +54,11 @@ def test_only_a_tab_in_use_polls(cluster: ClusterWorld, page: Page, ann: Owner) 
     ann.call("DELETE", "/v1/buckets/<drive>/objects/old.txt")
     clock.advance(10)
     assert "new.txt" in page.inner_text(LIST) and "old.txt" not in page.inner_text(LIST)
+    ann.store("next.txt")  # the first pause had begun before the change
+    clock.advance(10)
+    assert "next.txt" in page.inner_text(LIST)
 
-    assert listings(clock.advance(280, 280))
+    assert listings(clock.advance(270, 270))
     audit = cluster.json_of(f"/v1/audit?user={ann.name}")["events"]
     clock.advance(10, 10)
     ann.store("idle.txt")

@@ -100,7 +100,7 @@ def test_a_folder_is_shared_viewed_edited_and_taken_back(
         until(his, "mine.txt", LIST)
         act(his, "plan.txt", "Delete")
         press(his, "Delete")
-        assert "Undo" not in until(his, "deleted", ".toasts")
+        assert "Undo" not in until(his, "” deleted", ".toasts")
         assert keys(ann) == ["Home/Trip/Day 1/sea.jpg", "Home/Trip/mine.txt", "Home/sea-tax.jpg"]
         assert not refused
 
