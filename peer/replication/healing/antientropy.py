@@ -25,7 +25,6 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, product
-from math import ceil
 
 from peer.base.backoff import Backoff
 from peer.base.pace import Pace
@@ -107,10 +106,8 @@ class AntiEntropy(Worker):
         self._seen: Epoch | None = None
         self._shared: tuple[Epoch | None, _Shared] = None, {}
         self._gains: tuple[Epoch | None, bool] = None, False
-        self._partitions_at_first = 0
-        """How many partitions' chunks had to be fetched after the last change of the ring."""
-        self._comparisons_at_first = 0
-        self._incoming: set[int] = set()  # those partitions; the ones that it keeps are only compared
+        self._incoming: set[tuple[int, int]] = set()
+        """Each gained (dataset, partition) that no comparison has completed yet (see `Countdown`). Only for reports."""
         self._tasks: deque[_Task] = deque()
         self._doing: list[_Task] = []  # begun, and not confirmed yet
         self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
@@ -176,6 +173,7 @@ class AntiEntropy(Worker):
     def pulled(self, dataset: int, partition: int) -> None:
         """For `Copies.on_pulled`."""
         self._countdown.pulled(dataset, partition)
+        self._incoming.discard((dataset, partition))
         self.note_progress()
 
     def try_again(self) -> None:
@@ -420,7 +418,6 @@ class AntiEntropy(Worker):
         self.try_again()  # calls fail while two peers are in different epochs
         still = {(t.member, p) for t in self._tasks if t.gained and t.dataset == CHUNKS for p in t.partitions}
         unfilled = {p for t in self._left() if t.gained and t.dataset == FRAGMENTS for p in t.partitions}
-        unfetched, about = self._incoming & self.pending, self._incoming_left()
         self._tasks.clear()
         members = {member.id for member in epoch.everybody}
         self._unsure = {member: since_s for member, since_s in self._unsure.items() if member in members}
@@ -443,27 +440,21 @@ class AntiEntropy(Worker):
         fragments = self._chunk_tasks(seated, _Task("", FRAGMENTS, [], now, gained=True))
         self._tasks.extend(_mixed(copies, fragments))
         self._tasks.extend(self._chunk_tasks(wanted, _Task("", CHUNKS, [], now, former=True)))
-        self._count_incoming(epoch, before, unfetched, about)
+        self._note_incoming(epoch, before)
         self.detail["fetching"] = self.fetching
 
-    def _count_incoming(self, epoch: Epoch, before: Epoch | None, unfetched: set[int], about: int) -> None:
-        """Start the estimate for the planned tasks. Earlier changes left `unfetched`, estimated at `about` partitions."""
-        new = planned = self.pending
+    def _note_incoming(self, epoch: Epoch, before: Epoch | None) -> None:
+        """Of the planned tasks, note what is gained now or left from earlier changes. The rest is only compared."""
+        new = planned = {(task.dataset, p) for task in self._tasks for p in task.partitions}
         if before is not None or epoch.previous is not None:  # else it has restarted, and any may be new
-            mine = (p for p in planned if self._me in epoch.table.owners(p))
-            new = {p for p in mine if self._me not in self._owners_before(epoch, before, p)}
-            new.update(self._gained_seats(epoch, before))
-        self._incoming = planned & (new | unfetched)
-        self._partitions_at_first = min(len(self._incoming), len(new) + about)
-        self._comparisons_at_first = self._incoming_comparisons()
+            new = {(CHUNKS, p) for _, p in planned if self._me not in self._owners_before(epoch, before, p)}
+            new.update((FRAGMENTS, p) for p in self._gained_seats(epoch, before))
+        self._incoming = planned & (new | self._incoming)
 
-    def _incoming_comparisons(self) -> int:
-        moves = (task for task in self._left() if task.former or task.gained)
-        return sum(len(self._incoming.intersection(task.partitions)) for task in moves)
-
-    def _incoming_left(self) -> int:
-        left = self._incoming_comparisons()
-        return ceil(self._partitions_at_first * left / self._comparisons_at_first) if left else 0
+    def _unfetched(self) -> set[int]:
+        """The incoming partitions. While only further comparisons are left, one partition stands for those."""
+        left = {p for task in self._left() if task.former or task.gained for p in task.partitions}
+        return left & {p for _, p in self._incoming} or ({max(left)} if left else set())
 
     def _chunk_tasks(self, wanted: dict[str, list[int]], like: _Task) -> list[_Task]:
         """Tasks to fetch the chunks of these partitions (member -> partitions). They alternate between the members,
@@ -515,7 +506,7 @@ class AntiEntropy(Worker):
     def fetching(self) -> int:
         """An estimate of how many partitions' chunks this peer still has to fetch after a change of the ring. It is 0
         only when all comparisons for that change are done."""
-        about = self._incoming_left() or min(1, self._comparisons_left())
+        about = len(self._unfetched())
         epoch = self._epoch()
         if about or epoch is None or epoch is self._seen:
             return about
@@ -535,7 +526,7 @@ class AntiEntropy(Worker):
     @property
     def pending(self) -> set[int]:
         """The partitions whose chunks this peer still has to fetch after a change of the ring, as far as it knows."""
-        found = {p for task in self._left() if task.former or task.gained for p in task.partitions}
+        found = self._unfetched()
         epoch, seen = self._epoch(), self._seen
         if epoch is not None and seen is not None and epoch is not seen:  # it has no tasks yet
             found.update(p for p in differing(seen.table, epoch.table) if self._me in epoch.table.owners(p))

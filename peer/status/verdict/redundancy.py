@@ -160,7 +160,10 @@ class Redundancy:
         if not (merging or fetching or self._is_ring_changing):
             return None
         changing = ceil(merging / self._epoch.table.width)  # the owners that stay merge a partition, too
-        lacking, left_s = self._objects_in(max(changing, fetching)), self._moving_s()
+        pending = 0  # the bitmap that the Ring shows; in the sums, a partition counts for each new owner
+        for member in self._healing:
+            pending |= int.from_bytes(self._snapshot.info(member).get("pending") or b"", "little")
+        lacking, left_s = self._objects_in(pending.bit_count() or max(changing, fetching)), self._moving_s()
         subject = f"{self._objects_text(lacking)} are still to be copied to their new owners"
         return Lack(f"{subject}{self._time_left_text(left_s, self._healing)}.", lacking, left_s)
 

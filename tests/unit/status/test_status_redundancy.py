@@ -302,3 +302,9 @@ def test_only_a_move_without_any_fault_is_headed_moving(
     assert ("degraded" in " ".join(text.everything(cluster))) == (word == "degraded")
     if word == "moving":
         assert cluster["summary"]["title"] == "Working, while data is being moved"
+
+
+def test_the_files_to_move_are_those_of_the_partitions_that_the_ring_shows_as_pending() -> None:
+    reports = infos(FIVE, fetching=8, merging=8)
+    reports[member(1).id]["pending"], reports[member(2).id]["pending"] = b"\xff\0", b"\x0f\x0f"
+    assert judged(FIVE, reports)["lacking"] == 12 * 80

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from peer.replication.copying.reconcile import Pulled
-from peer.replication.healing.antientropy import AntiEntropy
+from peer.replication.healing.antientropy import GAINED_BATCH, AntiEntropy
 from peer.replication.healing.service import Healing
 from peer.replication.messages import CHUNKS
 from ring.changes import completed, joined, joint_of
@@ -26,9 +26,16 @@ def worker_of(store: Store, number: int, epochs: list[Epoch]) -> AntiEntropy:
     def former(partition: int) -> list[str]:
         return list(set(THREE.table.owners(partition)) - set(FINAL.table.owners(partition)))
 
-    copies = AsyncMock(numbers=[CHUNKS])
-    copies.pull_unconfirmed.return_value = Pulled()
-    return AntiEntropy(store.peer.env, member(number).id, copies, lambda: epochs[-1], lambda _: True, former)
+    async def pull(dataset: int, _member: str, partitions: list[int], _paused: object) -> Pulled:
+        for partition in partitions:
+            worker.pulled(dataset, partition)
+        return Pulled()
+
+    copies = AsyncMock(numbers=[CHUNKS], pull_unconfirmed=pull)
+    worker = AntiEntropy(
+        store.peer.env, member(number).id, copies, lambda: epochs[-1], lambda _: True, former
+    )
+    return worker
 
 
 def test_only_gained_partitions_count_but_kept_ones_hold_the_count_above_zero() -> None:
@@ -42,7 +49,9 @@ def test_only_gained_partitions_count_but_kept_ones_hold_the_count_above_zero() 
                 epochs.append(JOINT if len(counts) < 5 else FINAL)
                 await worker.step()
                 counts.append(worker.fetching)
+                assert len(worker.pending) == worker.fetching, "the Ring and status show the same progress"
             assert counts[0] == planned and counts[-1] == 0 < counts[-2]
+            assert counts[1] == max(1, planned - GAINED_BATCH), "the first comparison fetches everything"
             assert counts == sorted(counts, reverse=True) and counts[6] > planned / 2
         restarted = worker_of(store, 4, [FINAL])
         restarted._plan_fetches(FINAL)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import pairwise
 
 import pytest
 
@@ -374,8 +373,8 @@ def test_gained_partitions_are_compared_first_and_count_as_fetching_until_then()
     simulate_stores(scenario, 4)
 
 
-def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_one() -> None:
-    """Goal: the count of partitions to fetch falls with each comparison and includes the one in progress, so that a former
+def test_the_count_to_fetch_falls_with_each_first_comparison_and_includes_the_running_one() -> None:
+    """Goal: a partition counts until its first comparison has ended, and one counts until all have, so that a former
     owner is kept until the last batch has arrived."""
 
     async def scenario(world: SimPeers, *stores: Store) -> None:
@@ -392,10 +391,14 @@ def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_
         await worker.step()
         told[0] = whole
         seen: list[int] = []
+        left = {p for p, owners in enumerate(whole.table.all_owners) if d.id in owners}
+        d.replica.copies.on_pulled = worker.pulled
         pull = d.replica.copies.pull_unconfirmed
 
         async def watched(side: int, member: str, partitions: Sequence[int], *_: object) -> Pulled:
             seen.append(worker.fetching)
+            assert worker.fetching == max(1, len(left))
+            left.difference_update(partitions)
             assert worker.to_fetch([]), "what is gained comes first, so a former owner is needed to the end"
             return await pull(side, member, partitions)
 
@@ -406,7 +409,7 @@ def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_
         again = AntiEntropy(d.env, d.id, d.replica.copies, lambda: whole, lambda _: True)
         again._plan_fetches(whole)
         assert again.to_fetch([]) == 0 and again.to_fetch(former), "a restart forgets what was gained"
-        assert all(earlier > later > 0 for earlier, later in pairwise(seen))
+        assert seen[0] > seen[-1] == 1
 
     simulate_stores(scenario, 4)
 
