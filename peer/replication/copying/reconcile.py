@@ -128,7 +128,7 @@ class Copies:
         self._throttle = throttle
         self.is_far: Callable[[str], bool] = lambda member: False
         self._slow_keys = 2  # how many registers make SLOW_FETCH_BYTES, by the last answer
-        self.on_pulled: Callable[[int, int], None] = lambda number, partition: None
+        self.on_pulled: Callable[[int, str, int], None] = lambda number, member, partition: None
         """Called when a pull has completed a partition, and missed no chunk meanwhile."""
         self._rechecked: dict[tuple[int, str, int], int] = {}
         """(dataset, member, partition) -> the difference for which this peer last rebuilt its digest, in one epoch."""
@@ -253,7 +253,7 @@ class Copies:
                     differ.append(partition)
                 else:
                     self._rechecked.pop((number, member, partition), None)
-                    self.on_pulled(number, partition)
+                    self.on_pulled(number, member, partition)
             await self._throttle.each(
                 differ,
                 lambda partition: self._pull_partition(number, member, tag, partition, pulled),
@@ -284,7 +284,7 @@ class Copies:
         if differ and not behind:
             self._recheck_digest(number, member, partition, difference)
         if pulled.missing == missing_before:
-            self.on_pulled(number, partition)
+            self.on_pulled(number, member, partition)
 
     def _recheck_digest(self, number: int, member: str, partition: int, difference: int) -> None:
         """Have a digest rebuilt that differs although this peer lacks no row: it may be wrong. Do so once for each

@@ -106,8 +106,8 @@ class AntiEntropy(Worker):
         self._seen: Epoch | None = None
         self._shared: tuple[Epoch | None, _Shared] = None, {}
         self._gains: tuple[Epoch | None, bool] = None, False
-        self._incoming: set[tuple[int, int]] = set()
-        """Each gained (dataset, partition) that no comparison has completed yet (see `Countdown`). Only for reports."""
+        self._incoming: dict[tuple[int, int], Sequence[str]] = {}
+        """Gained (dataset, partition) -> the members that had it before, until one was compared. Only for reports."""
         self._tasks: deque[_Task] = deque()
         self._doing: list[_Task] = []  # begun, and not confirmed yet
         self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
@@ -170,10 +170,12 @@ class AntiEntropy(Worker):
             self._soon.setdefault((member, dataset, partition), self.env.now())
             self.wake()
 
-    def pulled(self, dataset: int, partition: int) -> None:
+    def pulled(self, dataset: int, member: str, partition: int) -> None:
         """For `Copies.on_pulled`."""
         self._countdown.pulled(dataset, partition)
-        self._incoming.discard((dataset, partition))
+        # Not any member: two new owners agree while both are empty.
+        if member in self._incoming.get((dataset, partition), ()):
+            del self._incoming[dataset, partition]
         self.note_progress()
 
     def try_again(self) -> None:
@@ -445,11 +447,16 @@ class AntiEntropy(Worker):
 
     def _note_incoming(self, epoch: Epoch, before: Epoch | None) -> None:
         """Of the planned tasks, note what is gained now or left from earlier changes. The rest is only compared."""
-        new = planned = {(task.dataset, p) for task in self._tasks for p in task.partitions}
-        if before is not None or epoch.previous is not None:  # else it has restarted, and any may be new
-            new = {(CHUNKS, p) for _, p in planned if self._me not in self._owners_before(epoch, before, p)}
-            new.update((FRAGMENTS, p) for p in self._gained_seats(epoch, before))
-        self._incoming = planned & (new | self._incoming)
+        earlier, self._incoming = self._incoming, {}
+        for dataset, p in {(task.dataset, p) for task in self._tasks for p in task.partitions}:
+            if before is None and epoch.previous is None:  # it has restarted, and any may be new
+                had = self._former(p)
+            elif dataset == FRAGMENTS and before is not None:
+                had = [m for m in epoch.holders(p) if seat_in(before, m, p) == seat_in(epoch, m, p)]
+            else:
+                had = self._owners_before(epoch, before, p)
+            if self._me not in (had := earlier.get((dataset, p), had)):
+                self._incoming[dataset, p] = had
 
     def _unfetched(self) -> set[int]:
         """The incoming partitions. While only further comparisons are left, one partition stands for those."""

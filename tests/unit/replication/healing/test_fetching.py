@@ -26,9 +26,9 @@ def worker_of(store: Store, number: int, epochs: list[Epoch]) -> AntiEntropy:
     def former(partition: int) -> list[str]:
         return list(set(THREE.table.owners(partition)) - set(FINAL.table.owners(partition)))
 
-    async def pull(dataset: int, _member: str, partitions: list[int], _paused: object) -> Pulled:
+    async def pull(dataset: int, source: str, partitions: list[int], _paused: object) -> Pulled:
         for partition in partitions:
-            worker.pulled(dataset, partition)
+            worker.pulled(dataset, source, partition)
         return Pulled()
 
     copies = AsyncMock(numbers=[CHUNKS], pull_unconfirmed=pull)
@@ -80,5 +80,20 @@ def test_a_peer_is_new_until_it_has_caught_up_or_may_have_missed_writes(event: s
             await worker.step()
         await worker.step()
         assert not worker.is_new
+
+    simulate_stores(scenario)
+
+
+def test_a_comparison_with_another_new_owner_is_no_progress() -> None:
+    async def scenario(_: object, store: Store, *__: Store) -> None:
+        second = joint_of(FINAL, joined(FINAL, member(5)))
+        epochs = [JOINT]
+        worker = worker_of(store, 4, epochs)
+        worker._alive = lambda other: other == member(5).id
+        for epoch in (JOINT, FINAL, second, completed(second)):
+            epochs.append(epoch)
+            while await worker.step():
+                pass
+            assert worker.fetching == epoch.table.partitions_of(member(4).id)
 
     simulate_stores(scenario)
