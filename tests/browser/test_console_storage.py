@@ -397,3 +397,20 @@ def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld,
         ida.sure("4 old versions frees")
         assert "whole" in until(ida.page, "7.0 KB freed")
         ida.counted(138)
+
+
+@pytest.mark.slow
+def test_a_file_that_is_purged_during_its_restore_is_named(cluster: ClusterWorld, browser: Browser) -> None:
+    with keeper(cluster, browser, "tidy-zoe") as zoe:
+        zoe.put("a")
+        [stored] = zoe.do("GET", "/versions")["versions"]
+        zoe.delete("a")
+        zoe.go("~deleted", "1 file, 1.0 KB")
+
+        def purge_first(route: Route) -> None:
+            zoe.do("DELETE", f"/objects/a?version={stored['version']}")
+            route.continue_()
+
+        zoe.page.route("**/delete", purge_first, times=1)
+        zoe.click("Restore: “a”")
+        assert "there again" not in until(zoe.page, "It was deleted or moved meanwhile", "body")

@@ -91,7 +91,7 @@ def test_a_copy_and_each_undo_name_what_has_vanished(page: Page, ann: Owner) -> 
     choose(page, "a.txt")
     rows.get_by_text("b.txt").click(modifiers=["Control"])
     rows.get_by_text("b.txt").drag_to(rows.get_by_text("Work"))
-    until(page, "2 items moved", ".toasts")
+    until(page, "2 files moved", ".toasts")
     delete(ann, "Work/a.txt")
     page.keyboard.press(undo)
     assert_reported(page, "a.txt")
@@ -183,7 +183,7 @@ def test_a_merge_names_the_folder_that_vanishes_after_the_check(page: Page, ann:
     bring_to_work(page, "Home", "Trip", verb="Copy" if way == "copy" else "Move")
     page.get_by_role("button", name="Continue").click()
     assert_reported(page, "Trip")
-    assert "2 items" not in page.inner_text(".toasts")
+    assert "files moved" not in page.inner_text(".toasts")
     assert "Work/Home/2" in keys(ann) and ("Home/2" in keys(ann)) == (way == "copy")
 
 
@@ -205,7 +205,7 @@ def test_what_an_earlier_try_has_settled_has_not_vanished(
     page.get_by_label(choice).check()
     delete(ann, "Work/Trip/x.txt")
     page.get_by_role("button", name="Continue").click()
-    until(page, "2 items moved", ".toasts")
+    until(page, "1 file of 2 items moved", ".toasts")
 
 
 def test_a_deletion_names_what_has_vanished(page: Page, ann: Owner) -> None:
@@ -242,3 +242,71 @@ def test_undoing_a_deletion_is_not_fooled_by_another_file(page: Page, ann: Owner
         until(page, f"Not restored: “{key}”.", ".toasts")
         assert ann.call("GET", f"{OBJECTS}/{key}").body == b"new"
     assert "Trip/z.txt" in keys(ann)
+
+
+def test_a_file_that_another_stores_at_the_new_name_is_not_said_to_have_moved(page: Page, ann: Owner) -> None:
+    def hide_the_loss(route: Route) -> None:
+        if route.request.method != "POST":
+            return route.continue_()
+        delete(ann, "Trip/x.txt")
+        answer = route.fetch()
+        ann.store("Work/Trip/other.txt")
+        return route.fulfill(response=answer)
+
+    page.route("**/v1/moves", hide_the_loss)
+    bring_to_work(page, "a.txt", "Trip")
+    assert "1 file moved" in until(page, "moved", ".toasts")
+
+
+def test_what_never_left_is_not_said_to_have_moved_back(page: Page, ann: Owner) -> None:
+    def take_the_name(route: Route) -> None:
+        if route.request.method == "POST" and "Trip/z.txt" in keys(ann):
+            ann.store("new/x.txt")
+        route.continue_()
+
+    ann.store("Trip/z.txt")
+    page.route("**/v1/moves", take_the_name)
+    begin_rename(page, "Trip")
+    page.keyboard.press("Enter")
+    page.get_by_label("Move everything back").check()
+    delete(ann, "new/x.txt")
+    delete(ann, "new/z.txt")
+    page.get_by_role("button", name="Continue").click()
+    assert "0 files of “Trip” moved back" in until(page, "moved", ".toasts")
+
+
+def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: Page, ann: Owner) -> None:
+    terms = {"bucket": ann.drive, "prefix": "Trip/"}
+    assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status < 300
+    page.reload()
+    load_rest(page)
+    choose(page, "Trip")
+    page.keyboard.press("Delete")
+    until(page, "Delete what is shared?", "dialog")
+    assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
+    page.locator("dialog").get_by_role("button", name="Delete").click()
+    assert "Nothing is left to delete here" in until(page, "“Trip”", ".toasts")
+
+
+def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owner) -> None:
+    def send_twice(route: Route) -> None:
+        route.fetch()
+        route.continue_()
+
+    page.route("**/move", send_twice)
+    page.route("**/delete", send_twice)
+    begin_rename(page, "a.txt")
+    page.keyboard.press("Enter")
+    assert "is now called" in until(page, "“a.txt”", ".toasts")
+    begin_copy(page, "c.txt")
+    page.get_by_role("button", name="Copy", exact=True).click()
+    until(page, "copied", ".toasts")
+    page.keyboard.press("Control+z")
+    assert "Nothing was" not in until(page, "“c (2).txt” is no longer there", ".toasts")
+    choose(page, "b.txt")
+    page.keyboard.press("Delete")
+    until(page, "Nothing is left to delete here", ".toasts")
+    page.keyboard.press("Control+z")
+    wait_until(
+        lambda: page.title() and "b.txt" in keys(ann), "it is restored"
+    )  # routes run in the page's calls

@@ -55,25 +55,23 @@ async function present(bucket, key, since, ended) {
   return false;
 }
 
-/** Those of these files and folders that are not `present`. One that the user may not list is taken to be.
+/** Those of these files and folders that are not `present`. `assumed`: whether one is that the user may not list.
  * @param {string} bucket @param {string[]} keys @param {AbortSignal} ended */
-export async function absent(bucket, keys, ended, since = 0) {
+export async function absent(bucket, keys, ended, { since = 0, assumed = true } = {}) {
   const missing = new Set();
   await each(keys.filter(Boolean), async (key) => { // "" is the drive
     ended.throwIfAborted();
     const work = present(bucket, key, since, ended);
-    if (!(await work.catch((error) => error.status === 403 || Promise.reject(error)))) missing.add(key);
+    if (!(await work.catch((error) => error.status === 403 ? assumed : Promise.reject(error)))) missing.add(key);
   });
   return keys.filter((key) => missing.has(key));
 }
 
-/** A shared folder is listed even if it has no files. @param {string} bucket @param {string} key */
-const isShared = (bucket, key) => key.endsWith("/") && sharedFolders.of(bucket).some((one) => one.startsWith(key));
-
 /** The error for absent files and folders. @param {string} bucket @param {string[]} keys @param {string} [outcome] */
 export function vanished(bucket, [key = "", ...others], outcome = "") {
   const name = `“${key.slice(folderAround(key).length).replace(/\/$/, "")}”`;
-  if (!others.length && isShared(bucket, key)) return new Error(`The shared folder ${name} has no files. ${outcome}`);
+  const shared = key.endsWith("/") && sharedFolders.of(bucket).some((folder) => folder.startsWith(key));
+  if (shared && !others.length) return new Error(`The shared folder ${name} has no files. ${outcome}`);
   const [what, it] = others.length
     ? [`${name} and ${counted(others.length, "other item")} are`, "They"]
     : [`${name} is`, "It"];
@@ -132,7 +130,7 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
   const total = steps.some((one) => one.folder) ? 0 : steps.length;
   const stayed = { count: 0, first: "" };
   const carried = new Set();
-  let done = 0;
+  let [done, moved] = [0, 0];
   const newer = async (/** @type {string} */ where, /** @type {string} */ key, modified = "") =>
     until < Infinity && Date.parse(modified || (await listed(where, key))?.modified) > until;
   /** Whether the object has left. @param {Source} step */
@@ -144,6 +142,7 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
     try {
       const { removed } = await ask(at(bucket, way), { method: "POST", json, headers });
       carried.add(from);
+      moved += 1;
       return removed !== false;
     } catch (error) {
       if (error instanceof Problem && error.status === 412) throw new Error(`“${to}” exists already.`);
@@ -160,7 +159,7 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
       tell(done += 1, total);
     });
   }
-  return { ...stayed, skipped: steps.filter(({ key }) => !carried.has(key)) };
+  return { ...stayed, moved, skipped: steps.filter(({ key }) => !carried.has(key)) };
 }
 
 /** Copies files and folders. Throws if one of them has vanished.
@@ -183,7 +182,7 @@ async function deleteTogether(bucket, objects, batch) {
 }
 
 /** Deletes files and folders. If the drive keeps old versions, the returned markers can restore them; null if there are
- * too many to remember. `missing` has the keys of the items that were not there.
+ * too many to remember. `missing` has the keys of the items that were gone, perhaps by a try whose answer was lost.
  * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended */
 export async function removeAll(bucket, items, tell, ended) {
   /** @type {Marker[]} */
@@ -191,7 +190,7 @@ export async function removeAll(bucket, items, tell, ended) {
   const files = items.filter((one) => !one.folder);
   const total = files.length === items.length ? files.length : 0;
   let done = 0;
-  const missing = new Set(items.map(({ key }) => key).filter((key) => !isShared(bucket, key)));
+  const missing = new Set(items.map(({ key }) => key));
   const some = async (/** @type {{key: string}[]} */ objects, batch = "", folder = "") => {
     ended.throwIfAborted();
     for (const one of await deleteTogether(bucket, objects, batch || undefined)) {
@@ -216,20 +215,21 @@ export async function removeAll(bucket, items, tell, ended) {
 /** Undoes `removeAll`. Returns the keys that have not come back: their names were taken, or their versions are gone.
  * @param {string} bucket @param {Item[]} items @param {Marker[]} markers @param {Tell} tell @param {AbortSignal} ended */
 export async function restoreAll(bucket, items, markers, tell, ended) {
-  const vacant = async () => {
-    const keys = new Set(await absent(bucket, items.filter((one) => !one.folder).map(({ key }) => key), ended));
+  const files = items.filter((one) => !one.folder).map(({ key }) => key);
+  const vacant = async (/** @type {{assumed: boolean}} */ unlisted) => {
+    const keys = new Set(await absent(bucket, files, ended, unlisted));
     for (const { key: folder } of items.filter((one) => one.folder)) {
       for (const { key } of markers) if (key.startsWith(folder)) keys.add(key);
       for await (const page of everything(bucket, folder, ended)) for (const { key } of page) keys.delete(key);
     }
     return keys;
   };
-  const before = await vacant();
+  const before = await vacant({ assumed: false });
   for (let start = 0; start < markers.length; start += KEYS_MOST) {
     const results = await deleteTogether(bucket, markers.slice(start, start + KEYS_MOST));
     tell(start + results.length, markers.length);
   }
-  const after = await vacant();
+  const after = await vacant({ assumed: true });
   return markers.map(({ key }) => key).filter((key) => !before.has(key) || after.has(key));
 }
 

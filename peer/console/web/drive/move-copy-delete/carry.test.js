@@ -55,8 +55,23 @@ Deno.test("what was at a name before a move does not count as arrived", async ()
   };
   try {
     const names = ["a", "ab", "merged/", "none/", "old/"];
-    const missing = await absent("box", names, new AbortController().signal, Date.parse("2021"));
+    const missing = await absent("box", names, new AbortController().signal, { since: Date.parse("2021") });
     if (String(missing) !== "a,none/,old/") throw new Error(String(missing));
+  } finally {
+    globalThis.fetch = real;
+  }
+});
+
+Deno.test("a restored file that may not be listed is not reported as lost", async () => {
+  const { fetch: real } = globalThis;
+  Object.defineProperty(globalThis, "location", { value: new URL(PEER), configurable: true });
+  const { restoreAll } = await import("./carry.js");
+  globalThis.fetch = (_, { method } = {}) =>
+    Promise.resolve(method === "POST" ? Response.json({ results: [{}] }) : Response.json({}, { status: 403 }));
+  try {
+    const files = [{ key: "a", folder: false, version: "1" }];
+    const lost = await restoreAll("box", files, files, () => {}, new AbortController().signal);
+    if (lost.length) throw new Error(String(lost));
   } finally {
     globalThis.fetch = real;
   }

@@ -107,7 +107,7 @@ function forget(id) {
   waiting.delete(id);
 }
 
-/** Carries a move out. Resolves to whether everything has moved; if not, the user has been told.
+/** Carries a move out. Resolves to how many files this try has moved, in words; "" if the user was told of a problem.
  * @param {Move} move @param {string} [title] Of its progress. @param {Job} [earlier] The move that it finishes or undoes. */
 export async function run(move, title = `Moving ${move.what}`, earlier = undefined) {
   const reversible = Boolean(reversed(move)) && (earlier?.reversible ?? true);
@@ -120,22 +120,22 @@ export async function run(move, title = `Moving ${move.what}`, earlier = undefin
   return await completed(move, job);
 }
 
-/** Whether the cluster has moved each item. It tells only a total, which proves that for one item, or for plain files.
+/** The result of `run`. The cluster tells only a total, which proves that each item has moved for one, or for plain files.
  * @param {Move} move @param {Job} [job] */
 export async function completed(move, job) {
-  if (!job || !succeeded(job)) return false;
+  if (!job || !succeeded(job)) return "";
   const { steps, since = job.moved ? Date.parse(job.started) : undefined } = move;
   const proven = job.moved >= steps.length && (steps.length === 1 || !steps.some((step) => step.folder));
-  return proven || await arrived({ ...move, since }, steps);
+  return proven || await arrived({ ...move, since }, steps) ? counted(job.moved, "file") : "";
 }
 
-/** Whether something of each doubtful step has arrived; if not, tells the user. A move skips a missing source, so that it
- * can be repeated, and an older file at the new name proves nothing. @param {Move} move @param {Move["steps"]} doubtful */
+/** Whether each doubtful step may have arrived; if not, tells the user. A move skips a missing source, so that it can be
+ * repeated. What is at the new name may be another file. @param {Move} move @param {Move["steps"]} doubtful */
 async function arrived({ bucket, to_bucket, steps, since }, doubtful) {
   let names = doubtful.map((step) => step.to);
-  if (since !== undefined) names = await progress("Checking", (_, ended) => absent(to_bucket, names, ended, since));
+  if (since !== undefined) names = await progress("Checking", (_, ended) => absent(to_bucket, names, ended, { since }));
   const keys = doubtful.filter((step) => names.includes(step.to)).map((step) => step.key);
-  if (keys.length) fail(vanished(bucket, keys, keys.length < steps.length ? "The rest is moved." : ""));
+  if (keys.length) fail(vanished(bucket, keys, keys.length < steps.length ? "Whatever was still there is moved." : ""));
   return !keys.length;
 }
 
@@ -156,7 +156,7 @@ function runHere(move, title) {
 }
 
 /** @param {string} id @param {Move} move @param {string} title
- * @param {number} until What was stored later than this stays where it is. @returns {Promise<boolean>} */
+ * @param {number} until What was stored later than this stays where it is. @returns {Promise<string>} */
 async function attempt(id, move, title, until) {
   const { what, bucket, to_bucket, steps } = move;
   const again = repeated(move);
@@ -178,7 +178,7 @@ async function attempt(id, move, title, until) {
         new Error(`“${stayed.first}”${others} stored during or after the move, and can be found under the old name.`),
       );
     }
-    return complete;
+    return complete ? counted(stayed.moved, "file") : "";
   } catch (error) {
     const why = isOlder(error)
       ? cannot("rename")
@@ -193,14 +193,14 @@ async function attempt(id, move, title, until) {
       if (!done && until === Infinity) throw error;
       halfway(again, done, why).catch(fail);
     }
-    return false;
+    return "";
   } finally {
     clearInterval(timer);
     running.delete(id);
   }
 }
 
-/** Tells the open lists of a move that they did not begin. @param {Move} move @param {Promise<boolean>} work */
+/** Tells the open lists of a move that they did not begin. @param {Move} move @param {Promise<string>} work */
 function shown({ bucket, to_bucket }, work) {
   for (const one of new Set([bucket, to_bucket])) changed(one, {}, work);
   return work;
@@ -250,7 +250,8 @@ async function decide(move, text, refused, job) {
   if (job && way === "leave") await dismiss(job);
   const next = way === "rest" ? move : way === "back" && back && { ...back, since: 0 }; // some never left
   if (!next || (job && !(await beforeMove(next.bucket, next.to_bucket, next.steps)))) return;
-  if (await shown(next, run(next, undefined, job))) toast(`${move.what} moved${way === "back" ? " back" : ""}`);
+  const files = await shown(next, run(next, undefined, job));
+  if (files) toast(`${files} of ${move.what} moved${way === "back" ? " back" : ""}`);
 }
 
 /** Finishes the user's moves on which no tab works. */

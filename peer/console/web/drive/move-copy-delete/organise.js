@@ -144,9 +144,11 @@ async function move(bucket, to_bucket, pairs, done) {
     changed(one.to_bucket, { come }, work);
     return work;
   };
-  if (!(await go(there, left, made))) return;
+  const files = await go(there, left, made);
+  if (!files) return;
   const back = reversed(there);
-  toast(done, { undo: back ? () => go(back, made, left, `Undoing: ${there.what}`).catch(fail) : undefined });
+  const undo = back ? () => go(back, made, left, `Undoing: ${there.what}`).catch(fail) : undefined;
+  toast(pairs.length > 1 ? `${files} moved` : done, { undo }); // of several items, only the total is certain
 }
 
 /** Asks for a folder, and moves or copies entries into it.
@@ -271,8 +273,7 @@ export async function place(carried, to) {
     const back = progress(`Undoing: ${named}`, async (tell, ended) => {
       await checkOriginals(bucket, to.bucket, stepsOf(steps), ended);
       const { missing } = await removeAll(to.bucket, made, tell, ended);
-      const outcome = missing.length < made.length ? "The rest is undone." : "Nothing was undone.";
-      if (missing.length) fail(vanished(to.bucket, missing, outcome));
+      if (missing.length) fail(vanished(to.bucket, missing, missing.length < made.length ? "The rest is undone." : ""));
     });
     changed(to.bucket, { gone: made.map((one) => one.key) }, back);
     return back.catch(fail);
@@ -321,7 +322,7 @@ export async function remove(here, entries) {
   const { markers, missing } = await work;
   const restorable = !owner && drive.versions;
   const undo = restorable && markers?.length ? () => restore(here, markers, entries).catch(fail) : undefined;
-  const rest = missing.length < keys.length ? "The rest is deleted." : "";
+  const rest = missing.length < keys.length ? "The rest is deleted." : "Nothing is left to delete here.";
   if (missing.length) toast(vanished(here.bucket, missing, rest).message, { undo, error: true });
   else if (restorable && !markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo });

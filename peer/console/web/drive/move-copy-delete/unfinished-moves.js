@@ -47,7 +47,8 @@ async function adopt(job) {
   const move = moveOf(job);
   const ended = await watch(job, `Moving ${move.what}`);
   refresh(move);
-  if (await completed(move, ended)) toast(`${move.what} moved`);
+  const files = await completed(move, ended);
+  if (files) toast(`${files} of ${move.what} moved`);
 }
 
 /** Fetches the user's moves. If that fails, the known ones stay. */

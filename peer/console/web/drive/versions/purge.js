@@ -133,9 +133,13 @@ export class Removal {
   async restore(scope, wanted) {
     const markers = (/** @type {Past} */ { key, markers, hiding }) =>
       markers.slice(0, hiding).map((version) => ({ key, version, size: 0, marker: true }));
+    const due = new Set();
     for await (const page of pastsOf(scope, this.#ended)) {
-      await this.#remove(scope.bucket, page.filter(wanted).flatMap(markers));
+      const staying = await this.#remove(scope.bucket, page.filter(wanted).flatMap(markers));
+      for (const { key, last } of page.filter(wanted)) if (last && !staying.has(key)) due.add(key);
     }
+    for await (const page of pastsOf(scope, this.#ended)) for (const past of page) due.delete(past.current?.key);
+    for (const key of due) this.refuse(key, "It was deleted or moved meanwhile.");
   }
 }
 
