@@ -207,7 +207,7 @@ def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
         if not isinstance(count, int):
             found.append((f"{DASH} {key}", "bright_black"))
         elif count or key == "full":
-            is_move = key == "degraded" and cluster.told["redundancy"].get("moving")
+            is_move = key == "degraded" and is_only_moving(cluster.told)
             found.append((f"{count:,} {'moving' if is_move else key}", colour))
     return found
 

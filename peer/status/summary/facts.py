@@ -42,6 +42,7 @@ def is_only_moving(cluster: ClusterFacts) -> bool:
         cluster["verdict"] != "degraded"
         or "redundancy" not in cluster
         or not cluster["redundancy"].get("moving")
+        or ("losses" in cluster and cluster["losses"]["checking"])  # its code is "catching_up", too
     ):
         return False
     return codes_of(cluster["reasons"]) <= {"ring_changing", "chunks_moving", "catching_up", "leaving"}

@@ -14,7 +14,7 @@ from ring.epoch import Epoch
 from tests.support.replication.world import member, ring_of
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
-from tui.model import cluster_of, headline
+from tui.model import cluster_of, headline, partition_words
 
 THREE = ring_of(*(member(index) for index in range(1, 4)))
 FIVE = ring_of(*(member(index) for index in range(1, 6)))
@@ -276,7 +276,7 @@ def test_a_partition_that_three_owners_merge_counts_once() -> None:
         ({"objects": 0}, "", "moving"),
         ({"relocating": False}, "", "degraded"),
         ({"damaged": 1}, "", "degraded"),
-        *(({}, fault, "degraded") for fault in ("dead", "behind", "silent", "disk", "code")),
+        *(({}, fault, "degraded") for fault in ("dead", "behind", "silent", "disk", "code", "check")),
     ],
 )
 def test_only_a_move_without_any_fault_is_headed_moving(
@@ -296,8 +296,11 @@ def test_only_a_move_without_any_fault_is_headed_moving(
     cluster = world.told()
     if fault == "disk":
         cluster["reasons"].append({"code": "disk_failed", "message": ""})
+    if fault == "check":
+        cluster["losses"]["checking"] = True
     assert cluster["verdict"] == "degraded", "scripts wait for the end of a move"
     assert headline(cluster_of(cluster)).startswith(word.upper())
+    assert ("moving" in str(partition_words(cluster_of(cluster)))) == (word == "moving")
     assert any(line.startswith(f"{word}: ") for line in text.summary(cluster))
     assert ("degraded" in " ".join(text.everything(cluster))) == (word == "degraded")
     if word == "moving":
