@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
 from peer.base.words import seconds_text, share_text
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 DASH = "-"
 LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-# One colour for each peer, in the table's order; none is close to the green, yellow and red that mean states.
+# None is close to the green, yellow and red that mean states.
 PEER_COLOURS = ("#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968")
 
 
@@ -153,10 +154,14 @@ def cluster_of(document: object, *, paused: bool = False) -> Cluster:
         told["nodes"], key=lambda node: (machines.get(node["zone"], 0), natural(node["name"]), node["id"])
     )
     labels = labels_of([node["name"] for node in nodes])
-    for index, node in enumerate(nodes):
+    # A colour follows its label when another peer leaves, unless two peers would then share it.
+    colours = [PEER_COLOURS[(LABELS.find(label) - 1) % len(PEER_COLOURS)] for label in labels]
+    for node, label, colour in zip(
+        nodes, labels, cycle(colours if len(set(colours)) == len(nodes) else PEER_COLOURS)
+    ):
         epoch = numbers_of(node["epoch"])
         behind = epoch is not None and newest is not None and epoch < newest
-        peers.append(Peer(node, labels[index], PEER_COLOURS[index % len(PEER_COLOURS)], behind))
+        peers.append(Peer(node, label, colour, behind))
     return Cluster(told, tuple(peers))
 
 

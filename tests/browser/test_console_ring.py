@@ -41,6 +41,16 @@ def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_dama
         assert "are not confirmed yet" in until(page, "nas-1-disk2 (hangs at times): its copies", ".reasons")
         assert (page.locator(".cells.moving").count(), page.locator(".cells.degraded").count()) == (1, 0)
 
+        cluster["redundancy"] = {"moving": True}
+        page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
+        assert "unconfirmed" not in until(page, "3,072 moving to new owners", ".legend")
+        until(page, "People go on working", ".changing")
+
         cluster["reasons"] = [{"code": "chunks_damaged", "message": ""}]
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
         until(page, "degraded", ".close-up")
+        until(page, "unconfirmed", ".legend")
+
+        cluster["nodes"][0] = dead = with_standing(busy_join()[0]["nodes"][0] | {"state": "dead"})
+        page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
+        assert "People" not in until(page, f"Down: {dead['name']}.", ".changing")

@@ -658,6 +658,7 @@ def test_a_planned_join_counts_as_moving_and_shows_old_owners_until_data_has_mov
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
         assert all(words in text for words in ("MOVING", "moved 1,024", "moving 3,072", "degraded 0"))
+        assert text.count("degraded") == 1
         labels = [label for label, _ in app.page._owners]
         assert (set(labels[:1024]), set(labels[1024:])) == (set("45"), set("123"))
 

@@ -81,7 +81,7 @@ class Ring(Page):
         self._moves: Moves = {}
         self._owners: list[Badge | None] = []
         self._transfers = ""
-        self._drawn_ranks = b""
+        self._drawn_ranks = self._worded_ranks = b""
         self._most_pending = 0
         self._epoch: object = None
 
@@ -133,6 +133,8 @@ class Ring(Page):
         if state.cluster and (behind := catching_up(self._moves, standing, state.cluster)):
             ranks = ranks_of(table, Standing(standing.voting, standing.whole | behind))
             self._drawn_ranks = with_pending(ranks, self._ranking.pending)
+        is_planned = state.cluster is not None and is_only_moving(state.cluster.told)
+        self._worded_ranks = self._drawn_ranks if is_planned else self._ranking.ranks
         badges = {peer.id: (peer.label, peer.colour) for peer in state.peers}
         shown = shown_owners(table, self._moves, self._ranking.pending, self._whose)
         self._owners = [badges.get(member or "") for member in shown]
@@ -214,6 +216,7 @@ class Ring(Page):
         text = about(
             self._ranking,
             partition,
+            self._worded_ranks[partition],
             view.under,
             self._peers,
             lines.size.width,

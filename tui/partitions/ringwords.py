@@ -79,6 +79,7 @@ def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> 
 def about(
     ranking: Ranking,
     partition: int,
+    rank: int,
     cell: range,
     peers: Mapping[str, Peer],
     width: int,
@@ -89,7 +90,7 @@ def about(
     """Describe the partition under the cursor: its number, state, owners and range of hashes. Each owner is shown with
     its state. While the owners change, the former ones are shown too. `worst`: it was chosen as the worst of its
     `cell`. `peers`: by id."""
-    table, rank = ranking.table, ranking.ranks[partition]
+    table = ranking.table
     assert table is not None
     text = Text(f"partition {partition:,}  ", style="bold")
     former, owners = table.owners(partition, before=True), table.owners(partition)

@@ -11,7 +11,7 @@ import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "../health/beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
-import { hasDamage } from "./owners.js";
+import { asReceived, hasDamage, isOnlyMoving } from "./owners.js";
 import { CLASSES, DEGRADED, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
 import { isDown, standingOf } from "../health/judged.js";
 import { viewOf, wheel } from "./wheel.js";
@@ -74,13 +74,15 @@ function map(ring, nodes) {
   const view = derived(() => viewOf(ring(), nodes(), untracked(machines), damaged.value));
   const pins = () =>
     (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []).map((part) => part.partition);
+  const planned = derived(() => isOnlyMoving(states.value.cluster ?? {}));
+  const judged = () => (planned.value ? asReceived(ring(), view.value.moves, nodes()) : nodes());
   const legend = () =>
-    ranked(ring(), nodes()).runs.map((run) =>
+    ranked(ring(), judged()).runs.map((run) =>
       h("li", { class: CLASSES[run.kind] }, h("b", {}, count(run.count)), ` ${words(run, ring())}`)
     );
   return [
     show(h("ul", { class: "legend" }), legend),
-    show(h("ul", { class: "reasons" }), () => reasons(ring(), nodes())),
+    show(h("ul", { class: "reasons" }), () => reasons(ring(), judged())),
     h("div", { class: "wheel" }, wheel(() => view.value, at, pins)),
     mayAct() ? locator(found, at) : "",
   ];
@@ -105,13 +107,14 @@ function reasons(ring, nodes) {
   ];
 }
 
-/** How far a change of the ring is. @param {Told} ring */
-function changing(ring) {
+/** How far a change of the ring is. @param {Told} ring @param {Told[]} nodes */
+function changing(ring, nodes) {
   const far = moved(ring);
   if (!far) return [];
   const { generation, number, kind } = ring.epoch;
   const part = far.all ? far.done / far.all : 1;
   const joint = kind === "joint";
+  const down = nodes.filter(isDown).map(({ name }) => name);
   return [
     h(
       "div",
@@ -124,9 +127,8 @@ function changing(ring) {
       h(
         "p",
         {},
-        `${count(far.done)} of ${counted(far.all, "partition")} moved, ${
-          Math.floor(100 * part)
-        } %. People go on working meanwhile.`,
+        `${count(far.done)} of ${counted(far.all, "partition")} moved, ${Math.floor(100 * part)} %. `,
+        down.length ? h("b", {}, `Down: ${listed(down)}. That can delay the move.`) : "People go on working meanwhile.",
       ),
       h("div", { class: "meter wide-meter" }, h("i", { style: { width: `${100 * part}%` } })),
     ),
@@ -213,7 +215,7 @@ function ring() {
         : "",
     ),
     coding(),
-    show(h("section", { class: "changing" }), () => (told.value ? changing(told.value) : [])),
+    show(h("section", { class: "changing" }), () => (told.value ? changing(told.value, steady()) : [])),
     showFor(h("section", { class: "map-part" }), known, drawn),
     h(
       "section",

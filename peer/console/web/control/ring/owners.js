@@ -13,6 +13,7 @@ const COLOURS = ["#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259
 const LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const SLICES = 256;
 const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
+const MOVE = new Set(["ring_changing", "chunks_moving", "catching_up", "leaving"]);
 const UNWRITABLE = ["full", "read-only", "slow"]; // a hanging disk has only the flag "slow"
 
 /** By id, each peer's position, label and colour: those of `atoll top` (`tui/model.py`).
@@ -23,8 +24,10 @@ export function badgesOf(nodes, machines) {
   const sorted = nodes.toSorted((a, b) => machine(a) - machine(b) || (key(a) < key(b) ? -1 : 1));
   const own = sorted.map(({ name }) => LABELS[Number(/\d{1,9}$/.exec(name)?.[0])]);
   const labels = new Set(own.filter(Boolean)).size === own.length ? own : LABELS.slice(1);
+  const colours = sorted.map((_, place) => COLOURS.at((LABELS.indexOf(labels[place] ?? "") - 1) % COLOURS.length));
   return new Map(sorted.map(({ id }, place) => {
-    return [id, { place, label: labels[place] ?? String(place + 1), colour: COLOURS[place % COLOURS.length] }];
+    const colour = new Set(colours).size === sorted.length ? colours[place] : COLOURS[place % COLOURS.length];
+    return [id, { place, label: labels[place] ?? String(place + 1), colour }];
   }));
 }
 
@@ -42,6 +45,10 @@ export function movesOf(ring) {
 
 /** @param {Told[]} reasons Those of the cluster's verdict. */
 export const hasDamage = (reasons) => reasons.some(({ code }) => DAMAGE.includes(code));
+
+/** As `is_only_moving` in `peer/status/summary/facts.py`. @param {Told} cluster */
+export const isOnlyMoving = ({ redundancy, losses, reasons }) =>
+  Boolean(redundancy?.moving) && !losses?.checking && reasons.every((/** @type {Told} */ { code }) => MOVE.has(code));
 
 /** The nodes, with those counted as complete that merely catch up during a move, and replace no failed peer. Their
  * partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.
