@@ -285,7 +285,8 @@ def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: P
     until(page, "Delete what is shared?", "dialog")
     assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
     page.locator("dialog").get_by_role("button", name="Delete").click()
-    assert "Nothing is left to delete here" in until(page, "“Trip”", ".toasts")
+    assert "had no files to delete" in until(page, "“Trip”", ".toasts")
+    assert not ann.call("GET", "/v1/shares").json["shares"]
 
 
 def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owner) -> None:

@@ -128,7 +128,9 @@ function changing(ring, nodes) {
         "p",
         {},
         `${count(far.done)} of ${counted(far.all, "partition")} moved, ${Math.floor(100 * part)} %. `,
-        down.length ? h("b", {}, `Down: ${listed(down)}. That can delay the move.`) : "People go on working meanwhile.",
+        down.length
+          ? h("b", { class: "delayed" }, `Down: ${listed(down)}. That can delay the move.`)
+          : "People go on working meanwhile.",
       ),
       h("div", { class: "meter wide-meter" }, h("i", { style: { width: `${100 * part}%` } })),
     ),
