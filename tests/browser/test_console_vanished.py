@@ -286,7 +286,8 @@ def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: P
     assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
     page.locator("dialog").get_by_role("button", name="Delete").click()
     assert "had no files to delete" in until(page, "“Trip”", ".toasts")
-    assert not ann.call("GET", "/v1/shares").json["shares"]
+    (link,) = ann.call("GET", "/v1/shares").json["shares"]
+    assert page.request.get(link["url"]).status == 410
 
 
 def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owner) -> None:
