@@ -275,7 +275,7 @@ def test_what_never_left_is_not_said_to_have_moved_back(page: Page, ann: Owner) 
     assert "0 files of “Trip” moved back" in until(page, "moved", ".toasts")
 
 
-def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: Page, ann: Owner) -> None:
+def test_a_shared_folder_whose_files_have_left_is_said_to_have_been_empty(page: Page, ann: Owner) -> None:
     terms = {"bucket": ann.drive, "prefix": "Trip/"}
     assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status < 300
     page.reload()
@@ -285,7 +285,7 @@ def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: P
     until(page, "Delete what is shared?", "dialog")
     assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
     page.locator("dialog").get_by_role("button", name="Delete").click()
-    assert "had no files to delete" in until(page, "“Trip”", ".toasts")
+    assert "It had no files" in until(page, "“Trip”", ".toasts")
     (link,) = ann.call("GET", "/v1/shares").json["shares"]
     assert page.request.get(link["url"]).status == 410
 

@@ -325,7 +325,7 @@ export async function remove(here, entries) {
   const restorable = !owner && drive.versions;
   const undo = restorable && markers?.length ? () => restore(here, markers, entries).catch(fail) : undefined;
   const rest = missing.length < keys.length ? "The rest is deleted." : "Nothing is left to delete here.";
-  if (missing.length && isShared) toast(`${what} had no files to delete`); // no error: deleting it ends its sharing
+  if (missing.length && isShared) toast(`${what} deleted. It had no files.`); // its sharing has ended
   else if (missing.length) toast(vanished(here.bucket, missing, rest).message, { undo, error: true });
   else if (restorable && !markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo });
