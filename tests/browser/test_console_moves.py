@@ -136,7 +136,7 @@ def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is
         rename(page, "Photos", "Albums")
         until(page, "continues as soon as it can", ".toasts")
         page.unroute("**/move")
-        until(page, "The interrupted move of “Photos” is finished", ".toasts")
+        assert " moved now" in until(page, "The interrupted move of “Photos” is finished", ".toasts")
         assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
 
         deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}

@@ -54,6 +54,11 @@ def begin_copy(page: Page, name: str) -> None:
     page.get_by_role("menuitem", name="Copy to…").click()
 
 
+def send_twice(route: Route) -> None:
+    route.fetch()
+    route.continue_()
+
+
 def assert_reported(page: Page, name: str) -> None:
     assert f"“{name}” is no longer there" in until(page, f"“{name}” is no", ".toasts")
     assert not page.get_by_role("button", name="Undo").count()
@@ -290,11 +295,29 @@ def test_a_shared_folder_whose_files_have_left_is_said_to_have_been_empty(page: 
     assert page.request.get(link["url"]).status == 410
 
 
-def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owner) -> None:
-    def send_twice(route: Route) -> None:
-        route.fetch()
-        route.continue_()
+@pytest.mark.parametrize("case", ["renamed", "lost answer"])
+def test_a_shared_folder_with_files_is_not_said_to_have_been_empty(page: Page, ann: Owner, case: str) -> None:
+    terms = {"bucket": ann.drive, "prefix": "Trip/"}
+    assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status < 300
+    page.reload()
+    load_rest(page)
+    choose(page, "Trip")
+    page.keyboard.press("Delete")
+    until(page, "Delete what is shared?", "dialog")
+    if case == "renamed":
+        steps = [{"key": "Trip/", "to_key": "New/"}]
+        move = {"id": secrets.token_hex(8), "bucket": ann.drive, "to_bucket": ann.drive, "steps": steps}
+        assert ann.call("POST", "/v1/moves", json.dumps(move).encode()).status < 300
+        wait_until(lambda: ann.call("GET", "/v1/shares").json["shares"][0]["prefix"] == "New/", "it follows")
+        wait_until(lambda: "Trip/x.txt" not in keys(ann), "the file has moved")
+    else:
+        page.route("**/delete", send_twice)
+    page.locator("dialog").get_by_role("button", name="Delete").click()
+    assert "Nothing is left to delete here" in until(page, "“Trip”", ".toasts")
+    assert page.get_by_role("button", name="Undo").count() == (case == "lost answer")
 
+
+def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owner) -> None:
     page.route("**/move", send_twice)
     page.route("**/delete", send_twice)
     begin_rename(page, "a.txt")

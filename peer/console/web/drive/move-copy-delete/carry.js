@@ -183,6 +183,7 @@ async function deleteTogether(bucket, objects, batch) {
 
 /** Deletes files and folders. If the drive keeps old versions, the returned markers can restore them; null if there are
  * too many to remember. `missing` has the keys of the items that were gone, perhaps by a try whose answer was lost.
+ * `sent` counts the objects that were asked for.
  * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended */
 export async function removeAll(bucket, items, tell, ended) {
   /** @type {Marker[]} */
@@ -209,7 +210,7 @@ export async function removeAll(bucket, items, tell, ended) {
       if (page.length) await some(page.map(({ key }) => ({ key })), batch, key);
     }
   }
-  return { markers: markers.length > MARKERS_MOST ? null : markers, missing: [...missing] };
+  return { markers: markers.length > MARKERS_MOST ? null : markers, missing: [...missing], sent: done };
 }
 
 /** Undoes `removeAll`. Returns the keys that have not come back: their names were taken, or their versions are gone.

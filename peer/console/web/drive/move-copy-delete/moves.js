@@ -266,7 +266,8 @@ async function finish() {
     else if (plan.user === user.value?.name) {
       const move = repeated(plan.move, 0); // plans of earlier versions have no time
       const work = attempt(id, move, `Finishing the move of ${move.what}`, alive.until);
-      if (await shown(move, work)) toast(`The interrupted move of ${move.what} is finished`);
+      const files = await shown(move, work);
+      if (files) toast(`The interrupted move of ${move.what} is finished: ${files} moved now`);
     }
   }
 }

@@ -14,7 +14,6 @@ import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
 import { described } from "../listing/described.js";
-import { sharedFolders } from "../listing/listing.js";
 import { drives } from "../drives/drives.js";
 import { beforeDelete, beforeStoring, follow } from "../sharing/following.js";
 import { freshDrive } from "../drives/fresh.js";
@@ -315,17 +314,20 @@ export async function remove(here, entries) {
   }
   if (!(await beforeDelete(here.bucket, entries))) return;
   const keys = entries.map((one) => one.key);
-  const isShared = keys.length === 1 && sharedFolders.of(here.bucket).includes(keys[0] ?? "");
   const work = progress(
     `Deleting ${what}`,
-    (tell, ended) => follow(here.bucket, null, entries, () => removeAll(here.bucket, entries, tell, ended)),
+    (tell, ended) =>
+      follow(here.bucket, null, entries, async (links) => ({
+        links,
+        ...await removeAll(here.bucket, entries, tell, ended),
+      })),
   );
   changed(here.bucket, { gone: keys }, work);
-  const { markers, missing } = await work;
+  const { links, markers, missing, sent } = await work;
   const restorable = !owner && drive.versions;
   const undo = restorable && markers?.length ? () => restore(here, markers, entries).catch(fail) : undefined;
   const rest = missing.length < keys.length ? "The rest is deleted." : "Nothing is left to delete here.";
-  if (missing.length && isShared) toast(`${what} deleted. It had no files.`); // its sharing has ended
+  if (keys.length === 1 && links.length && !sent) toast(`${what} deleted. It had no files.`); // its sharing has ended
   else if (missing.length) toast(vanished(here.bucket, missing, rest).message, { undo, error: true });
   else if (restorable && !markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo });

@@ -169,12 +169,12 @@ export async function beforeDelete(bucket, items) {
 
 /** Runs `work`, which moves the steps or, if `to_bucket` is null, deletes them, so that their links follow or end. Also
  * for work that is continued or undone.
- * @template T @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {() => Promise<T>} work */
+ * @template T @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {(links: Concerned[]) => Promise<T>} work */
 export async function follow(bucket, to_bucket, steps, work) {
   const links = await announce(bucket, to_bucket, steps, "begin");
   for (const { id } of links.filter((one) => one.old)) await ask(`/v1/shares/${id}`, { method: "DELETE" });
   try {
-    return await work();
+    return await work(links);
   } finally {
     // If this fails, each link is settled when it is next opened.
     if (links.length) await announce(bucket, to_bucket, steps, "end").catch(() => {});
