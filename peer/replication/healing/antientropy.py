@@ -459,7 +459,7 @@ class AntiEntropy(Worker):
                 self._incoming[dataset, p] = had
 
     def _unfetched(self) -> set[int]:
-        """The incoming partitions. While only further comparisons are left, one partition stands for those."""
+        """The incoming partitions. While only comparisons are left, one of theirs, so that the move is not yet done."""
         left = {p for task in self._left() if task.former or task.gained for p in task.partitions}
         return left & {p for _, p in self._incoming} or ({max(left)} if left else set())
 
@@ -532,7 +532,7 @@ class AntiEntropy(Worker):
 
     @property
     def pending(self) -> set[int]:
-        """The partitions whose chunks this peer still has to fetch after a change of the ring, as far as it knows."""
+        """For reports: the partitions that this peer has yet to fetch or compare after a change of the ring."""
         found = self._unfetched()
         epoch, seen = self._epoch(), self._seen
         if epoch is not None and seen is not None and epoch is not seen:  # it has no tasks yet

@@ -160,7 +160,7 @@ class Redundancy:
         if not (merging or fetching or self._is_ring_changing):
             return None
         changing = ceil(merging / self._epoch.table.width)  # the owners that stay merge a partition, too
-        pending = 0  # the bitmap that the Ring shows; in the sums, a partition counts for each new owner
+        pending = 0  # a bitmap, because the sums count a partition once for each new owner
         for member in self._healing:
             pending |= int.from_bytes(self._snapshot.info(member).get("pending") or b"", "little")
         lacking, left_s = self._objects_in(pending.bit_count() or max(changing, fetching)), self._moving_s()
