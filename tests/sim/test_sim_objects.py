@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from peer.errors import Corrupt
+from peer.replication.healing.departure import Removed
 from peer.replication.healing.transition import Transition
 from ring.changes import drained
 from tests.support.effort import SEED, few, only, seconds, seeds
@@ -171,6 +172,21 @@ def test_a_peer_may_stop_during_the_final_reads_only_if_it_was_asked_to_leave(mo
 
     problems = run_object_seed(1, ObjectOptions(peers=4, calm_s=1.0, schedule=schedule)).problems
     assert any("not readable" in problem for problem in problems) is not was_asked
+
+
+def test_a_replacement_that_stops_just_before_it_is_admitted_again_stays_in_the_simulation() -> None:
+    async def schedule(world: ObjectWorld) -> None:
+        async def stop_and_change(wanted):
+            cluster.peers[-1]._removed(Removed("its first admission was aborted"))
+            world.nemesis.change = change
+            return await change(wanted)
+
+        cluster, change = world.cluster, world.nemesis.change
+        world.nemesis.change = stop_and_change
+        await world.nemesis._let_go(cluster.peers[-1], "replaced", replace=True)
+        assert {peer.id for peer in cluster.peers} == {member.id for member in cluster.epoch.members}
+
+    assert run_object_seed(1, ObjectOptions(peers=3, schedule=schedule)).problems == []
 
 
 @pytest.mark.parametrize("early", [False, True])

@@ -163,8 +163,10 @@ class RingFaults(Striking):
                 other = self.cluster.add()
             if not await self.change(self._without(peer, other)):
                 replace = True  # refused: without a replacement too few members would be left
-            if other is not None and not other.running:
-                other.start()
+            if other is not None:
+                self._put_back(other)  # it may have stopped during that request
+                if not (other.running or other.removed):
+                    other.start()
             await self._whole()
             if not self.cluster.whole:
                 await self.change(lambda base: aborted(base) if base.kind == "joint" else base)
