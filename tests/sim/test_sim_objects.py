@@ -178,6 +178,7 @@ def test_a_replacement_that_stops_just_before_it_is_admitted_again_stays_in_the_
     async def schedule(world: ObjectWorld) -> None:
         async def stop_and_change(wanted):
             cluster.peers[-1]._removed(Removed("its first admission was aborted"))
+            world.margins.leaves(cluster.peers[-1])
             world.nemesis.change = change
             return await change(wanted)
 
@@ -185,8 +186,9 @@ def test_a_replacement_that_stops_just_before_it_is_admitted_again_stays_in_the_
         world.nemesis.change = stop_and_change
         await world.nemesis._let_go(cluster.peers[-1], "replaced", replace=True)
         assert {peer.id for peer in cluster.peers} == {member.id for member in cluster.epoch.members}
+        assert not world.margins._left
 
-    assert run_object_seed(1, ObjectOptions(peers=3, schedule=schedule)).problems == []
+    assert run_object_seed(1, ObjectOptions(peers=3, coding=1.0, schedule=schedule)).problems == []
 
 
 @pytest.mark.parametrize("early", [False, True])

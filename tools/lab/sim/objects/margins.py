@@ -48,6 +48,8 @@ class Margins:
     def watch(self, peer: SimPeer, chunks: Chunks) -> None:
         """Wrap the methods of a new process that acknowledge, drop and delete."""
         self._disks[id(peer.disk)] = peer, peer.disk
+        if not peer.removed:  # after an aborted join it may be admitted again
+            self._left.discard(peer)
         wrapped: Any = chunks
         for method in ("put", "refer", "refer_all"):
             setattr(wrapped, method, partial(self._acknowledge, peer, getattr(chunks, method)))
