@@ -348,7 +348,7 @@ class Healing:
         report: HealingReport = {
             "behind": self.behind or not self._storage.counted() or self.fragment_dataset.restoring > 0,
             "recovering": self._replica.recovering,
-            "merging": self.transition.queue(),
+            "merging": len(self.transition.pending),
             "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),
             "repaired": self._repaired,
             "compared_s": self.anti_entropy.compared_s,

@@ -42,3 +42,17 @@ def test_a_removal_is_a_move_as_long_as_the_leaving_peer_has_its_copies(
             wait_until(lambda: "peer_down" in str(world.json_of("/v1/cluster")["reasons"]), "it is dead", 120)
             wait_until(remove, "it is removed", 120)
             wait_until(lambda: says("a copy missing", peers=3), "it is a rebuild", 120)
+
+
+@pytest.mark.slow
+def test_a_removal_is_a_move_also_before_any_peer_has_begun_it(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, peers=4) as world, world.client(0, pin=True) as client:
+        client.create_bucket("some")
+        for number in range(50):
+            client.put("some", str(number), b"x")
+        wait_until(lambda: client.health() == "healthy", "all copies exist", 120)
+        client.command_workers("pause", "transition")
+        client.command_workers("pause", "anti-entropy")
+        assert world.atoll("node", "remove", "peer-4", "--confirm", "peer-4").returncode == 0
+        wait_until(lambda: "files are being moved" in world.atoll("status").stdout, "it is a move", 60)
+        assert "metadata of 0 partition" not in world.atoll("status").stdout
