@@ -163,11 +163,8 @@ class BackupWorker(Worker):
         self._small_reads = asyncio.Semaphore(MAX_SMALL_READS)
 
     def queue(self) -> int:
-        return self._backlog_size() or sum(
-            len(orders)
-            for session in self._sessions.values()
-            for orders in (*session.queues, *session.running)
-        )
+        """Only a leader has one. Its orders to other peers stay in it, and their few say nothing about the time left."""
+        return self._backlog_size()
 
     def passing(self) -> tuple[float, float] | None:
         """That of the comparison which ends last. The seconds are chosen to give its own estimate of the time left."""

@@ -121,6 +121,13 @@ async def test_an_order_and_its_outcome_arrive_complete(world: BacklogSim) -> No
 
 
 @simulated
+async def test_a_peer_that_only_takes_orders_adds_no_queue_to_that_of_the_leader(world: BacklogSim) -> None:
+    world.backlog.add(KEY, None, 1, {})
+    await world.begun()
+    assert (len(world.backlog), world.worker.queue()) == (1, 0)
+
+
+@simulated
 async def test_changes_overtake_the_keys_of_a_comparison_also_if_it_has_queued_them(
     world: BacklogSim,
 ) -> None:
