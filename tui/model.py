@@ -166,11 +166,13 @@ def cluster_of(document: object, *, paused: bool = False) -> Cluster:
 
 
 def labels_of(names: Sequence[str]) -> list[str]:
-    """One character for each peer: for the number that ends its name if those tell all apart, else for its position."""
-    numbers = [int(match[0]) for name in names if (match := re.search("[0-9]{1,9}$", name))]
-    if len({number for number in numbers if number < len(LABELS)}) < len(names):
-        numbers = list(range(1, len(names) + 1))
-    return [LABELS[number] if number < len(LABELS) else "+" for number in numbers]
+    """One character for each peer: for the number that ends its name, unless two share one. The rest get free ones."""
+    numbers = [int(match[0]) if (match := re.search("[0-9]{1,9}$", name)) else len(LABELS) for name in names]
+    own = [LABELS[number : number + 1] for number in numbers]
+    if any(label and own.count(label) > 1 for label in own):
+        own = [""] * len(names)
+    free = (label for label in LABELS[1:] if label not in own)
+    return [label or next(free, "+") for label in own]
 
 
 def refreshed(cluster: Cluster, requests: records.RequestsEvent) -> Cluster:

@@ -128,7 +128,8 @@ def test_a_peer_has_the_same_number_and_colour_on_the_page_and_in_top() -> None:
         "atoll-0 atoll-1": "01",
         "Rome oslo berlin": "123",
         "nas nas2 nas-2 nas10": "1234",
-        "n7 n101": "12",
+        "n7 n101": "71",
+        "extra peer-1 peer-2 peer-3": "4123",
     }
     clusters = [
         cluster(nodes=[node(at) | {"name": name} for at, name in enumerate(names.split(), 1)])

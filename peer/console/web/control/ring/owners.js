@@ -23,7 +23,9 @@ export function badgesOf(nodes, machines) {
   const key = (/** @type {Told} */ { name }) => String(name).replace(/\d+/g, (run) => `\0${run.padStart(20, "0")}`);
   const sorted = nodes.toSorted((a, b) => machine(a) - machine(b) || (key(a) < key(b) ? -1 : 1));
   const own = sorted.map(({ name }) => LABELS[Number(/\d{1,9}$/.exec(name)?.[0])]);
-  const labels = new Set(own.filter(Boolean)).size === own.length ? own : LABELS.slice(1);
+  if (own.some((label, place) => label && own.indexOf(label) < place)) own.fill(undefined);
+  const free = [...LABELS.slice(1)].filter((label) => !own.includes(label));
+  const labels = own.map((label) => label ?? free.shift());
   const colours = sorted.map((_, place) => COLOURS.at((LABELS.indexOf(labels[place] ?? "") - 1) % COLOURS.length));
   return new Map(sorted.map(({ id }, place) => {
     const colour = new Set(colours).size === sorted.length ? colours[place] : COLOURS[place % COLOURS.length];
