@@ -64,6 +64,7 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             page.get_by_role("searchbox", name="Drive and path").fill("films/a")
             page.keyboard.press("Enter")
             assert "fragments" in until(page, "Chunk 1", ".close-up")
+            assert page.locator(".close-up li").nth(1).locator("div").count() == 1, "it has no copies"
             assert not (found := violations(page)), found
             page.evaluate("location.hash = '#/~control/objects/films/a'")
             chunk = until(page, "2 of 3 fragments", ".page").partition("Chunk 1")[2]

@@ -241,14 +241,15 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         return chunk
     has_copies = any(copy["holds"] for copy in chunk["copies"])
     standing: records.ChunkStanding
-    if seats and filled_seats == len(seats):
+    if is_coded := bool(seats) and filled_seats == len(seats):
         standing = {"word": str(epoch.code), "look": FINE}
     elif has_copies:
         standing = _status_as_copies(chunk, epoch, is_to_be_coded=bool(seats))
     else:
         standing = _status_as_fragments(existing, seats, filled_seats)
-    # The owners of a chunk that exists only as fragments are not expected to have copies.
-    copies = chunk["copies"] if has_copies or not existing else []
+    # The owners of a chunk that has all its fragments, or nothing else, are not expected to have copies.
+    needs_copies = not is_coded and (has_copies or not existing)
+    copies = [copy for copy in chunk["copies"] if needs_copies or copy["holds"]]
     return chunk | {"copies": copies, "fragments": seats + misplaced, "standing": standing}
 
 

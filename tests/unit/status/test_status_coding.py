@@ -384,18 +384,22 @@ def test_a_plan_says_what_may_fail_by_the_seats() -> None:
 @pytest.mark.parametrize(
     ("held", "copies", "word", "where"),
     [
-        ([[(2, 0)], [(2, 1)], [(2, 2)]], False, "2+1", "0:A 1:B 2:C"),
-        ([[(2, 0)], [], [(2, 2)]], False, "2 of 3 fragments", "0:A 1:B(missing) 2:C"),
-        ([[(2, 0)], [], None], False, "unreadable: 1 fragment found", "0:A 1:B(missing) 2:C(silent)"),
-        ([[(2, 0)], [], []], True, "3 copies, to be coded", "A B C 0:A"),
-        ([[(2, 0), (2, 1)], [], [(2, 2)]], False, "to be moved", "0:A 1:B(missing) 2:C 1:A(misplaced,k=2)"),
+        ([[(2, 0)], [(2, 1)], [(2, 2)]], 0, "2+1", "0:A 1:B 2:C"),
+        ([[(2, 0)], [(2, 1)], [(2, 2)]], 1, "2+1", "A 0:A 1:B 2:C"),
+        ([[(2, 0)], [], [(2, 2)]], 0, "2 of 3 fragments", "0:A 1:B(missing) 2:C"),
+        ([[(2, 0)], [], None], 0, "unreadable: 1 fragment found", "0:A 1:B(missing) 2:C(silent)"),
+        ([[(2, 0)], [], []], 3, "3 copies, to be coded", "A B C 0:A"),
+        ([[(2, 0), (2, 1)], [], [(2, 2)]], 0, "to be moved", "0:A 1:B(missing) 2:C 1:A(misplaced,k=2)"),
     ],
 )
-def test_a_lookup_shows_each_fragment(held: list[Any], copies: bool, word: str, where: str) -> None:
+def test_a_lookup_shows_each_fragment(held: list[Any], copies: int, word: str, where: str) -> None:
     world = Machines(1, 1, 1, code="2+1")
     assert world.epoch.seats is not None
     holders = [world.member(str(one)) for one in world.epoch.seats.holders(7)]
-    owners = [{"id": one.id, "name": one.name, "state": "alive", "holds": copies} for one in holders]
+    owners = [
+        {"id": one.id, "name": one.name, "state": "alive", "holds": one in holders[:copies]}
+        for one in holders
+    ]
     chunk: Any = {"index": 0, "name": "0" * 64, "partition": 7, "size": 2**20, "copies": owners}
     located = {one.id: some for one, some in zip(holders, held, strict=True) if some is not None}
     for letter, one in zip("ABC", holders, strict=True):

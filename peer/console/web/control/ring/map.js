@@ -72,8 +72,7 @@ function map(ring, nodes) {
   const damaged = derived(() => hasDamage(states.value.cluster?.reasons ?? []));
   const machines = () => states.value.cluster?.machines?.each ?? [];
   const view = derived(() => viewOf(ring(), nodes(), untracked(machines), damaged.value));
-  const pins = () =>
-    (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []).map((part) => part.partition);
+  const pins = () => (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []);
   const planned = derived(() => isOnlyMoving(states.value.cluster ?? {}));
   const judged = () => (planned.value ? asReceived(ring(), view.value.moves, nodes()) : nodes());
   const legend = () =>

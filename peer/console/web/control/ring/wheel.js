@@ -75,7 +75,7 @@ function about({ ring, members }, partition) {
   return `Partition ${count(partition)}: ${owners}${holders ? `; fragments on ${holders}` : ""}`;
 }
 
-/** @param {() => View} view @param {Choice} choice @param {() => number[]} pins */
+/** @param {() => View} view @param {Choice} choice @param {() => Told[]} pins */
 function circle(view, { at, selected }, pins) {
   const total = () => view().kinds.length;
   const turned = (/** @type {number} */ partition) => `rotate(${(360 * (partition + 0.5)) / total()})`;
@@ -114,7 +114,7 @@ function circle(view, { at, selected }, pins) {
       "svg",
       { viewBox: "-160 -160 320 320", "aria-hidden": "true" },
       show(s("g"), () => bands(view(), selected.value)),
-      show(s("g"), () => pins().map(pin)),
+      show(s("g"), () => pins().map(({ partition }, index) => pin(partition, index))),
       s("path", { class: "cursor", d: "M0 -97V-147", transform: () => turned(at.value) }),
     ),
     h("div", { class: "hub" }, "Partition", h("b", {}, () => count(at.value)), "belongs to", show(h("div"), owners)),
@@ -171,8 +171,9 @@ function shareButton({ member, words, share, bar }, selected) {
   );
 }
 
-/** A card with all peers of one partition. @param {View} view @param {number} partition @param {string} title */
-function card({ ring, kinds, members, moves }, partition, title) {
+/** A card with the peers of one partition. Of an object's name or chunk, it leaves out the form that this does not have.
+ * @param {View} view @param {Told} part @param {string} title */
+function card({ ring, kinds, members, moves }, { partition, copies, fragments }, title) {
   const badges = (/** @type {number[]} */ row) => h("div", {}, row.map((index) => badge(members[index])));
   const kind = CLASSES[Number(kinds[partition])];
   return h(
@@ -180,8 +181,8 @@ function card({ ring, kinds, members, moves }, partition, title) {
     { class: kind },
     title && h("b", {}, title),
     h("small", {}, `Partition ${count(partition)}`),
-    badges(ring.owners[partition]),
-    ring.holders && title !== "Name" ? [h("small", {}, "fragments"), badges(ring.holders[partition])] : [],
+    copies?.length === 0 ? [] : badges(ring.owners[partition]),
+    ring.holders && (fragments || !title) ? [h("small", {}, "fragments"), badges(ring.holders[partition])] : [],
     (moves[partition] ?? []).map(({ giver, taker }) => h("div", {}, badge(members[giver]), "→", badge(members[taker]))),
     kinds[partition] === FULL ? "" : h("b", {}, kind),
   );
@@ -198,7 +199,7 @@ function caption({ ring, members, moves }, selected) {
 
 /** @param {() => View} view
  * @param {Choice["at"]} at
- * @param {() => number[]} pins The partitions of an object's name and of its chunks; the close-up then shows these. */
+ * @param {() => Told[]} pins An object's name and its chunks, from a lookup; the close-up then shows these. */
 export function wheel(view, at, pins) {
   const selected = signal("");
   // The buttons keep the focus while a move makes progress.
@@ -206,8 +207,11 @@ export function wheel(view, at, pins) {
   const buttons = () => JSON.parse(shares.value).map((/** @type {any} */ entry) => shareButton(entry, selected));
   const cards = () =>
     pins().length
-      ? pins().slice(0, CLOSE_UP).map((partition, index) => card(view(), partition, index ? `Chunk ${index}` : "Name"))
-      : Array.from({ length: CLOSE_UP }, (_, index) => card(view(), (at.value + index) % view().kinds.length, ""));
+      ? pins().slice(0, CLOSE_UP).map((part, index) => card(view(), part, index ? `Chunk ${index}` : "Name"))
+      : Array.from(
+        { length: CLOSE_UP },
+        (_, index) => card(view(), { partition: (at.value + index) % view().kinds.length }, ""),
+      );
   return [
     circle(view, { at, selected }, pins),
     h(
