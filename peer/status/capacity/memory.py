@@ -44,6 +44,7 @@ def _shortage(peers: Sequence[CacheReport], *, is_service: bool) -> str:
         else "restart `atoll serve` with `--rows DIR --yes`"
     )
     return (
-        f"take {size_text(sum(sizes))}, too much to cache in {size_text(budget.memory_bytes)} of memory. On hard disks,"
-        f" that slows requests and repairs. Restart Atoll with {advised_gb} GB of memory, or move them to an SSD: {how}."
+        f"take {size_text(sum(sizes))}, too much to cache beside Atoll in {size_text(budget.memory_bytes)} of memory."
+        f" On hard disks, that slows requests and repairs. Restart Atoll with {advised_gb} GB of memory, or move them"
+        f" to an SSD: {how}. With fewer than three machines, put DIR on a mirror, and run `touch DIR/mirrored` first."
     )

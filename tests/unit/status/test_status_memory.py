@@ -24,6 +24,7 @@ def notes(memory_gb: float, *databases_gb: float) -> list[str]:
 def test_each_machine_gets_its_figures_and_the_advised_memory_is_enough() -> None:
     first, second = notes(8, 5, 5, 3, 0)
     assert re.search(r"take 10(\.0)? GB.* in 8(\.0)? GB", first) and "--rows DIR" in second
+    assert "DIR/mirrored" in first, "or the move is refused"
     assert not notes(0.95 * int(re.findall(r"with (\d+) GB", first)[0]), 5, 5)
 
 
