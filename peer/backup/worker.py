@@ -163,7 +163,7 @@ class BackupWorker(Worker):
         self._small_reads = asyncio.Semaphore(MAX_SMALL_READS)
 
     def queue(self) -> int:
-        """Only a leader has one. Its orders to other peers stay in it, and their few say nothing about the time left."""
+        """Keys that wait in the backups that this peer leads, including those handed to other peers."""
         return self._backlog_size()
 
     def passing(self) -> tuple[float, float] | None:

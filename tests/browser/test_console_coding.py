@@ -46,6 +46,10 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
 
             facts = until(page, "3.0 MB to code", ".coding")
             assert "0 % done" in facts and "Data\n3.0 MB" in facts
+            page.get_by_role("searchbox", name="Drive and path").fill("films/a")
+            page.keyboard.press("Enter")
+            assert "fragments" not in until(page, "Chunk 1", ".close-up")
+            page.get_by_role("searchbox", name="Drive and path").blur()
             client.command_workers("resume", "coder")
             page.keyboard.press("1")
             until(page, "All coded", ".coding")

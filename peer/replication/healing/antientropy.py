@@ -459,7 +459,7 @@ class AntiEntropy(Worker):
                 self._incoming[dataset, p] = had
 
     def _unfetched(self) -> set[int]:
-        """The incoming partitions. While only comparisons are left, one of theirs, so that the move is not yet done."""
+        """The incoming partitions. If only comparisons are left, one compared partition keeps the count above 0."""
         left = {p for task in self._left() if task.former or task.gained for p in task.partitions}
         return left & {p for _, p in self._incoming} or ({max(left)} if left else set())
 

@@ -46,5 +46,6 @@ def _shortage(peers: Sequence[CacheReport], *, is_service: bool) -> str:
     return (
         f"take {size_text(sum(sizes))}, too much to cache beside Atoll in {size_text(budget.memory_bytes)} of memory."
         f" On hard disks, that slows requests and repairs. Restart Atoll with {advised_gb} GB of memory, or move them"
-        f" to an SSD: {how}. With fewer than three machines, put DIR on a mirror, and run `touch DIR/mirrored` first."
+        f" to an SSD: {how}. With fewer than three machines, DIR must be on a mirror; declare that first with"
+        " `touch DIR/mirrored`."
     )

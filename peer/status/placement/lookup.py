@@ -247,7 +247,7 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         standing = _status_as_copies(chunk, epoch, is_to_be_coded=bool(seats))
     else:
         standing = _status_as_fragments(existing, seats, filled_seats)
-    # The owners of a chunk that has all its fragments, or nothing else, are not expected to have copies.
+    # The owners of a chunk that has all its fragments, or only fragments, are not expected to have copies.
     needs_copies = not is_coded and (has_copies or not existing)
     copies = [copy for copy in chunk["copies"] if needs_copies or copy["holds"]]
     return chunk | {"copies": copies, "fragments": seats + misplaced, "standing": standing}

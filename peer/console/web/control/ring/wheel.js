@@ -3,7 +3,7 @@
 import { h, s, show } from "../../core/dom.js";
 import { count, counted } from "../../core/format.js";
 import { derived, signal } from "../../core/signal.js";
-import { standingOf } from "../health/judged.js";
+import { fragmentsOf, standingOf } from "../health/judged.js";
 import { asReceived, badgesOf, movesOf, NOBODY, runsOf, shownOwners, sliced, tally } from "./owners.js";
 import { CLASSES, DEGRADED, FULL, ranked } from "./partitions.js";
 import { point } from "./ring.js";
@@ -171,9 +171,11 @@ function shareButton({ member, words, share, bar }, selected) {
   );
 }
 
-/** A card with the peers of one partition. Of an object's name or chunk, it leaves out the form that this does not have.
+/** A card with the peers of one partition: for an object's name or chunk, those of the forms in which it is stored.
  * @param {View} view @param {Told} part @param {string} title */
-function card({ ring, kinds, members, moves }, { partition, copies, fragments }, title) {
+function card({ ring, kinds, members, moves }, part, title) {
+  const { partition, copies } = part;
+  const isCoded = ring.holders && (copies ? fragmentsOf(part).length : !title);
   const badges = (/** @type {number[]} */ row) => h("div", {}, row.map((index) => badge(members[index])));
   const kind = CLASSES[Number(kinds[partition])];
   return h(
@@ -181,8 +183,8 @@ function card({ ring, kinds, members, moves }, { partition, copies, fragments },
     { class: kind },
     title && h("b", {}, title),
     h("small", {}, `Partition ${count(partition)}`),
-    copies?.length === 0 ? [] : badges(ring.owners[partition]),
-    ring.holders && (fragments || !title) ? [h("small", {}, "fragments"), badges(ring.holders[partition])] : [],
+    isCoded && copies?.length === 0 ? [] : badges(ring.owners[partition]),
+    isCoded ? [h("small", {}, "fragments"), badges(ring.holders[partition])] : [],
     (moves[partition] ?? []).map(({ giver, taker }) => h("div", {}, badge(members[giver]), "→", badge(members[taker]))),
     kinds[partition] === FULL ? "" : h("b", {}, kind),
   );

@@ -183,7 +183,7 @@ async function deleteTogether(bucket, objects, batch) {
 
 /** Deletes files and folders. If the drive keeps old versions, the returned markers can restore them; null if there are
  * too many to remember. `missing` has the keys of the items that were gone, perhaps by a try whose answer was lost.
- * `sent` counts the objects that were asked for.
+ * `sent` counts the objects whose deletion was requested.
  * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended */
 export async function removeAll(bucket, items, tell, ended) {
   /** @type {Marker[]} */
