@@ -6,7 +6,8 @@ Each worker runs in a task of its own, so a step that waits does not delay the o
 WORK-1  A step is short: some 50 ms of work, and a few seconds of waiting. The next step may come at any later time.
 WORK-2  If a step fails, `last_error` says why, and the step is retried after pauses that grow to a minute. Other
     workers go on.
-WORK-3  A paused worker takes no steps. The pause survives a restart, as does a limit set with `Workers.limit`.
+WORK-3  A paused worker does only what requests depend on (`step_while_paused`). The pause survives a restart, as does a
+    limit set with `Workers.limit`.
 WORK-4  Clients have priority (`throttle`). Together the workers move at most `bytes_per_s`. While clients keep the peer
     busy, each worker works half of the time and does half as many things at once. On a disk for which reads
     wait, any client is enough for that, and each worker does one thing at a time.
@@ -141,6 +142,10 @@ class Worker(ABC):
     @abstractmethod
     async def step(self) -> bool:
         """Do one short piece of work (WORK-1). Return True if there is more to do at once."""
+
+    async def step_while_paused(self) -> bool:
+        """As `step`, for work without which clients' requests would fail (WORK-3)."""
+        return False
 
     def start(self) -> None:
         """Begin now what would begin by itself later (WORK-6)."""
@@ -442,12 +447,12 @@ class Workers:
         the step is retried after a back-off (WORK-2)."""
         pause_s = 0.0
         while True:
-            if worker.name in self._paused:
-                worker.note_progress()
-                await worker.rest(worker.every_s)
-                continue
             began_s = self._env.now()
             try:
+                if worker.name in self._paused:
+                    worker.note_progress()
+                    await worker.rest(0.0 if await worker.step_while_paused() else worker.every_s)
+                    continue
                 self._states[worker.name] = "busy"
                 more = await worker.step()
                 # If the end of a pass were missed, the next one would be measured against it.

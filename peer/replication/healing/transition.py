@@ -155,6 +155,15 @@ class Transition(Worker):
         await self._finish()
         return False
 
+    async def step_while_paused(self) -> bool:
+        """Clean, or this peer would not answer for its new partitions, and they could lack a majority."""
+        epoch = self._replica.epochs.current
+        if epoch is None or epoch.kind == "final":
+            return False
+        if not self._has_planned():
+            self._plan(epoch)
+        return await self._clean()
+
     def _has_planned(self) -> bool:
         """Whether this worker has planned its work for the present epoch."""
         return self._tag == self._replica.tag

@@ -121,3 +121,15 @@ def test_adding_replicas_is_refused_or_undone_without_enough_live_peers(tmp_path
         assert world.json_of("/v1/cluster")["replicas"] == 3
         check_old(world, 1, OBJECTS)
         audit(world, [0, 1, 2])
+
+
+def test_listings_work_while_the_removal_of_a_dead_peer_is_paused(tmp_path: Path) -> None:
+    """Goal (WORK-3): new owners answer for their partitions, although they merge nothing."""
+    with filled(tmp_path, 4, OBJECTS, first=4) as world, world.client(0, pin=True) as client:
+        (bucket,) = (one.name for one in client.buckets())
+        with paused(world, "transition", "peer-1", "peer-3", "peer-4"):
+            world.kill(1)
+            assert world.atoll("node", "remove", "peer-2", "--confirm", "peer-2").returncode == 0
+            wait_until(lambda: kind(world) == "joint", "the removal begins", CHANGE_S)
+            wait_until(lambda: world.atoll("ls", "-r", bucket).returncode == 0, "it is listed", 30)
+            assert kind(world) == "joint"
