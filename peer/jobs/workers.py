@@ -6,8 +6,8 @@ Each worker runs in a task of its own, so a step that waits does not delay the o
 WORK-1  A step is short: some 50 ms of work, and a few seconds of waiting. The next step may come at any later time.
 WORK-2  If a step fails, `last_error` says why, and the step is retried after pauses that grow to a minute. Other
     workers go on.
-WORK-3  A paused worker does only what requests depend on (`step_while_paused`). The pause survives a restart, as does a
-    limit set with `Workers.limit`.
+WORK-3  A paused worker does only what requests depend on (`step_while_paused`), and that unthrottled. The pause survives a
+    restart, as does a limit set with `Workers.limit`.
 WORK-4  Clients have priority (`throttle`). Together the workers move at most `bytes_per_s`. While clients keep the peer
     busy, each worker works half of the time and does half as many things at once. On a disk for which reads
     wait, any client is enough for that, and each worker does one thing at a time.
@@ -423,7 +423,7 @@ class Workers:
                 self.known[name].start()
 
     def wake(self) -> None:
-        """Have all workers that are not paused try again at once, because what failed may succeed now."""
+        """Have all workers try again at once, because what failed may succeed now."""
         for worker in self._all.values():
             worker.wake()
 
@@ -442,7 +442,7 @@ class Workers:
             worker.paused = name in paused
 
     async def _run(self, worker: Worker) -> None:
-        """The task of one worker: take steps for ever, except while it is paused. Between steps, wait as the throttle
+        """The task of one worker: take steps for ever (WORK-3 while it is paused). Between steps, wait as the throttle
         and its limit require, and rest if it has nothing to do. A step's exception is logged and shown in `last_error`;
         the step is retried after a back-off (WORK-2)."""
         pause_s = 0.0

@@ -156,7 +156,7 @@ class Transition(Worker):
         return False
 
     async def step_while_paused(self) -> bool:
-        """Clean, or this peer would not answer for its new partitions, and they could lack a majority."""
+        """Delete old rows of new partitions (PROGRESS-1). Until then this peer refuses requests, which may fail."""
         epoch = self._replica.epochs.current
         if epoch is None or epoch.kind == "final":
             return False
