@@ -50,11 +50,14 @@ def test_the_link_of_dev_signs_in_once_and_lets_an_operator_break_and_restore_pe
             until(page, "All is well")
             assert "~in" not in page.url
             page.get_by_role("link", name="Break something").first.click()
-            page.get_by_role("button", name="Freeze peer-1").click()
+            # On a busy machine the page may have left peer-1 already.
+            until(page, "Freeze")
+            own = re.findall(r"live through (peer-\d)", until(page, "live through peer-"))[0]
+            page.get_by_role("button", name=f"Freeze {own}").click()
             until(page, "this page went on through peer-", ".aftermath")
             page.locator(".aftermath li:not(.next):not(.coming)", has_text="dead, say the others").wait_for()
             assert not (found := violations(page)), found
-            page.get_by_role("button", name="Bring peer-1 back").click()
+            page.get_by_role("button", name=f"Bring {own} back").click()
             page.locator(".aftermath li:not(.next):not(.coming)", has_text="whole again").wait_for()
             for peer in ("peer-1", "peer-2"):
                 page.get_by_role("button", name=f"Kill {peer}").click()
