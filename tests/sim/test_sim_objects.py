@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
@@ -24,7 +23,6 @@ from tools.lab.sim.objects.controls import EXPIRING, OBJECT_CONTROLS
 from tools.lab.sim.objects.day import long_options
 from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.expected import EXPECTED_SAFEGUARDS, object_totals
-from tools.lab.sim.objects.notified import Receiver
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 SEEDS = few(6, 12)
@@ -191,18 +189,6 @@ def test_a_replacement_that_stops_just_before_it_is_admitted_again_stays_in_the_
         assert not world.margins._left
 
     assert run_object_seed(1, ObjectOptions(peers=3, coding=1.0, schedule=schedule)).problems == []
-
-
-@pytest.mark.parametrize(
-    ("arrivals", "is_late"), [("a1 b2", False), ("a2 b1", True), ("a2 b1 b3", False), ("a3 b1 b2", True)]
-)
-def test_an_event_is_late_unless_its_put_has_one_with_a_later_place(arrivals: str, is_late: bool) -> None:
-    receiver = Receiver(Mock(random=lambda: 0.5))
-    for value, place in arrivals.split():
-        record = {"s3": {"object": {"contentType": value, "sequencer": place}}}
-        assert not asyncio.run(receiver.send(Mock(), "", json.dumps({"Records": [record]}).encode()))
-    puts = [Mock(key="key", value=value, kind="put", outcome=linear.OK) for value in "ab"]
-    assert bool(receiver.judge(puts)) == is_late
 
 
 @pytest.mark.parametrize("early", [False, True])

@@ -28,8 +28,8 @@ class Receiver(Targets):
         """Make the target that RULE names. `rng` draws its delays and refusals."""
         self._rng = rng
         self._target = Target(RULE.target, "http://hooks.example/", b"", False, None, 0)
-        self._places: dict[str, list[str]] = {}
-        """Value of an object -> the sequencers of its events. The values are in the order of their first events."""
+        self._places: dict[str, str] = {}
+        """Value of an object -> the sequencer of its event, in the order in which they first arrived."""
 
     async def known(self, name: str) -> Target:
         """The only target, whatever `name` is."""
@@ -37,12 +37,12 @@ class Receiver(Targets):
 
     async def send(self, target: Target, id: str, body: bytes) -> str:
         """Accept an event after a short delay and return "". The share REFUSED is refused at random instead, with an
-        error text as the result."""
+        error text as the result. Only the first accepted event for each object value is recorded."""
         await asyncio.sleep(0.05 * self._rng.random())
         if self._rng.random() < REFUSED:
             return "it answered 500"
         about = json.loads(body)["Records"][0]["s3"]["object"]
-        self._places.setdefault(about.get("contentType", ""), []).append(about["sequencer"])
+        self._places.setdefault(about.get("contentType", ""), about["sequencer"])
         return ""
 
     def judge(self, history: Iterable[Op]) -> list[str]:
@@ -55,12 +55,10 @@ class Receiver(Targets):
             if value not in self._places
         ]
         last: dict[str, str] = {}
-        for value, places in self._places.items():
+        for value, place in self._places.items():
             if (key := keys.get(value)) is None:
                 continue
-            # An abandoned announcement of the same put may be sent, too, with an earlier place (EVENT-3).
-            if later := [place for place in places if place >= last.get(key, "")]:
-                last[key] = min(later)
-            else:
+            if place < last.get(key, ""):
                 wrong.append(f"NOTIFY-2 broken at {key}: the event of {value} came too late")
+            last[key] = place
         return wrong
