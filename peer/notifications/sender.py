@@ -159,6 +159,8 @@ def plan_for(
     one in their chain."""
     plan = Plan({}, [], [], [])
     reported = {(one.chain, one.event.operation) for one in found if one.event.state == DONE}
+    # Of a repeated request the last row is settled first: only that one can tell whether an earlier one made the change.
+    last = {(one.chain, one.event.operation): one.row for one in found if one.event.after is not None}
     undecided: set[bytes] = set()
     for number, one in enumerate(found):
         chain, event = one.chain, one.event
@@ -173,7 +175,8 @@ def plan_for(
             plan.repeated.append(one.row)
         else:
             undecided.add(chain)
-            if abs(now_us - counter_of(place_in_row(one.row))) > SETTLE_S * 1e6:
+            is_last = one.row >= last.get((chain, event.operation), b"")
+            if is_last and abs(now_us - counter_of(place_in_row(one.row))) > SETTLE_S * 1e6:
                 plan.silent.append(one)
     return plan
 

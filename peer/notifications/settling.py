@@ -7,6 +7,7 @@ from peer.objects.events import Event, is_removal
 from peer.objects.store import Objects
 from peer.replication.registers.coordinator import Current, Keep
 from peer.replication.replica import Replica
+from peer.replication.value import came_after
 
 
 async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:
@@ -42,4 +43,4 @@ async def happened(replica: Replica, objects: Objects, event: Event, place: byte
 
     await registers.change(head, judge, gate=known.generation)
     now = seen[-1]
-    return now.names(event.operation) is not False or now.floor >= place
+    return came_after(now.value, event.operation, event.after or b"") is not False or now.floor >= place

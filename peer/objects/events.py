@@ -13,12 +13,13 @@ EVENT-2  An event has a **place**, a ballot that its coordinator issued. The new
     order of its heads, whatever clocks say. If another change was faster, the event is announced again at a higher place.
 EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head (`peer.notifications.settling`).
     First the present head is accepted again, above the place. By EVENT-2 the announced change cannot happen after that. If
-    it happened before, the history of the head names its operation.
+    it happened before, the history of the head names its operation. That history is short. So the row names an earlier
+    operation, and while that one is in the history, no later one was dropped.
 EVENT-4  All events of one key for one target lie in one **lane**, which one peer at a time reads and sends
     (`peer.notifications.sender`).
 
-A bucket without rules has no rows here, and its writes cost nothing extra. With rules, a write needs one more change of a
-register before the head changes, and another one after the client was answered.
+A bucket without rules has no rows here, and its writes cost nothing extra. With rules, a write needs a read and one more
+change of a register before the head changes, and another change after the client was answered.
 
     row key      table SYSTEM, space EVENTS, lane as shard | name of the target | 00 | place 20
     payload      the fields of `Event`
@@ -48,6 +49,8 @@ T = TypeVar("T")
 
 CLIENT: Final = "client"
 """The optional field of an event with the IP address of the client that changed the object."""
+AFTER: Final = "after"
+"""The optional field with an operation in the history of the old head (EVENT-3); b"" if there was no head."""
 EVENTS_ID: Final = (16).to_bytes(8, "big")
 LANES: Final = 64
 ANNOUNCED, DONE = 1, 2
@@ -81,6 +84,11 @@ class Event(NamedTuple):
     """The user who changed the object; b"" for the root key, for unsigned requests and for peers themselves."""
     request: str
     more: dict[str, Any] | None = None
+
+    @property
+    def after(self) -> bytes | None:
+        """None if no head changes, or a peer up to 0.31.1 wrote the row."""
+        return (self.more or {}).get(AFTER)
 
     def encode(self) -> bytes:
         return bytes(msgpack.packb((1, *self)))
@@ -171,6 +179,7 @@ class Announcement:
         self._client_operation = operation
         self._how = how
         self._above = NONE
+        self._after = b""  # the newest operation that was seen in the head
         self._tries = 0
         self._row = b""
         self._event: Event | None = None
@@ -211,6 +220,10 @@ class Announcement:
         if event is None and not self.fits(kind):
             return NONE
         await self.close(False)
+        if not self._tries:
+            row = self._known.objects(self._events.replica.epoch.partition_power).row_key(self._key)
+            old = await self._registers.peek(row, gate=self._known.generation)  # `is_late` checks it
+            self._above, self._after = old.ballot, old.newest
         self._tries += 1
         if self._tries > TRIES:
             raise Unavailable(
@@ -239,9 +252,12 @@ class Announcement:
         """Store a new row and return its place. `details`: size, ETag and content type. The row may exist after an error."""
         known, key, caller = self._known, self._key, callers.user()
         rule = next(rule for rule in rules_of(known) if rule.fits(kind, key))
+        more: dict[str, Any] = {AFTER: self._after} if operation else {}
+        if address := callers.ADDRESS.get():
+            more[CLIENT] = address
         event = Event(
             ANNOUNCED, kind, operation, self._env.wall_us(), known.name, known.id, known.tenant, key, version, *details,
-            rule.id, caller, CURRENT.get(), {CLIENT: address} if (address := callers.ADDRESS.get()) else None,
+            rule.id, caller, CURRENT.get(), more or None,
         )  # fmt: skip
         began_s = self._env.now()
         place = self._registers.clock.next(self._above)
@@ -261,13 +277,14 @@ class Announcement:
         return place_in_row(self._row)
 
     def is_late(self, current: Current, wanted: Assign) -> bool:
-        """Whether the event needs a higher place before `wanted` replaces `current` (EVENT-2). If not, record whether
-        there is anything to report: deleting a missing object has no event, unless it leaves a delete marker."""
+        """Whether the event must be announced again before `wanted` replaces `current` (EVENT-2, EVENT-3). If not, record
+        whether there is anything to report: deleting a missing object has no event, unless it leaves a delete marker."""
         if self._event is None:
             return False
         newest = max(current.ballot, current.floor)
-        if self._place <= newest:
-            self._above = newest
+        after = self._event.after or b""
+        if self._place <= newest or not (after == current.newest or current.names(after)):
+            self._above, self._after = max(newest, self._place), current.newest
             return True
         self._replaces = self._replaces or current.payload is not None or wanted.payload is not None
         return False

@@ -98,11 +98,21 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     `since` is an operation that was chosen before `op_id` was first proposed. If the history still has `since`, it also
     has all later operations, so the result is not None.
     """
-    count = (value[0] & 0x1F) if value else 0
-    ids = [value[1 + i * OP_ID_BYTES : 1 + (i + 1) * OP_ID_BYTES] for i in range(count)]
+    ids = _history(value)
     if op_id in ids:
         return True
-    return None if count >= OP_IDS_KEPT and since not in ids else False
+    return None if len(ids) >= OP_IDS_KEPT and since not in ids else False
+
+
+def came_after(value: bytes, op_id: bytes, earlier: bytes) -> bool | None:
+    """Whether `op_id` was chosen after the operation `earlier` (b"": at all); None if the history may have dropped both."""
+    ids = _history(value)
+    return op_id in ids[: ids.index(earlier)] if earlier in ids else names_operation(value, op_id)
+
+
+def _history(value: bytes) -> list[bytes]:
+    count = (value[0] & 0x1F) if value else 0
+    return [value[1 + i * OP_ID_BYTES : 1 + (i + 1) * OP_ID_BYTES] for i in range(count)]
 
 
 def encode_row(key: bytes, ballot: bytes, side_id: int, value: bytes) -> bytes:

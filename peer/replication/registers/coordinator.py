@@ -74,9 +74,9 @@ class Current(NamedTuple):
     `done`: the change is part of the value's history, made by this coordinator or by another that completed it.
     Otherwise the judge chose to keep this value.
 
-    The other fields are set only in what a judge receives. `under` is the ballot of this attempt. `floor` is the
-    partition's purge floor: deletions at or below it may have left no tombstone. `value` is the whole value, with the
-    ids of its last operations.
+    The other fields are set in what a judge receives, and `value` also by `Registers.peek`. `under` is the ballot of
+    this attempt. `floor` is the partition's purge floor: deletions at or below it may have left no tombstone. `value` is
+    the whole value, with the ids of its last operations.
     """
 
     ballot: bytes
@@ -90,13 +90,12 @@ class Current(NamedTuple):
 
     @property
     def newest(self) -> bytes:
-        """The id of the operation that made the value, b"" if there is none. Valid only in what a judge receives."""
+        """The id of the operation that made the value, b"" if there is none."""
         return newest_operation(self.value)
 
     def names(self, operation: bytes, since: bytes = b"") -> bool | None:
         """Whether an operation is in the value's history; None if the history is full and may have dropped it. `since`
-        is an operation chosen before this one was first tried: while the history has it, the result is not None. Valid
-        only in what a judge receives."""
+        is an operation chosen before this one was first tried: while the history has it, the result is not None."""
         return names_operation(self.value, operation, since)
 
 
@@ -223,6 +222,17 @@ class Registers:
             return await self._read(key, gate, want_side)
         read = partial(self._read, key, gate, want_side)
         return await self._spin_ups.read(read, self._ring.owners_of_row(key).everyone)
+
+    async def peek(self, key: bytes, *, gate: int) -> Current:
+        """Guess the value that the next change will find. This repairs nothing, so it may not be chosen, or be outdated
+        if too few owners answer."""
+        await self.wake(key)
+        shared, owners = self._shared, self._ring.owners_of_row(key)
+        message, order = messages.Read(self._ring.tag, key, gate, False), shared.prefer(owners.everyone)
+        one = ask_majority(self._env, shared.send, message, owners, order, ROUND_S, shared.late)
+        await one.future
+        ballot, value = max(((reply.ballot, reply.value) for _, reply in one.oks), default=(NONE, b""))
+        return Current(ballot, payload_of(value), None, value=value)
 
     async def _read(self, key: bytes, gate: int, want_side: bool) -> Current:
         until_s = self._env.now() + BUDGET_S

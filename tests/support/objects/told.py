@@ -33,8 +33,11 @@ class Told:
         """The queued events with their places, in the order of places."""
         replica = self.replicas[0]
         space = events_space(replica.epoch.partition_power)
-        page = await replica.scans.page(space, b"", b"", 1000, NO_GATE)
-        found = [(place_in_row(column), Event.decode(payload)) for column, payload in page.entries]
+        found, start = [], b""
+        while start is not None:
+            page = await replica.scans.page(space, start, b"", 1000, NO_GATE)
+            found += [(place_in_row(column), Event.decode(payload)) for column, payload in page.entries]
+            start = None if page.bound is None else page.bound + b"\0"
         return sorted(found, key=lambda one: one[0])
 
     async def settled(self) -> None:

@@ -301,7 +301,7 @@ def test_refused_files_stay_and_another_peer_knows_the_facts_of_the_request() ->
         assert link.key == b"a/" and link.moving and link.moving.stopped
         page = await it.world.peers[2].replica.scans.page(events_space(POWER), b"", b"", 100, NO_GATE)
         events = [Event.decode(payload) for _, payload in page.entries]
-        assert events and all((one.user, one.more) == (it.user.id, {CLIENT: ADDRESS}) for one in events)
+        assert events and all((one.user, one.more[CLIENT]) == (it.user.id, ADDRESS) for one in events)
         assert (await it.mover.survey(move.order)).locked == b"a/held"
 
     run(scenario)

@@ -4,10 +4,12 @@ are in the order of its changes."""
 from __future__ import annotations
 
 import asyncio
+import json
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -17,11 +19,13 @@ from peer.notifications.sender import Sender
 from peer.notifications.settling import happened
 from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
-from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID
+from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID, Announcement
 from peer.objects.heads import ENABLED, NEVER
 from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT
+from peer.replication.registers.coordinator import Current
+from peer.replication.value import wrap
 from tests.support.objects.told import ALL, KEY, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
@@ -45,6 +49,24 @@ def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
         await scenario(world, told)
 
     simulate_stores(run)
+
+
+async def sent(world: SimPeers, it: Told) -> list[int]:
+    """Run the senders until no row is left, and return the sizes in the events, as they arrived."""
+    sizes, receiver = [], Receiver(random.Random(0))
+
+    async def send(target: object, id: str, body: bytes) -> str:
+        sizes.append(json.loads(body)["Records"][0]["s3"]["object"]["size"])
+        return ""
+
+    receiver.send = send
+    senders = [
+        Sender(peer.replica, peer.rows, objects, receiver)
+        for peer, objects in zip(world.peers, it.all, strict=True)
+    ]
+    while await it.rows():
+        await asyncio.gather(*(sender.step() for sender in senders), asyncio.sleep(1))
+    return sizes
 
 
 def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> None:
@@ -213,14 +235,15 @@ def test_nothing_changes_before_its_event_is_durable() -> None:
 
 
 @pytest.mark.parametrize("reached", [False, True], ids=["before the head", "after the head"])
-@pytest.mark.parametrize("later", [0, 3, 20])
-def test_the_head_shows_whether_an_announced_change_happened(reached: bool, later: int) -> None:
+@pytest.mark.parametrize(("earlier", "later"), [(0, 0), (1, 0), (1, 3), (1, 20), (20, 0), (20, 3)])
+def test_the_head_shows_whether_an_announced_change_happened(reached: bool, earlier: int, later: int) -> None:
     """Goal (EVENT-3): a gateway stops after it announced an event, before or after it changed the head. Then others change
-    the key `later` times. The head's history shows whether the change happened. Once the history is too short to tell, the
-    change counts as done."""
+    the key `later` times. The head's history shows whether the change happened, however many came `earlier`. Once the
+    history is too short to tell, the change counts as done."""
 
     async def scenario(world: SimPeers, it: Told) -> None:
-        await it.put(it.b)
+        for _ in range(earlier):
+            await it.put(it.b)
         await it.settled()
         stuck = asyncio.Event()
         commit = it.a._writes.events.replica.registers.change
@@ -255,6 +278,61 @@ def test_the_head_shows_whether_an_announced_change_happened(reached: bool, late
             assert [event.state for _, event in rows] == [DONE] and rows[0][0] > place
         else:
             put.cancel()
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("made_by", [0, 1])
+def test_a_repeated_request_whose_gateways_both_die_has_one_event_in_order(made_by: int) -> None:
+    """Goal (NOTIFY-2): the first try or the second makes the change, and another put comes between the two."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.b)
+        await it.settled()
+        head = (await it.a.find("bucket", KEY)).head._replace(size=100)
+        with patch.object(Announcement, "close", AsyncMock()):
+            for number, gateway in enumerate((it.a, it.c)):
+                if number == made_by:
+                    await it.put(gateway, b"x" * 100, operation=b"repeated")
+                else:
+                    await gateway._writes.events.of(await it.known(), KEY, b"repeated", "Put").announce(head)
+                await it.put(it.b, b"x" * number)
+        assert await sent(world, it) == ([3, 0, 100, 1] if made_by else [3, 100, 0, 1])
+
+    simulate(scenario)
+
+
+def test_a_wrong_guess_of_the_old_head_loses_no_event() -> None:
+    """Goal (EVENT-3): the guess is a proposal that is chosen only after this change."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.b)
+        guess = Current(b"", b"", None, value=wrap(b"", b"", b"proposed"))
+        with patch.object(it.replicas[0].registers, "peek", AsyncMock(return_value=guess)):
+            await it.put(it.a, b"guessed")
+        await it.put(it.b, operation=b"proposed")
+        await it.settled()
+        ((place, event),) = [one for one in await it.rows() if one[1].size == 7]
+        assert await happened(it.replicas[2], it.c, event, place)
+        assert await happened(it.replicas[2], it.c, event._replace(more=None), place)  # as 0.31.1 wrote it
+
+    simulate(scenario)
+
+
+def test_a_rule_keeps_no_object_from_being_deleted_from_full_disks() -> None:
+    """Goal: the owners that answer disagree on the head, and have no room to repair it."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.b)
+        await it.settled()
+        world.isolate(world.peers[2])
+        await it.put(it.b, b"two")
+        await asyncio.sleep(10)
+        world.join_up()
+        for peer in world.peers:
+            peer.disk.low = True
+        world.peers[1].crash()
+        assert (await it.a.delete("bucket", KEY)).existed
 
     simulate(scenario)
 

@@ -13,6 +13,7 @@ from peer.replication.value import (
     NOTHING,
     OP_IDS_KEPT,
     Accepted,
+    came_after,
     decode_row,
     encode_row,
     names_operation,
@@ -46,6 +47,18 @@ def test_a_value_remembers_its_last_sixteen_operations(changes: list[tuple[bytes
         assert names_operation(value, unheard) is (False if len(history) < OP_IDS_KEPT else None)
         assert names_operation(value, unheard, since=history[-1]) is False
         assert names_operation(value, unheard, since=b"forgotten") in (False, None)
+
+
+@given(st.integers(0, 40), st.integers(1, 42), st.integers(0, 40))
+@settings(deadline=None, max_examples=examples(300))
+def test_a_value_tells_which_operations_came_after_another(count: int, asked: int, earlier: int) -> None:
+    """Operations have the numbers 1 to `count`; 0 is none."""
+    ids = [b"", *(b"op %05d" % number for number in range(1, 43))]
+    earlier, value = min(earlier, count), b""
+    for op_id in ids[1 : count + 1]:
+        value = wrap(b"payload", value, op_id)
+    told, did = came_after(value, ids[asked], ids[earlier]), earlier < asked <= count
+    assert told is did or (told is None and count - earlier >= OP_IDS_KEPT)
 
 
 @pytest.mark.parametrize("count", [1, 15, 16, 17, 40])
