@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from peer.errors import ProtocolError, Unavailable
 from peer.jobs.throttle import Throttle
@@ -49,6 +49,9 @@ SETTLE_CROSSINGS = 3
 """How often a row's bytes travel when it is settled: it is read from one other owner, and written to two."""
 PAUSED_S = 1.0
 
+Occasion = Literal["regular", "catching up", "former owner"]
+"""Why a peer pulls (COPY-7). It catches up after it has gained partitions, or one of the two peers was away."""
+
 
 class CopyFailed(Unavailable):
     """A member (`member`) refused or did not answer a request for copying. Ask it again later, or ask another one."""
@@ -71,6 +74,7 @@ class Pulled:
     bytes: int = 0
     unconfirmed: Unconfirmed = field(default_factory=Unconfirmed, compare=False)
     is_paused: Callable[[], bool] = field(default=lambda: False, compare=False)
+    occasion: Occasion = field(default="regular", compare=False)
 
 
 class Dataset(Protocol):
@@ -235,11 +239,12 @@ class Copies:
         member: str,
         partitions: Sequence[int],
         is_paused: Callable[[], bool] = lambda: False,
+        occasion: Occasion = "regular",
     ) -> Pulled:
         """As `pull`, but the caller must confirm the result (COPY-5). On a slow line a pull can take hours, so there it
         waits between two pages while `is_paused`."""
         dataset = self._datasets[number]
-        pulled = Pulled(len(partitions), is_paused=is_paused)
+        pulled = Pulled(len(partitions), is_paused=is_paused, occasion=occasion)
         tag = self._ring.tag
         for at in range(0, len(partitions), PARTITIONS_MOST):
             some = list(partitions[at : at + PARTITIONS_MOST])

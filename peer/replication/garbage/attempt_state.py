@@ -179,6 +179,20 @@ class AttemptStates:
                 answers[index] = answer
         return answers
 
+    async def may_be_named_later(self, pairs: Sequence[Pair], *, of_dead: bool) -> set[Pair]:
+        """Of pairs that were not `wanted` a moment ago, those whose attempt may be open, or has ended with a head since.
+        Those of a coordinator that is believed dead count only with `of_dead`."""
+        pairs = [
+            pair
+            for pair in pairs
+            if not self.known_dead(pair[1])
+            and (of_dead or self._cluster.may_be_alive(coordinator_of(pair[1])))
+        ]
+        over, _ = await self._over({attempt for _, attempt in pairs})
+        ended = [pair for pair in pairs if over.get(pair[1])]
+        answers = zip(ended, await self.wanted(ended), strict=True)
+        return set(pairs).difference(pair for pair, named in answers if named is False)
+
     async def are_dead(self, pairs: Sequence[Pair]) -> list[bool | None]:
         """For each pair (head's row key, attempt), whether the attempt is dead: no head names it or ever will
         (STATE-2). True is final. False: a head names it, or may still come to name it. None: this cannot be decided at
@@ -187,7 +201,7 @@ class AttemptStates:
         This writes: the head of an attempt that is over, and not yet known to be dead, gets an identity change. Sets
         `silent` to the names of the coordinators that did not answer.
         """
-        over = await self._over({attempt for _, attempt in pairs})
+        over, self.silent = await self._over({attempt for _, attempt in pairs})
         verdicts: dict[Pair, bool | None] = dict.fromkeys(pairs)
         asked: list[Pair] = []
         for pair in verdicts:
@@ -209,10 +223,10 @@ class AttemptStates:
         tasks = [self._env.spawn(find(pair), "verdict") for pair in pairs]
         return list(await asyncio.gather(*tasks))
 
-    async def _over(self, attempts: set[bytes]) -> dict[bytes, bool]:
-        """Ask the coordinators of these attempts, and return attempt -> whether it is over (ATTEMPT-1, ATTEMPT-2).
-        Those of coordinators outside the ring are over. An attempt is left out if it is malformed, or its coordinator
-        does not know it or does not answer. Sets `silent` to the names of those that did not answer."""
+    async def _over(self, attempts: set[bytes]) -> tuple[dict[bytes, bool], tuple[str, ...]]:
+        """Ask the coordinators of these attempts. Return attempt -> whether it is over (ATTEMPT-1, ATTEMPT-2), and the
+        names of those that are believed dead or did not answer. Attempts of coordinators outside the ring are over. One
+        is left out if it is malformed, or its coordinator does not know it or does not answer."""
         names = {member.id: member.name for member in self._cluster.epoch.everybody}
         over: dict[bytes, bool] = {}
         asked: dict[str, list[bytes]] = {}
@@ -227,14 +241,15 @@ class AttemptStates:
             for at in range(0, len(batch), ASKED_MOST):
                 some = batch[at : at + ASKED_MOST]
                 message = messages.Attempts(self._cluster.tag, some)
-                states = await ask_for_each(self._env, self._cluster.send, coordinator, message, ASK_S)
+                states = None
+                if self._cluster.may_be_alive(coordinator):
+                    states = await ask_for_each(self._env, self._cluster.send, coordinator, message, ASK_S)
                 if states is None:
                     silent.add(coordinator)
                 for attempt, state in zip(some, states or (), strict=states is not None):
                     if state:
                         over[attempt] = state == OVER
-        self.silent = tuple(sorted(names[one] or one for one in silent))
-        return over
+        return over, tuple(sorted(names[one] or one for one in silent))
 
     async def _decide(self, pair: Pair) -> bool | None:
         """Whether an attempt that is over is dead: after an identity change of the head, neither the head nor a row to

@@ -29,7 +29,7 @@ These races are safe:
   is over, or is no longer in the ring. An accept in flight may still be chosen; the identity change of STATE-2 decides
   that.
 - An owner was down while references were deleted, and offers them to other owners when it is back. A peer that would
-  copy them first asks whether a head names their attempts; if not, it has them checked (but see COPY-6). So
+  copy them first asks whether a head names their attempts; if not, it has them checked (but see COPY-6, COPY-7). So
   deleted references need no tombstones.
 - A late message adds a reference of an attempt that is already dead. The walk finds it.
 - Two owners know different references to a chunk. An owner deletes a chunk only after it has asked a majority of every

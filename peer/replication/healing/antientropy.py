@@ -24,13 +24,14 @@ from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import chain, product
 
 from peer.base.backoff import Backoff
 from peer.base.pace import Pace
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
-from peer.replication.copying.reconcile import Copies, Pulled
+from peer.replication.copying.reconcile import Copies, Occasion, Pulled
 from peer.replication.env import Env
 from peer.replication.healing.countdown import Countdown
 from peer.replication.healing.fragmentsync import fellow_holders, seat_in
@@ -367,10 +368,15 @@ class AntiEntropy(Worker):
         task: _Task | None = first
         while task is not None:
             self._doing.append(task)
-            pull = self._copies.pull_unconfirmed
-            pulls.append(await pull(task.dataset, task.member, task.partitions, lambda: self.paused))
+            pull = partial(self._copies.pull_unconfirmed, task.dataset, task.member, task.partitions)
+            pulls.append(await pull(lambda: self.paused, self._occasion(task)))
             may_go_on = self.env.now() < end_s and self._epoch() is epoch and not self.paused
             task = self._next_like(first) if may_go_on and any(one.unconfirmed for one in pulls) else None
+
+    def _occasion(self, task: _Task) -> Occasion:
+        if task.former:
+            return "former owner"
+        return "catching up" if task.gained or task.member in self._unsure else "regular"
 
     def _next_like(self, first: _Task) -> _Task | None:
         """Remove and return the next task with the same member and purpose. One with another member would find the
@@ -387,7 +393,7 @@ class AntiEntropy(Worker):
         self.last_error = ""
         self._failures.pop(task.member, None)
         self._count(pulled)
-        self.caught_up += not pulled.missing and (task.former or task.gained or task.member in self._unsure)
+        self.caught_up += not pulled.missing and self._occasion(task) != "regular"
         # former owners must stay in the ring until everything is fetched
         if task.dataset == FRAGMENTS and task.gained and pulled.missing:
             # The member is not to blame, and its other tasks must not starve.

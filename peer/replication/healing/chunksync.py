@@ -3,12 +3,15 @@
 Owners compare their reference rows (`copying.sync`). A reference counts only if this peer has good bytes of its chunk.
 If the chunk is quarantined or lost, the reference counts as absent, so the next comparison fetches the bytes again.
 
-A reference is fetched only if a head names its attempt. So an owner that was away while the others dropped a reference
-does not bring it back, and puts in progress are not disturbed.
+As a rule, a reference is fetched only if a head names its attempt. So an owner that was away while the others dropped a
+reference does not bring it back, and puts in progress are not disturbed.
 
 COPY-6  While rows are not cached, each head costs a seek. So of many lacking references, as in a rebuild, only a sample
     is looked up. If all of it is named, the others are fetched, too, and left to the garbage collector (GARBAGE-4). One
     whose fetch fails is looked up before it counts as missing.
+COPY-7  A peer that catches up also needs the references of attempts that may be open. Otherwise former owners could leave
+    before the head is committed, and the upload would be acknowledged with too few copies. A coordinator that is believed
+    dead cannot say which of its references are garbage, so those are taken only from former owners.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from peer.replication.copying.reconcile import Pulled
 from peer.replication.copying.unconfirmed import Outcome
 from peer.replication.env import Env
 from peer.replication.fragments.coordinator import Keep
-from peer.replication.garbage.attempt_state import AttemptStates
+from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.storage.records import NAME_BYTES
 
 AT_ONCE = 4
@@ -73,7 +76,7 @@ class ChunkDataset:
         self.fetched = 0
         """How many chunks it has fetched or rebuilt."""
         self.restoring = 0
-        """How many references, which heads name, are about to be stored or are not durable yet."""
+        """How many references are about to be stored or are not durable yet."""
         store.on_reference, store.on_change, store.before_drop = self._added, self._changed, self._dropping
 
     @property
@@ -151,8 +154,8 @@ class ChunkDataset:
         return [(key, self._back_of(key) if len(key) > NAME_END else None) for key in keys]
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
-        """Store the references that a head names, and fetch their chunks where they are missing here. Chunks that
-        cannot be fetched now are counted in `pulled.missing`. References that no head names go to `check_reference`.
+        """Store the references that a head names (but see COPY-7), and fetch their chunks where they are missing here.
+        Chunks that cannot be fetched now are counted in `pulled.missing`. The other references go to `check_reference`.
         Always returns [], as nothing has to be settled. Raises Full or ReadOnly if this peer's disk refuses a write,
         and Unavailable if the head of a reference cannot be read now."""
         there = [(key, back) for key, back in found if back is not None]
@@ -161,21 +164,31 @@ class ChunkDataset:
         # References are in the order of hashes, so evenly spaced ones are a fair sample (COPY-6).
         assumed = many and all(await self._attempts.named(pairs[:: len(pairs) // SAMPLE]))
         wanted: Sequence[bool | None] = [True] * len(pairs) if assumed else await self._attempts.wanted(pairs)
+        unnamed = [pair for pair, answer in zip(pairs, wanted, strict=True) if answer is False]
+        early = await self._early(unnamed, pulled)
         named = []
-        for one, answer in zip(there, wanted, strict=True):
-            if answer:
+        for one, pair, answer in zip(there, pairs, wanted, strict=True):
+            if answer or pair in early:
                 named.append(one)
             elif answer is not None:
                 self._check_reference(*one)
         named = await self.needed(named)
         self.restoring += len(named)
         try:
-            await self._throttle.each(named, lambda one: self._try_reference(*one, pulled, assumed), AT_ONCE)
+            await self._throttle.each(
+                named, lambda one: self._try_reference(*one, pulled, assumed, early), AT_ONCE
+            )
         finally:
             self.restoring -= len(named)
         if None in wanted:
             raise Unavailable("the heads of some chunks cannot be read now; trying again")
         return []
+
+    async def _early(self, unnamed: Sequence[Pair], pulled: Pulled) -> set[Pair]:
+        """Those that are fetched although no head names them yet (COPY-7)."""
+        if pulled.occasion == "regular":
+            return set()
+        return await self._attempts.may_be_named_later(unnamed, of_dead=pulled.occasion == "former owner")
 
     async def needed(self, references: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Those of these references, each (key, back pointer), that the fragments do not make needless (FRAG-5)."""
@@ -184,23 +197,30 @@ class ChunkDataset:
         coded = await self.are_coded([(key[2:NAME_END], key[NAME_END:], back) for key, back in references])
         return [one for one, needless in zip(references, coded, strict=True) if not needless]
 
-    async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled, assumed: bool) -> None:
+    async def _try_reference(
+        self, key: bytes, back: bytes, pulled: Pulled, assumed: bool, early: set[Pair]
+    ) -> None:
         """As `write_reference`, but raises only Full and ReadOnly. After any other AtollError the
         chunk is counted as missing, in `pulled` and in `missing`. `assumed`: its head was not looked up."""
         pulled.bytes += len(key) + len(back)
-        was_missing = key[2:NAME_END] in self._missing
+        pair, was_missing = (back, key[NAME_END:]), key[2:NAME_END] in self._missing
         try:
-            await self.write_reference(key, back, pulled)
+            await self.write_reference(key, back, pulled, is_named=pair not in early)
         except (Full, ReadOnly):
             raise
         except AtollError as error:
-            if assumed and await self._attempts.wanted([(back, key[NAME_END:])]) == [False]:
+            may_come = self._may_come(error)
+            if assumed and await self._attempts.wanted([pair]) == [False]:
+                is_missing = may_come and bool(await self._early([pair], pulled))
+            else:
+                is_missing = may_come or pair not in early
+            if is_missing:
+                self._note_missing(key[2:NAME_END])
+                pulled.missing += may_come
+            else:
                 self._check_reference(key, back)
                 if not was_missing:  # the rebuild of a fragment notes its own failure
                     self._missing.pop(key[2:NAME_END], None)
-            else:
-                self._note_missing(key[2:NAME_END])
-                pulled.missing += self._may_come(error)
         else:
             if assumed:
                 self.on_many()
@@ -264,9 +284,10 @@ class ChunkDataset:
             raise error
 
     async def write_reference(
-        self, key: bytes, back: bytes, pulled: Pulled, also: Sequence[str] = ()
+        self, key: bytes, back: bytes, pulled: Pulled, also: Sequence[str] = (), *, is_named: bool = True
     ) -> Outcome:
-        """As `fetch_reference`, but return once the bytes are written, and leave the rest to `pulled.unconfirmed`."""
+        """As `fetch_reference`, but return once the bytes are written, and leave the rest to `pulled.unconfirmed`.
+        Unless `is_named`, the chunk's put may still be under way."""
         await pulled.unconfirmed.make_room()
         row_key = self._row_key(key)
         if row_key is None:
@@ -297,6 +318,10 @@ class ChunkDataset:
                     # Only clients need protection from the k fragments that are read for one.
                     await self._throttle.spend(read_bytes if self._throttle.busy() else kept_bytes)
                     await self._throttle.bandwidth.pay(read_bytes, sources, took_s=self._env.now() - began_s)
+            except Corrupt:
+                if is_named:
+                    await self._note_lost(name, attempt, back)
+                raise
             finally:
                 del self._coming[name]
                 coming.set_result(None)
@@ -304,6 +329,9 @@ class ChunkDataset:
             store.settled(name, partial(store.refer, name, attempt, back, outcome.set_result))
         self._track(name, outcome, pulled)
         return outcome
+
+    async def _note_lost(self, name: bytes, attempt: bytes, back: bytes) -> None:
+        """Called when the members hold too little of a chunk to fetch it."""
 
     def _track(self, name: bytes, outcome: Outcome, pulled: Pulled) -> None:
         """Count a reference as lacking until it is durable (COPY-5)."""

@@ -82,12 +82,11 @@ class FragmentDataset(ChunkDataset):
     async def _fetch_bytes(
         self, name: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep, sources: list[str]
     ) -> int:
-        try:
-            return await self._chunks.fragments.rebuild(name, attempt, back, also, keep, sources)
-        except Corrupt:
-            self._note_missing(name)
-            await self.is_missed(name[-NAME_BYTES:], attempt, back)
-            raise
+        return await self._chunks.fragments.rebuild(name, attempt, back, also, keep, sources)
+
+    async def _note_lost(self, name: bytes, attempt: bytes, back: bytes) -> None:
+        self._note_missing(name)
+        await self.is_missed(name[-NAME_BYTES:], attempt, back)
 
     async def is_missed(self, name: bytes, attempt: bytes, back: bytes) -> bool:
         """Whether a head names this reference to a chunk that has too few fragments. If so, log its key, once."""

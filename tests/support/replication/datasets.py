@@ -21,6 +21,9 @@ class AllNamed:
     async def wanted(self, pairs: Sequence[Pair]) -> list[bool | None]:
         return [True] * len(pairs)
 
+    async def may_be_named_later(self, pairs: Sequence[Pair], *, of_dead: bool) -> set[Pair]:
+        return set(pairs)
+
     def known_dead(self, attempt: bytes) -> bool:
         return False
 

@@ -26,7 +26,7 @@ def worker_of(store: Store, number: int, epochs: list[Epoch]) -> AntiEntropy:
     def former(partition: int) -> list[str]:
         return list(set(THREE.table.owners(partition)) - set(FINAL.table.owners(partition)))
 
-    async def pull(dataset: int, source: str, partitions: list[int], _paused: object) -> Pulled:
+    async def pull(dataset: int, source: str, partitions: list[int], *_how: object) -> Pulled:
         for partition in partitions:
             worker.pulled(dataset, source, partition)
         return Pulled()
