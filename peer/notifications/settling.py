@@ -7,7 +7,7 @@ from peer.objects.events import Event, is_removal
 from peer.objects.store import Objects
 from peer.replication.registers.coordinator import Current, Keep
 from peer.replication.replica import Replica
-from peer.replication.value import came_after
+from peer.replication.value import operations_since
 
 
 async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:
@@ -43,4 +43,6 @@ async def happened(replica: Replica, objects: Objects, event: Event, place: byte
 
     await registers.change(head, judge, gate=known.generation)
     now = seen[-1]
-    return came_after(now.value, event.operation, event.after or b"") is not False or now.floor >= place
+    since = None if event.after is None else operations_since(now.value, event.after)
+    made = now.names(event.operation) if since is None else event.operation in since
+    return made is not False or now.floor >= place

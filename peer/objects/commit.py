@@ -8,7 +8,8 @@ Depending on the register's current value, something else may have to happen fir
     a ballot above the new version's place   the new version gets an attempt above it, with references to its chunks
                                              (VERSION-1)
     a version that the bucket keeps          it is copied into history (VERSION-2, VERSION-3)
-    a head that the event did not foresee    the event is announced again (EVENT-2, EVENT-3, if a rule matches)
+    a ballot above the place of the event,   the event is announced again (EVENT-2, EVENT-3, if a rule of the bucket
+    or a history without its operations      matches)
 
 If nothing is left to do, the new head is accepted; at that moment the operation takes effect. In a bucket that never kept
 versions only the condition is judged, and one change is enough.

@@ -13,8 +13,8 @@ EVENT-2  An event has a **place**, a ballot that its coordinator issued. The new
     order of its heads, whatever clocks say. If another change was faster, the event is announced again at a higher place.
 EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head (`peer.notifications.settling`).
     First the present head is accepted again, above the place. By EVENT-2 the announced change cannot happen after that. If
-    it happened before, the history of the head names its operation. That history is short. So the row names an earlier
-    operation, and while that one is in the history, no later one was dropped.
+    it happened before, the history of the head names its operation. That history is short. So the row names earlier
+    operations, and while those are in the history, no later one was dropped.
 EVENT-4  All events of one key for one target lie in one **lane**, which one peer at a time reads and sends
     (`peer.notifications.sender`).
 
@@ -43,6 +43,7 @@ from peer.replication.ballot import BALLOT_BYTES, NONE
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep, KeyLocks
 from peer.replication.replica import Replica
+from peer.replication.value import last_operations, operations_since
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -50,7 +51,7 @@ T = TypeVar("T")
 CLIENT: Final = "client"
 """The optional field of an event with the IP address of the client that changed the object."""
 AFTER: Final = "after"
-"""The optional field with an operation in the history of the old head (EVENT-3); b"" if there was no head."""
+"""The optional field with the `last_operations` of the head before the announcement (EVENT-3)."""
 EVENTS_ID: Final = (16).to_bytes(8, "big")
 LANES: Final = 64
 ANNOUNCED, DONE = 1, 2
@@ -179,7 +180,7 @@ class Announcement:
         self._client_operation = operation
         self._how = how
         self._above = NONE
-        self._after = b""  # the newest operation that was seen in the head
+        self._after = b""  # the `last_operations` that were seen in the head
         self._tries = 0
         self._row = b""
         self._event: Event | None = None
@@ -223,7 +224,7 @@ class Announcement:
         if not self._tries:
             row = self._known.objects(self._events.replica.epoch.partition_power).row_key(self._key)
             old = await self._registers.peek(row, gate=self._known.generation)  # `is_late` checks it
-            self._above, self._after = old.ballot, old.newest
+            self._above, self._after = old.ballot, last_operations(old.value)
         self._tries += 1
         if self._tries > TRIES:
             raise Unavailable(
@@ -282,9 +283,8 @@ class Announcement:
         if self._event is None:
             return False
         newest = max(current.ballot, current.floor)
-        after = self._event.after or b""
-        if self._place <= newest or not (after == current.newest or current.names(after)):
-            self._above, self._after = max(newest, self._place), current.newest
+        if self._place <= newest or operations_since(current.value, self._event.after or b"") is None:
+            self._above, self._after = max(newest, self._place), last_operations(current.value)
             return True
         self._replaces = self._replaces or current.payload is not None or wanted.payload is not None
         return False

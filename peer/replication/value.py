@@ -104,10 +104,16 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     return None if len(ids) >= OP_IDS_KEPT and since not in ids else False
 
 
-def came_after(value: bytes, op_id: bytes, earlier: bytes) -> bool | None:
-    """Whether `op_id` was chosen after the operation `earlier` (b"": at all); None if the history may have dropped both."""
+def last_operations(value: bytes) -> bytes:
+    """The ids of the two newest operations. One would not identify the value: a late repetition can enter a history anew."""
+    return b"".join(_history(value)[:2])
+
+
+def operations_since(value: bytes, last: bytes) -> list[bytes] | None:
+    """The ids of the operations since a value with these `last_operations`; None if that is not in the history."""
     ids = _history(value)
-    return op_id in ids[: ids.index(earlier)] if earlier in ids else names_operation(value, op_id)
+    starts = range(min(len(ids) + 1, OP_IDS_KEPT - 1))
+    return next((ids[:at] for at in starts if b"".join(ids[at : at + 2]) == last), None)
 
 
 def _history(value: bytes) -> list[bytes]:

@@ -74,9 +74,9 @@ class Current(NamedTuple):
     `done`: the change is part of the value's history, made by this coordinator or by another that completed it.
     Otherwise the judge chose to keep this value.
 
-    The other fields are set in what a judge receives, and `value` also by `Registers.peek`. `under` is the ballot of
-    this attempt. `floor` is the partition's purge floor: deletions at or below it may have left no tombstone. `value` is
-    the whole value, with the ids of its last operations.
+    The other fields are set only in what a judge receives. `under` is the ballot of this attempt. `floor` is the
+    partition's purge floor: deletions at or below it may have left no tombstone. `value` is the whole value, with the
+    ids of its last operations.
     """
 
     ballot: bytes
@@ -90,12 +90,13 @@ class Current(NamedTuple):
 
     @property
     def newest(self) -> bytes:
-        """The id of the operation that made the value, b"" if there is none."""
+        """The id of the operation that made the value, b"" if there is none. Valid only in what a judge receives."""
         return newest_operation(self.value)
 
     def names(self, operation: bytes, since: bytes = b"") -> bool | None:
         """Whether an operation is in the value's history; None if the history is full and may have dropped it. `since`
-        is an operation chosen before this one was first tried: while the history has it, the result is not None."""
+        is an operation chosen before this one was first tried: while the history has it, the result is not None. Valid
+        only in what a judge receives."""
         return names_operation(self.value, operation, since)
 
 
@@ -223,16 +224,17 @@ class Registers:
         read = partial(self._read, key, gate, want_side)
         return await self._spin_ups.read(read, self._ring.owners_of_row(key).everyone)
 
-    async def peek(self, key: bytes, *, gate: int) -> Current:
-        """Guess the value that the next change will find. This repairs nothing, so it may not be chosen, or be outdated
-        if too few owners answer."""
+    async def peek(self, key: bytes, *, gate: int) -> ReadOk:
+        """Return the value that a change would find now. Nothing is repaired, so it may not be chosen. Raises as `read`."""
         await self.wake(key)
-        shared, owners = self._shared, self._ring.owners_of_row(key)
-        message, order = messages.Read(self._ring.tag, key, gate, False), shared.prefer(owners.everyone)
-        one = ask_majority(self._env, shared.send, message, owners, order, ROUND_S, shared.late)
-        await one.future
-        ballot, value = max(((reply.ballot, reply.value) for _, reply in one.oks), default=(NONE, b""))
-        return Current(ballot, payload_of(value), None, value=value)
+        shared, until_s = self._shared, self._env.now() + BUDGET_S
+        while True:
+            owners, message = self._ring.owners_of_row(key), messages.Read(self._ring.tag, key, gate, False)
+            order, left_s = shared.prefer(owners.everyone), min(ROUND_S, until_s - self._env.now())
+            one = ask_majority(self._env, shared.send, message, owners, order, left_s, shared.late)
+            if await one.future:
+                return max((reply for _, reply in one.oks), key=lambda reply: reply.ballot)
+            await shared.after_refusal([one], until_s, sent=False)
 
     async def _read(self, key: bytes, gate: int, want_side: bool) -> Current:
         until_s = self._env.now() + BUDGET_S

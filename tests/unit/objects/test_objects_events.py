@@ -24,7 +24,6 @@ from peer.objects.heads import ENABLED, NEVER
 from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT
-from peer.replication.registers.coordinator import Current
 from peer.replication.value import wrap
 from tests.support.objects.told import ALL, KEY, Told
 from tests.support.objects.world import configure
@@ -302,18 +301,17 @@ def test_a_repeated_request_whose_gateways_both_die_has_one_event_in_order(made_
     simulate(scenario)
 
 
-def test_a_wrong_guess_of_the_old_head_loses_no_event() -> None:
-    """Goal (EVENT-3): the guess is a proposal that is chosen only after this change."""
+def test_an_event_that_names_a_proposal_which_was_never_chosen_is_announced_again() -> None:
+    """Goal (EVENT-3): or its change could not be judged on a key with a full history."""
 
     async def scenario(world: SimPeers, it: Told) -> None:
-        await it.put(it.b)
-        guess = Current(b"", b"", None, value=wrap(b"", b"", b"proposed"))
+        await it.put(it.b, operation=b"chosen!!")
+        guess = SimpleNamespace(ballot=b"", value=wrap(b"", b"", b"proposed"))
         with patch.object(it.replicas[0].registers, "peek", AsyncMock(return_value=guess)):
-            await it.put(it.a, b"guessed")
-        await it.put(it.b, operation=b"proposed")
+            await it.put(it.a)
         await it.settled()
-        ((place, event),) = [one for one in await it.rows() if one[1].size == 7]
-        assert await happened(it.replicas[2], it.c, event, place)
+        _, (place, event) = await it.rows()
+        assert event.after == b"chosen!!" and await happened(it.replicas[2], it.c, event, place)
         assert await happened(it.replicas[2], it.c, event._replace(more=None), place)  # as 0.31.1 wrote it
 
     simulate(scenario)

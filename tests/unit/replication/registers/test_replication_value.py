@@ -13,11 +13,12 @@ from peer.replication.value import (
     NOTHING,
     OP_IDS_KEPT,
     Accepted,
-    came_after,
     decode_row,
     encode_row,
+    last_operations,
     names_operation,
     newest_operation,
+    operations_since,
     payload_in,
     payload_of,
     wrap,
@@ -49,16 +50,19 @@ def test_a_value_remembers_its_last_sixteen_operations(changes: list[tuple[bytes
         assert names_operation(value, unheard, since=b"forgotten") in (False, None)
 
 
-@given(st.integers(0, 40), st.integers(1, 42), st.integers(0, 40))
+@given(st.integers(0, 20), st.integers(0, 40), st.integers(0, 40))
 @settings(deadline=None, max_examples=examples(300))
-def test_a_value_tells_which_operations_came_after_another(count: int, asked: int, earlier: int) -> None:
-    """Operations have the numbers 1 to `count`; 0 is none."""
-    ids = [b"", *(b"op %05d" % number for number in range(1, 43))]
-    earlier, value = min(earlier, count), b""
-    for op_id in ids[1 : count + 1]:
-        value = wrap(b"payload", value, op_id)
-    told, did = came_after(value, ids[asked], ids[earlier]), earlier < asked <= count
-    assert told is did or (told is None and count - earlier >= OP_IDS_KEPT)
+def test_a_value_tells_the_operations_since_an_earlier_one(earlier: int, later: int, repeated: int) -> None:
+    """The newest operation of the earlier value comes again as number `repeated`, if the history has dropped it by then."""
+    value = b""
+    for number in range(earlier):
+        value = wrap(b"payload", value, b"old %04d" % number)
+    last, newest, since = last_operations(value), newest_operation(value), []
+    for number in range(later):
+        is_repeated = number == repeated and newest and not names_operation(value, newest)
+        since.insert(0, newest if is_repeated else b"new %04d" % number)
+        value = wrap(b"payload", value, since[0])
+    assert operations_since(value, last) == (since if later < OP_IDS_KEPT - 1 else None)
 
 
 @pytest.mark.parametrize("count", [1, 15, 16, 17, 40])
