@@ -13,13 +13,15 @@ from blake3 import blake3
 from peer.errors import Unavailable
 from peer.objects.commit import Commit
 from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.rows import FRAGMENTS, copy_key
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.garbage.garbage import GRACE_S
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.messages import ATTEMPTS
 from ring.changes import drained
 from ring.hashing import partition_of
 from tests.support.replication.repairing import Repairing, simulate
-from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.cluster.peers import Gone, SimPeer
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.whole_peer import Body
@@ -51,7 +53,7 @@ async def upload(cluster: Repairing, gateway: SimPeer, *, fails: bool = False) -
         yield
         may_end.set()
         if fails:
-            with pytest.raises(Unavailable):
+            with pytest.raises((Unavailable, Gone)):
                 await request
         else:
             await request
@@ -110,7 +112,7 @@ def test_owners_stay_until_the_chunk_of_an_open_upload_could_be_fetched(state: s
     simulate(scenario, 7, None)
 
 
-def test_a_new_owner_that_restarts_reports_the_chunk_that_it_cannot_fetch() -> None:
+def test_a_new_owner_that_restarts_tries_until_it_has_the_chunk() -> None:
     async def scenario(cluster: Repairing) -> None:
         dead, gateway, _ = owners = cluster.owners(NAME)
         async with upload(cluster, gateway):
@@ -121,7 +123,8 @@ def test_a_new_owner_that_restarts_reports_the_chunk_that_it_cannot_fetch() -> N
                 await cluster.stop(heir)
                 await cluster.start(heir)
                 await asyncio.sleep(10)
-        assert cluster.healing(heir).info()["missing"] == 1
+                assert not cluster.reports_nothing()
+            await cluster.until(lambda: cluster.forms(heir, NAME))
 
     simulate(scenario, 4, None)
 
@@ -143,20 +146,68 @@ def test_a_returning_owner_brings_back_no_garbage_of_a_dead_gateway() -> None:
     simulate(scenario, 3, None)
 
 
+async def lose_fragments(cluster: Repairing, *holders: SimPeer) -> None:
+    """As if the put had not reached these holders."""
+    for peer in holders:
+        await cluster.stop(peer)
+        cluster.erase(peer, cluster.key(peer, NAME), "fragments", "fragment_refs")
+        peer.disk.extents.clear()
+    await asyncio.gather(*map(cluster.start, holders))
+
+
 def test_an_upload_that_has_stored_too_few_fragments_is_not_reported_as_lost() -> None:
     async def scenario(cluster: Repairing) -> None:
-        gateway, restarted, other = cluster.holders(NAME)
+        gateway, *others = cluster.holders(NAME)
         async with upload(cluster, gateway, fails=True):
-            await cluster.stop(restarted)
-            for peer in (restarted, other):
-                cluster.erase(peer, cluster.key(peer, NAME), "fragments", "fragment_refs")
-                peer.disk.extents.clear()
             with patch.object(ChunkDataset, "_note_missing") as noted:
-                await cluster.start(restarted)
+                await lose_fragments(cluster, *others)
                 await cluster.calm()
             noted.assert_not_called()
 
     simulate(scenario)
+
+
+def test_too_few_fragments_of_a_dead_gateway_are_not_waited_for() -> None:
+    async def scenario(cluster: Repairing) -> None:
+        first, *others = holders = cluster.holders(NAME)
+        gateway = next(peer for peer in cluster.peers if peer not in holders)
+        async with upload(cluster, gateway, fails=True):
+            await lose_fragments(cluster, *others)
+            await cluster.stop(gateway)
+            offered = cluster.healing(first).fragment_dataset.fetch(
+                [copy_key(key, FRAGMENTS) for key in cluster.references(first, cluster.key(first, NAME))]
+            )
+            pulled = Pulled(occasion="ring change")
+            await cluster.on(others[0], lambda store: store.healing.fragment_dataset.apply(offered, pulled))
+            assert offered and (pulled.rows, pulled.missing) == (0, 0)
+
+    simulate(scenario, 5)
+
+
+@pytest.mark.parametrize("is_doubted", [False, True])
+def test_a_new_holder_reports_nothing_only_with_its_fragment(is_doubted: bool) -> None:
+    """`is_doubted`: whenever it judges a reference, it believes the gateway dead."""
+
+    async def scenario(cluster: Repairing) -> None:
+        dead, gateway, _ = holders = cluster.holders(NAME)
+        (heir,) = set(cluster.peers).difference(holders)
+        states, doubted = cluster.healing(heir).attempts, cluster.cluster.network.doubted
+
+        async def judge(*arguments, real=states.may_be_named_later, **options):
+            doubted.update([(heir.id, gateway.id)] if is_doubted else [])
+            try:
+                return await real(*arguments, **options)
+            finally:
+                doubted.clear()
+
+        states.may_be_named_later = judge
+        async with upload(cluster, gateway):
+            await cluster.stop(dead)
+            await cluster.remove(dead)
+            await cluster.calm()
+        await cluster.heals([NAME])
+
+    simulate(scenario, 4)
 
 
 def test_what_was_fetched_for_an_upload_that_fails_is_collected() -> None:
@@ -169,15 +220,3 @@ def test_what_was_fetched_for_an_upload_that_fails_is_collected() -> None:
         await cluster.until(lambda: all(map(cluster.empty, staying)))
 
     simulate(scenario, 6, None)
-
-
-def test_a_new_holder_reports_nothing_only_with_its_fragment() -> None:
-    async def scenario(cluster: Repairing) -> None:
-        dead = cluster.holders(NAME)[0]
-        async with upload(cluster, cluster.holders(NAME)[1]):
-            await cluster.stop(dead)
-            await cluster.remove(dead)
-            await cluster.calm()
-        await cluster.heals([NAME])
-
-    simulate(scenario, 4)

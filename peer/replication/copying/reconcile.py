@@ -49,8 +49,8 @@ SETTLE_CROSSINGS = 3
 """How often a row's bytes travel when it is settled: it is read from one other owner, and written to two."""
 PAUSED_S = 1.0
 
-Occasion = Literal["regular", "catching up", "former owner"]
-"""Why a peer pulls (COPY-7). It catches up after it has gained partitions, or one of the two peers was away."""
+Occasion = Literal["regular", "absence", "ring change"]
+"""Why a peer pulls (COPY-7): a regular pass, one of the two peers was away, or partitions have changed owners."""
 
 
 class CopyFailed(Unavailable):
@@ -75,6 +75,8 @@ class Pulled:
     unconfirmed: Unconfirmed = field(default_factory=Unconfirmed, compare=False)
     is_paused: Callable[[], bool] = field(default=lambda: False, compare=False)
     occasion: Occasion = field(default="regular", compare=False)
+    awaited: int = 0
+    """How many of the `missing` chunks belong to uploads that may be open (COPY-7)."""
 
 
 class Dataset(Protocol):

@@ -87,8 +87,8 @@ class AttemptStates:
         """Rows that were assumed to name an attempt because they cannot be decoded, until they are replaced."""
         self._dead: OrderedDict[bytes, None] = OrderedDict()
         self.silent: tuple[str, ...] = ()
-        """Names of the coordinators that did not answer during the last `are_dead`. The chunks that they stored are
-        kept until they answer."""
+        """Names of the coordinators that were believed dead or did not answer in the last `are_dead`. The chunks that they
+        stored are kept until they answer."""
         self.counts = {"named": 0, "open": 0, "dead": 0, "undecided": 0}
 
     def learn(self, attempt: bytes) -> None:
@@ -199,7 +199,7 @@ class AttemptStates:
         the moment.
 
         This writes: the head of an attempt that is over, and not yet known to be dead, gets an identity change. Sets
-        `silent` to the names of the coordinators that did not answer.
+        `silent`.
         """
         over, self.silent = await self._over({attempt for _, attempt in pairs})
         verdicts: dict[Pair, bool | None] = dict.fromkeys(pairs)
@@ -238,12 +238,13 @@ class AttemptStates:
                 asked.setdefault(coordinator, []).append(attempt)
         silent = set()
         for coordinator, batch in asked.items():
+            if not self._cluster.may_be_alive(coordinator):
+                silent.add(coordinator)
+                continue
             for at in range(0, len(batch), ASKED_MOST):
                 some = batch[at : at + ASKED_MOST]
                 message = messages.Attempts(self._cluster.tag, some)
-                states = None
-                if self._cluster.may_be_alive(coordinator):
-                    states = await ask_for_each(self._env, self._cluster.send, coordinator, message, ASK_S)
+                states = await ask_for_each(self._env, self._cluster.send, coordinator, message, ASK_S)
                 if states is None:
                     silent.add(coordinator)
                 for attempt, state in zip(some, states or (), strict=states is not None):

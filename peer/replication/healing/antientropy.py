@@ -52,7 +52,7 @@ STOOD_STILL_S = 4.0
 """If this process was suspended for longer than this, it has missed writes: coordinators stop waiting for an owner
 after this time."""
 RETRY = Backoff(0.5, 30.0)  # after a failed comparison
-REBUILD_AGAIN_S = 5.0  # until a gained seat is compared again whose fragments could not all be rebuilt
+REBUILD_AGAIN_S = 5.0  # until fragments of a gained seat, or chunks of an open upload, are tried again
 
 
 @dataclass(slots=True)
@@ -374,9 +374,9 @@ class AntiEntropy(Worker):
             task = self._next_like(first) if may_go_on and any(one.unconfirmed for one in pulls) else None
 
     def _occasion(self, task: _Task) -> Occasion:
-        if task.former:
-            return "former owner"
-        return "catching up" if task.gained or task.member in self._unsure else "regular"
+        if task.former or task.gained:
+            return "ring change"
+        return "absence" if task.member in self._unsure else "regular"
 
     def _next_like(self, first: _Task) -> _Task | None:
         """Remove and return the next task with the same member and purpose. One with another member would find the
@@ -395,7 +395,7 @@ class AntiEntropy(Worker):
         self._count(pulled)
         self.caught_up += not pulled.missing and self._occasion(task) != "regular"
         # former owners must stay in the ring until everything is fetched
-        if task.dataset == FRAGMENTS and task.gained and pulled.missing:
+        if pulled.awaited or (task.dataset == FRAGMENTS and task.gained and pulled.missing):
             # The member is not to blame, and its other tasks must not starve.
             self._postpone(replace(task, not_before_s=self.env.now() + REBUILD_AGAIN_S), epoch, 0.0)
         elif (task.former or task.gained) and pulled.missing:

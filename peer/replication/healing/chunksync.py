@@ -10,8 +10,9 @@ COPY-6  While rows are not cached, each head costs a seek. So of many lacking re
     is looked up. If all of it is named, the others are fetched, too, and left to the garbage collector (GARBAGE-4). One
     whose fetch fails is looked up before it counts as missing.
 COPY-7  A peer that catches up also needs the references of attempts that may be open. Otherwise former owners could leave
-    before the head is committed, and the upload would be acknowledged with too few copies. A coordinator that is believed
-    dead cannot say which of its references are garbage, so those are taken only from former owners.
+    before the head is committed, and the upload would be acknowledged with too few copies. If such a fetch fails, the
+    comparison is repeated. A coordinator that is believed dead cannot say which of its references are garbage, so those are
+    taken only after a change of the ring.
 """
 
 from __future__ import annotations
@@ -165,30 +166,33 @@ class ChunkDataset:
         assumed = many and all(await self._attempts.named(pairs[:: len(pairs) // SAMPLE]))
         wanted: Sequence[bool | None] = [True] * len(pairs) if assumed else await self._attempts.wanted(pairs)
         unnamed = [pair for pair, answer in zip(pairs, wanted, strict=True) if answer is False]
-        early = await self._early(unnamed, pulled)
-        named = []
+        in_progress = await self._of_open_uploads(unnamed, pulled)
+        to_fetch = []
         for one, pair, answer in zip(there, pairs, wanted, strict=True):
-            if answer or pair in early:
-                named.append(one)
+            if answer or pair in in_progress:
+                to_fetch.append(one)
             elif answer is not None:
                 self._check_reference(*one)
-        named = await self.needed(named)
-        self.restoring += len(named)
+
+        async def fetch(one: tuple[bytes, bytes]) -> None:
+            key, back = one
+            await self._try_reference(key, back, pulled, assumed, (back, key[NAME_END:]) not in in_progress)
+
+        to_fetch = await self.needed(to_fetch)
+        self.restoring += len(to_fetch)
         try:
-            await self._throttle.each(
-                named, lambda one: self._try_reference(*one, pulled, assumed, early), AT_ONCE
-            )
+            await self._throttle.each(to_fetch, fetch, AT_ONCE)
         finally:
-            self.restoring -= len(named)
+            self.restoring -= len(to_fetch)
         if None in wanted:
             raise Unavailable("the heads of some chunks cannot be read now; trying again")
         return []
 
-    async def _early(self, unnamed: Sequence[Pair], pulled: Pulled) -> set[Pair]:
-        """Those that are fetched although no head names them yet (COPY-7)."""
+    async def _of_open_uploads(self, unnamed: Sequence[Pair], pulled: Pulled) -> set[Pair]:
+        """The references that this pull needs although no head names them yet (COPY-7)."""
         if pulled.occasion == "regular":
             return set()
-        return await self._attempts.may_be_named_later(unnamed, of_dead=pulled.occasion == "former owner")
+        return await self._attempts.may_be_named_later(unnamed, of_dead=pulled.occasion == "ring change")
 
     async def needed(self, references: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Those of these references, each (key, back pointer), that the fragments do not make needless (FRAG-5)."""
@@ -198,32 +202,36 @@ class ChunkDataset:
         return [one for one, needless in zip(references, coded, strict=True) if not needless]
 
     async def _try_reference(
-        self, key: bytes, back: bytes, pulled: Pulled, assumed: bool, early: set[Pair]
+        self, key: bytes, back: bytes, pulled: Pulled, assumed: bool, is_named: bool
     ) -> None:
-        """As `write_reference`, but raises only Full and ReadOnly. After any other AtollError the
-        chunk is counted as missing, in `pulled` and in `missing`. `assumed`: its head was not looked up."""
+        """As `write_reference`, but raises only Full and ReadOnly. After any other AtollError the chunk is counted as
+        missing: in `pulled`, and in `missing` if a head names it. `assumed`: its head was not looked up."""
         pulled.bytes += len(key) + len(back)
-        pair, was_missing = (back, key[NAME_END:]), key[2:NAME_END] in self._missing
+        name, pair = key[2:NAME_END], (back, key[NAME_END:])
+        was_missing = name in self._missing
         try:
-            await self.write_reference(key, back, pulled, is_named=pair not in early)
+            await self.write_reference(key, back, pulled, is_named=is_named)
         except (Full, ReadOnly):
             raise
         except AtollError as error:
-            may_come = self._may_come(error)
             if assumed and await self._attempts.wanted([pair]) == [False]:
-                is_missing = may_come and bool(await self._early([pair], pulled))
-            else:
-                is_missing = may_come or pair not in early
-            if is_missing:
-                self._note_missing(key[2:NAME_END])
-                pulled.missing += may_come
-            else:
+                is_named = False
                 self._check_reference(key, back)
                 if not was_missing:  # the rebuild of a fragment notes its own failure
-                    self._missing.pop(key[2:NAME_END], None)
+                    self._missing.pop(name, None)
+            if is_named:
+                self._note_missing(name)
+                pulled.missing += self._may_come(error)
+            elif self._is_awaited(error, pair[1]) and await self._of_open_uploads([pair], pulled):
+                pulled.missing += 1
+                pulled.awaited += 1
         else:
             if assumed:
                 self.on_many()
+
+    def _is_awaited(self, error: Exception, attempt: bytes) -> bool:
+        """As `_may_come`, for a chunk that no head names yet."""
+        return self._may_come(error)
 
     def _may_come(self, error: Exception) -> bool:
         """Whether a change of the ring should wait for a chunk whose fetch failed with this error."""

@@ -14,6 +14,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.copying.digests import Digests
 from peer.replication.fragments.coordinator import Keep
 from peer.replication.garbage.attempt_state import AttemptStates
+from peer.replication.garbage.attempts import coordinator_of
 from peer.replication.healing.chunksync import MISSING_MOST, ChunkDataset
 from peer.replication.keys import key_in
 from peer.replication.replica import Replica
@@ -100,6 +101,10 @@ class FragmentDataset(ChunkDataset):
                 name.hex(), key_in(back).decode(errors="replace"),
             )  # fmt: skip
         return True
+
+    def _is_awaited(self, error: Exception, attempt: bytes) -> bool:
+        """A dead coordinator may have left too few fragments, and its own removal would wait for them."""
+        return self._may_come(error) and self._replica.may_be_alive(coordinator_of(attempt))
 
     def _may_come(self, error: Exception) -> bool:
         """The last fragments of a lost chunk are listed for ever, unlike copies. Nothing must wait for it."""
