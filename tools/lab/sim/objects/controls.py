@@ -252,8 +252,8 @@ async def old_versions(world: ObjectWorld) -> None:
 # --- what takes the place of safeguards
 
 
-async def _all_over(self: AttemptStates, attempts: set[bytes]) -> dict[bytes, bool]:
-    return dict.fromkeys(attempts, True)
+async def _all_over(self: AttemptStates, attempts: set[bytes]) -> tuple[dict[bytes, bool], tuple[str, ...]]:
+    return dict.fromkeys(attempts, True), ()
 
 
 def _heads_alone(build: Real, self: AttemptStates, *arguments: Any) -> None:
