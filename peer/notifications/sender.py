@@ -29,10 +29,19 @@ from typing import Final, NamedTuple
 from peer.base.backoff import Backoff
 from peer.errors import AtollError, Corrupt
 from peer.jobs.workers import Worker
-from peer.notifications.settling import happened
+from peer.notifications.settling import outcome
 from peer.notifications.targets import Target, Targets
 from peer.notifications.webhook import body_of, id_of
-from peer.objects.events import ANNOUNCED, DONE, LANES, Event, column_of, events_space, place_in_row
+from peer.objects.events import (
+    ANNOUNCED,
+    DONE,
+    LANES,
+    UNCONFIRMED,
+    Event,
+    column_of,
+    events_space,
+    place_in_row,
+)
 from peer.objects.store import Objects
 from peer.replication.ballot import BALLOT_BYTES, counter_of
 from peer.replication.env import RowStore, read_rows
@@ -179,6 +188,12 @@ def plan_for(
             if is_last and abs(now_us - counter_of(place_in_row(one.row))) > SETTLE_S * 1e6:
                 plan.silent.append(one)
     return plan
+
+
+def next_history(queued: Sequence[Waiting], announced: Waiting) -> bytes | None:
+    """The first `Event.history` after an announced event in its chain. Those events wait for it (NOTIFY-2)."""
+    later = (one.event for one in queued if one.row > announced.row and one.chain == announced.chain)
+    return next((event.history for event in later if event.history), None)
 
 
 def is_over(one: Waiting, target: Target | None, now_us: int) -> bool:
@@ -394,7 +409,7 @@ class Sender(Worker):
             self._note_dropped(name, lost)
         await self._replica.throttle.each(plan.dropped, self._drop, AT_ONCE)
         await self._replica.throttle.each(plan.repeated, self._delete, AT_ONCE)
-        await self._replica.throttle.each(plan.silent, self._settle, AT_ONCE)
+        await self._replica.throttle.each(plan.silent, partial(self._settle, found), AT_ONCE)
 
     async def _read(self, lane: int, queue: bytes) -> list[Waiting]:
         """Return the first page of events in a queue, read from a majority, without those that cannot be decoded. Moves
@@ -427,12 +442,19 @@ class Sender(Worker):
         await self._delete(one.row)
         self.detail["dropped"] += 1
 
-    async def _settle(self, one: Waiting) -> None:
-        """Find out whether an announced change happened. If so, mark its event as done, else delete it (EVENT-3). A row
-        that has changed meanwhile stays. Then wake the worker."""
-        done = await happened(self._replica, self._objects, one.event, place_in_row(one.row))
-        wanted = one.event._replace(state=DONE).encode() if done else None
-        await self._replica.registers.change(one.row, judges.replace(one.event.encode(), wanted))
+    async def _settle(self, queued: Sequence[Waiting], one: Waiting) -> None:
+        """Delete an announced event if its change did not happen, else mark it as done (EVENT-3). A row that has changed
+        meanwhile stays. Then wake the worker."""
+        event, place = one.event, place_in_row(one.row)
+        made = await outcome(self._replica, self._objects, event, place, next_history(queued, one))
+        wanted = None if made is False else event.done({} if made else {UNCONFIRMED: True}).encode()
+        result = await self._replica.registers.change(one.row, judges.replace(event.encode(), wanted))
+        if made is None and result.done:
+            log.warning(
+                "the event %s of the bucket %s is sent as unconfirmed: its change was interrupted, and may have failed",
+                id_of(event, place),
+                event.bucket,
+            )
         self.detail["settled"] += 1
         self.wake()
 

@@ -4,33 +4,37 @@ from __future__ import annotations
 
 from peer.errors import NotFound
 from peer.objects.events import Event, is_removal
+from peer.objects.heads import NULL
 from peer.objects.store import Objects
 from peer.replication.registers.coordinator import Current, Keep
 from peer.replication.replica import Replica
 from peer.replication.value import operations_since
 
 
-async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:
-    """Return whether the change of an announced event happened. `place`: the event's ballot (EVENT-2). Raises as
-    `Registers.change`.
+async def outcome(
+    replica: Replica, objects: Objects, event: Event, place: bytes, later: bytes | None = None
+) -> bool | None:
+    """Return whether the change of an announced event happened. `place`: the event's ballot (EVENT-2). `later`: the
+    `Event.history` of the key's next done event. Raises as `Registers.change`.
 
     For a change of the head this also writes: the head is accepted again above `place`, so that the change cannot
-    happen afterwards. The removal of a version counts as done if that version does not exist now.
+    happen afterwards.
 
-    Returns True if the outcome cannot be known: the bucket is gone, the change was to tags or other settings of a
-    version, or the head's history may have lost the change, through many later changes or a purge of tombstones. An
-    event too many does less harm than a missing one.
+    Returns None if that cannot be known: the bucket is gone, the change was to tags or other settings of a version, the
+    version that it was to remove is gone, or no history reaches back to the announcement.
     """
     try:
         known = await objects.buckets.find(event.bucket, fresh=True)
     except NotFound:
-        return True
+        return None
     if known.id != event.bucket_id:
-        return True
+        return None
     if not event.operation and not is_removal(event):
-        return True  # no history records changes to the tags or other settings of a version
+        return None  # no history records changes to the tags or other settings of a version
     if not event.operation:
-        return await objects.history(known, event.key).find(event.version) is None
+        # A version that is gone may never have existed. A null version may be a newer one.
+        is_there = event.version != NULL and await objects.history(known, event.key).find(event.version)
+        return False if is_there else None
     registers = replica.registers
     head = known.objects(replica.epoch.partition_power).row_key(event.key)
     await registers.settle(head, gate=known.generation, above=place)
@@ -42,7 +46,20 @@ async def happened(replica: Replica, objects: Objects, event: Event, place: byte
         return Keep
 
     await registers.change(head, judge, gate=known.generation)
-    now = seen[-1]
-    since = None if event.after is None else operations_since(now.value, event.after)
-    made = now.names(event.operation) if since is None else event.operation in since
-    return made is not False or now.floor >= place
+    made = _in_history(event, seen[-1], later)
+    return (
+        None if not made and seen[-1].floor >= place else made
+    )  # a purged tombstone takes its history along
+
+
+async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:  # released name
+    """As `outcome`, but True if it is unknown."""
+    return await outcome(replica, objects, event, place) is not False
+
+
+def _in_history(event: Event, head: Current, later: bytes | None) -> bool | None:
+    """Both histories are of values above the event's place, so by EVENT-2 the change came before them or never."""
+    for value in filter(None, (head.value, later)):
+        if event.after is not None and (since := operations_since(value, event.after)) is not None:
+            return event.operation in since
+    return head.names(event.operation)

@@ -13,7 +13,7 @@ from urllib.parse import quote_plus
 
 from peer.base.etag import shown_etag
 from peer.base.times import iso_time
-from peer.objects.events import CLIENT, Event
+from peer.objects.events import CLIENT, UNCONFIRMED, Event
 from peer.outgoing.guard import Resolver as Resolver  # released, like the following
 from peer.outgoing.webhook import DEADLINE_S as DEADLINE_S
 from peer.outgoing.webhook import PROBLEM_CHARACTERS as PROBLEM_CHARACTERS
@@ -42,7 +42,9 @@ def body_of(event: Event, place: bytes) -> bytes:
     if event.version:
         told["versionId"] = event.version
     owner = {"principalId": event.tenant.hex() or "root"}
-    address = (event.more or {}).get(CLIENT)
+    more = event.more or {}
+    address = more.get(CLIENT)
+    doubt = {"x-atoll-unconfirmed": "true"} if more.get(UNCONFIRMED) else {}
     record = {
         "eventVersion": "2.1",
         "eventSource": "aws:s3",
@@ -51,7 +53,7 @@ def body_of(event: Event, place: bytes) -> bytes:
         "eventName": event.kind.removeprefix("s3:"),
         "userIdentity": {"principalId": event.user.hex()},
         "requestParameters": {"sourceIPAddress": address} if address else {},
-        "responseElements": {"x-amz-request-id": event.request},
+        "responseElements": {"x-amz-request-id": event.request} | doubt,
         "s3": {
             "s3SchemaVersion": "1.0",
             "configurationId": event.rule,

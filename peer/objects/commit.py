@@ -278,7 +278,9 @@ class Commit:
         self, versions: History, result: Current, head: Head | None, kept: bytes | None
     ) -> CommitResult:
         """Build the result. The replaced version becomes garbage, unless history or the new head still needs its chunks."""
-        if self._announcement is not None and not self._proposed:
+        if self._announcement is not None and self._proposed:
+            self._announcement.made(result.value)
+        elif self._announcement is not None:
             self._announcement.done_before()
         if result.payload != (None if head is None else head.encode()):
             # done by an earlier request, or replaced while this request did not know the outcome

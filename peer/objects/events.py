@@ -14,7 +14,8 @@ EVENT-2  An event has a **place**, a ballot that its coordinator issued. The new
 EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head (`peer.notifications.settling`).
     First the present head is accepted again, above the place. By EVENT-2 the announced change cannot happen after that. If
     it happened before, the history of the head names its operation. That history is short. So the row names earlier
-    operations, and while those are in the history, no later one was dropped.
+    operations, and while those are in the history, no later one was dropped. On a busy key they soon are not, so a done row
+    keeps the history as its change left it. If the outcome still cannot be known, the event is sent as **unconfirmed**.
 EVENT-4  All events of one key for one target lie in one **lane**, which one peer at a time reads and sends
     (`peer.notifications.sender`).
 
@@ -43,7 +44,7 @@ from peer.replication.ballot import BALLOT_BYTES, NONE
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep, KeyLocks
 from peer.replication.replica import Replica
-from peer.replication.value import last_operations, operations_since
+from peer.replication.value import last_operations, operations_since, without_payload
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -52,6 +53,10 @@ CLIENT: Final = "client"
 """The optional field of an event with the IP address of the client that changed the object."""
 AFTER: Final = "after"
 """The optional field with the `last_operations` of the head before the announcement (EVENT-3)."""
+HISTORY: Final = "history"
+"""The optional field of a done event with the value that its change made, `without_payload` (EVENT-3)."""
+UNCONFIRMED: Final = "unconfirmed"
+"""The optional field, always true, of an event whose change may not have happened (EVENT-3)."""
 EVENTS_ID: Final = (16).to_bytes(8, "big")
 LANES: Final = 64
 ANNOUNCED, DONE = 1, 2
@@ -90,6 +95,14 @@ class Event(NamedTuple):
     def after(self) -> bytes | None:
         """None if no head changes, or a peer up to 0.31.1 wrote the row."""
         return (self.more or {}).get(AFTER)
+
+    @property
+    def history(self) -> bytes | None:
+        return (self.more or {}).get(HISTORY)
+
+    def done(self, more: dict[str, Any]) -> Event:
+        """This event in the state DONE, with further optional fields."""
+        return self._replace(state=DONE, more=(self.more or {}) | more or None)
 
     def encode(self) -> bytes:
         return bytes(msgpack.packb((1, *self)))
@@ -185,6 +198,7 @@ class Announcement:
         self._row = b""
         self._event: Event | None = None
         self._replaces = False
+        self._outcome: dict[str, Any] = {}  # the fields that the row gets when it is done
         self.operation = operation
         """The id under which the head must be changed, so that its history names the change."""
 
@@ -289,6 +303,10 @@ class Announcement:
         self._replaces = self._replaces or current.payload is not None or wanted.payload is not None
         return False
 
+    def made(self, value: bytes) -> None:
+        """Note the head's value that this change made; b"" if it is not known."""
+        self._outcome = {HISTORY: without_payload(value)} if value else {}
+
     def done_before(self) -> None:
         """Note that an earlier request made the same change and reported it, so this event is dropped."""
         self._replaces = False
@@ -308,7 +326,7 @@ class Announcement:
 
     async def _close(self, row: bytes, event: Event, happened: bool, anew: bool) -> None:
         announced = event.encode()
-        wanted = Assign(event._replace(state=DONE).encode() if happened else None)
+        wanted = Assign(event.done(self._outcome).encode() if happened else None)
 
         def judge(current: Current) -> Assign | type[Keep]:
             return wanted if current.payload == announced or (anew and happened) else Keep

@@ -109,6 +109,11 @@ def last_operations(value: bytes) -> bytes:
     return b"".join(_history(value)[:2])
 
 
+def without_payload(value: bytes) -> bytes:
+    """The start of a value, which is all that the functions on its history read."""
+    return value[: 1 + len(_history(value)) * OP_ID_BYTES]
+
+
 def operations_since(value: bytes, last: bytes) -> list[bytes] | None:
     """The ids of the operations since a value with these `last_operations`; None if that is not in the history."""
     ids = _history(value)

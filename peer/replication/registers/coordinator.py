@@ -76,7 +76,7 @@ class Current(NamedTuple):
 
     The other fields are set only in what a judge receives. `under` is the ballot of this attempt. `floor` is the
     partition's purge floor: deletions at or below it may have left no tombstone. `value` is the whole value, with the
-    ids of its last operations.
+    ids of its last operations; a result has it, too, if the change's own accept was chosen.
     """
 
     ballot: bytes
@@ -455,7 +455,7 @@ class _Change:
             value = wrap(wanted.payload, best.value, self.op_id)
             if await self._accept(ballot, value, wanted.side, new=True):
                 self.shared.remember_chosen(self.key, self.op_id)
-                return Current(ballot, wanted.payload, wanted.side, current.payload, done=True)
+                return Current(ballot, wanted.payload, wanted.side, current.payload, done=True, value=value)
             return None
         stands = await self._identity(ballot, member, best, chosen and not self.anew)
         if stands is not None and self.sent and stands.ballot <= self.last_sent:

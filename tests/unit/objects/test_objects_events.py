@@ -7,6 +7,7 @@ import asyncio
 import json
 import random
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, patch
@@ -16,15 +17,16 @@ import pytest
 from peer.bucketsettings.table import NOTIFICATIONS
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.notifications.sender import Sender
-from peer.notifications.settling import happened
+from peer.notifications.settling import happened, outcome
+from peer.notifications.webhook import body_of
 from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
-from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID, Announcement
+from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID, Announcement, Event
 from peer.objects.heads import ENABLED, NEVER
 from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT
-from peer.replication.value import wrap
+from peer.replication.value import operations_since, wrap
 from tests.support.objects.told import ALL, KEY, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
@@ -32,6 +34,21 @@ from tests.support.replication.world import SimPeers, error_of
 from tools.lab.sim.objects.notified import Receiver
 
 HOOKS = Rule("all", "hooks", ALL)
+STORED_ANNOUNCED = (  # by 0.31.2
+    "dc00110101b473333a4f626a656374437265617465643a507574c408746869726421212101a162c4026964c400c4016ba000"
+    "a0a0a172c400a081a56166746572c4107365636f6e6421216669727374212121"
+)
+STORED_DONE = (  # by 0.31.3
+    (
+        "dc00110102b473333a4f626a656374437265617465643a507574c408746869726421212101a162c4026964c400c4016ba000"
+        "a0a0a172c400a082a56166746572c4107365636f6e6421216669727374212121a7686973746f7279c4190374686972642121"
+        "217365636f6e6421216669727374212121"
+    ),
+    (
+        "dc00110102b473333a4f626a656374437265617465643a507574c408746869726421212101a162c4026964c400c4016ba000"
+        "a0a0a172c400a082a56166746572c4107365636f6e6421216669727374212121ab756e636f6e6669726d6564c3"
+    ),
+)
 
 
 Scenario = Callable[[SimPeers, Told], Awaitable[None]]
@@ -50,12 +67,15 @@ def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
     simulate_stores(run)
 
 
-async def sent(world: SimPeers, it: Told) -> list[int]:
-    """Run the senders until no row is left, and return the sizes in the events, as they arrived."""
+async def sent(world: SimPeers, it: Told) -> list[int | str]:
+    """Run the senders until no row is left, and return the sizes in the events, as they arrived. An unconfirmed event
+    has "?" instead."""
     sizes, receiver = [], Receiver(random.Random(0))
 
     async def send(target: object, id: str, body: bytes) -> str:
-        sizes.append(json.loads(body)["Records"][0]["s3"]["object"]["size"])
+        record = json.loads(body)["Records"][0]
+        is_unconfirmed = record["responseElements"].get("x-atoll-unconfirmed") == "true"
+        sizes.append("?" if is_unconfirmed else record["s3"]["object"]["size"])
         return ""
 
     receiver.send = send
@@ -238,7 +258,7 @@ def test_nothing_changes_before_its_event_is_durable() -> None:
 def test_the_head_shows_whether_an_announced_change_happened(reached: bool, earlier: int, later: int) -> None:
     """Goal (EVENT-3): a gateway stops after it announced an event, before or after it changed the head. Then others change
     the key `later` times. The head's history shows whether the change happened, however many came `earlier`. Once the
-    history is too short to tell, the change counts as done."""
+    history is too short to tell, the outcome is unknown."""
 
     async def scenario(world: SimPeers, it: Told) -> None:
         for _ in range(earlier):
@@ -268,6 +288,7 @@ def test_the_head_shows_whether_an_announced_change_happened(reached: bool, earl
         assert event.state == ANNOUNCED
         told = await happened(it.replicas[2], it.c, event, place)
         assert told is (reached or later > 16)
+        assert await outcome(it.replicas[2], it.c, event, place) is (None if later > 16 else reached)
         it.a._writes.events.replica.registers.change = commit  # type: ignore[method-assign]
         if not reached:  # the gateway continues: it announces its change again before it makes it
             stuck.set()
@@ -279,6 +300,76 @@ def test_the_head_shows_whether_an_announced_change_happened(reached: bool, earl
             put.cancel()
 
     simulate(scenario)
+
+
+async def interrupted_put(it: Told, *, is_made: bool) -> None:
+    """A put of 100 bytes, or one that is refused with 412, whose gateway dies before it updates the event."""
+    await it.settled()
+    conditions = None if is_made else Conditions(if_none_match=frozenset("*"))
+    with patch.object(Announcement, "close", AsyncMock()), suppress(Conflict):
+        await it.put(it.a, b"x" * 100, conditions=conditions)
+
+
+@pytest.mark.parametrize("versioning", [NEVER, ENABLED])
+@pytest.mark.parametrize("is_made", [False, True])
+def test_later_events_show_the_outcome_on_a_busy_key(is_made: bool, versioning: int) -> None:
+    """Goal (EVENT-3): the head's own history has long lost the change."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        for _ in range(17):
+            await it.put(it.b)
+        await interrupted_put(it, is_made=is_made)
+        for size in range(20):
+            await it.put(it.b, b"x" * size)
+        assert await sent(world, it) == [*[3] * 17, *[100] * is_made, *range(20)]
+
+    simulate(scenario, versioning)
+
+
+@pytest.mark.parametrize("is_made", [False, True])
+def test_an_event_with_an_unknown_outcome_is_marked(is_made: bool, caplog: pytest.LogCaptureFixture) -> None:
+    """Goal (EVENT-3): changes without events have displaced the history."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.b)
+        await interrupted_put(it, is_made=is_made)
+        for number in range(20):
+            await it.b.retag("bucket", KEY, {"n": str(number)})
+        await it.put(it.b, b"x")
+        assert await sent(world, it) == [3, "?", 1]
+
+    simulate(scenario)
+    assert "of the bucket bucket is sent as unconfirmed" in caplog.text
+
+
+def test_interrupted_changes_that_leave_no_history_are_marked() -> None:
+    """Goal (EVENT-3): none of them is made. Only a version that is still there, under an id of its own, proves that."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.a)
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        gone, stays = await it.put(it.a), await it.put(it.a)
+        await it.a.delete("bucket", KEY, version=gone)
+        removals = [(f"{REMOVED}:Delete", version) for version in (stays, gone, "null")]
+        for kind, version in (*removals, ("s3:ObjectTagging:Put", "")):
+            await it.a._writes.events.of(await it.known(), KEY).announce_change(kind, version, b"")
+        rows = [row for row in await it.rows() if row[1].state == ANNOUNCED]
+        outcomes = [await outcome(it.replicas[1], it.b, event, place) for place, event in rows]
+        assert outcomes == [False, None, None, None]
+
+    simulate(scenario, NEVER, Rule("all", "hooks", (f"{REMOVED}:*", "s3:ObjectTagging:*")))
+
+
+def test_stored_events_keep_their_meaning() -> None:
+    announced = Event.decode(bytes.fromhex(STORED_ANNOUNCED))
+    assert (announced.state, announced.operation, announced.after) == (
+        ANNOUNCED,
+        b"third!!!",
+        b"second!!first!!!",
+    )
+    made, doubted = (Event.decode(bytes.fromhex(row)) for row in STORED_DONE)
+    assert operations_since(made.history, announced.after) == [b"third!!!"]
+    assert [b"x-atoll-unconfirmed" in body_of(event, bytes(20)) for event in (made, doubted)] == [False, True]
 
 
 @pytest.mark.parametrize("made_by", [0, 1])

@@ -1,7 +1,7 @@
 """Notifications in a run of whole peers: the real sender, and a target that records its events and refuses some at first.
 
 Judged: each acknowledged put has its event (EVENT-1), and these events first arrive in the order in which the key changed
-(NOTIFY-2). An event too many is no fault, as the outcome of a change cannot always be known afterwards (EVENT-3).
+(NOTIFY-2). A put that changed nothing has no event, unless that is marked as unconfirmed (EVENT-3).
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ class Receiver(Targets):
         self._target = Target(RULE.target, "http://hooks.example/", b"", False, None, 0)
         self._places: dict[str, str] = {}
         """Value of an object -> the sequencer of its event, in the order in which they first arrived."""
+        self._confirmed: set[str] = set()
 
     async def known(self, name: str) -> Target:
         """The only target, whatever `name` is."""
@@ -41,18 +42,28 @@ class Receiver(Targets):
         await asyncio.sleep(0.05 * self._rng.random())
         if self._rng.random() < REFUSED:
             return "it answered 500"
-        about = json.loads(body)["Records"][0]["s3"]["object"]
+        record = json.loads(body)["Records"][0]
+        about = record["s3"]["object"]
+        if "x-atoll-unconfirmed" not in record["responseElements"]:
+            self._confirmed.add(about.get("contentType", ""))
         self._places.setdefault(about.get("contentType", ""), about["sequencer"])
         return ""
 
     def judge(self, history: Iterable[Op]) -> list[str]:
-        """A message for each acknowledged put whose event is missing or arrived out of order. Deletes are not
-        checked."""
-        keys = {op.value: op.key for op in history if op.kind.startswith("put") and op.outcome == linear.OK}
+        """A message for each acknowledged put whose event is missing or arrived out of order, and for each refused put
+        with a confirmed event. Deletes are not checked."""
+        puts = [op for op in history if op.kind.startswith("put")]
+        keys = {op.value: op.key for op in puts if op.outcome == linear.OK}
         wrong = [
             f"EVENT-1 broken at {key}: no event for {value}"
             for value, key in keys.items()
             if value not in self._places
+        ]
+        possible = {op.value for op in puts if op.outcome in (linear.OK, linear.UNKNOWN)}
+        wrong += [
+            f"EVENT-3 broken at {op.key}: an event for {op.value}, which was refused"
+            for op in puts
+            if op.value in self._confirmed and op.value not in possible
         ]
         last: dict[str, str] = {}
         for value, place in self._places.items():
