@@ -9,7 +9,8 @@ HINT-1  A hint names an item, never its value. So a hint that is delivered late 
 HINT-2  A hint is deleted only if it still has the value that the target confirmed. A hint that was renewed in the
     meantime stays.
 HINT-3  Hints are dropped, and counted, if there are too many for one target or the disk is full. Hints that are not
-    written yet are lost when the process ends. In both cases anti-entropy finds what the owner lacks.
+    written yet are lost when the process ends. In both cases anti-entropy finds what the owner lacks, and status has doubts
+    until then. A regular pass skips open attempts (COPY-7), so a drop counts again when its attempt ends.
 
 The key in the table "hints" is the target's id (8 bytes), the kind (u8) and the key of the item:
 
@@ -83,10 +84,11 @@ _NOTHING = Kept()
 class Hints:
     """The hints one peer keeps for others.
 
-    Two callbacks are assigned later, by objects that need the hints themselves:
+    Three callbacks are assigned later, by objects that need the hints themselves:
 
     on_chunk_delivered(target, reference)   by `Chunks`: called when a target has a chunk that was kept here for it
     on_kept()                               by `Handoff`: called for a target's first hint, and after writing queued ones
+    at_end(key, callback)                   by `Healing`: `Attempts.at_end` for the attempt in the key of a chunk's hint
     """
 
     def __init__(self, env: Env, rows: RowStore, capacity_bytes: int) -> None:
@@ -99,6 +101,7 @@ class Hints:
         self.counts = {"kept": 0, "dropped": 0, "delivered": 0}
         self.dropped_at_s: float | None = None  # when the last one was dropped
         self.on_kept: Callable[[], None] = lambda: None
+        self.at_end: Callable[[bytes, Callable[[], None]], None] = lambda key, callback: None
         self._new: dict[bytes, bytes] = {}  # not written yet
         self._writing: dict[bytes, bytes] = {}
         self._counted: bytes | None = b""  # hints below this key are counted; None: all are
@@ -147,15 +150,21 @@ class Hints:
         """Queue a hint to be written with others. It replaces a queued hint with the same key. Any other hint is
         dropped if UNWRITTEN_MOST are queued."""
         if len(self._new) >= UNWRITTEN_MOST and key not in self._new:
-            return self._drop(1)
+            return self._drop([key])
         if not self._new and not self._writing:
             self._env.call_later(WRITE_AFTER_S, self._write)
         self._new[key] = value
         return None
 
-    def _drop(self, count: int) -> None:
+    def _drop(self, keys: Iterable[bytes]) -> None:
         """Count hints that are not kept (HINT-3)."""
-        self.counts["dropped"] += count
+        for key in keys:
+            self.counts["dropped"] += 1
+            self._note_drop()
+            if key[TARGET_BYTES] != REGISTER:
+                self.at_end(key, self._note_drop)
+
+    def _note_drop(self) -> None:
         self.dropped_at_s = self._env.now()
 
     def _write(self) -> None:
@@ -180,22 +189,22 @@ class Hints:
             if not there:
                 wanted[target] = wanted.get(target, 0) + 1
                 if self.kept.get(target.hex(), _NOTHING).keys + wanted[target] > KEYS_MOST:
-                    self._drop(1)
+                    self._drop([key])
                     continue
             writes.append(("hints", key, value))
             self._writing[key] = value
         if not writes:
-            return self._written(0, None)
-        return self._commit(writes, lambda error: self._written(len(writes), error))
+            return self._written(None)
+        return self._commit(writes, self._written)
 
-    def _written(self, count: int, error: AtollError | None) -> None:
-        """Called when the commit of `count` queued hints has ended. After ReadOnly they are queued again; after another
+    def _written(self, error: AtollError | None) -> None:
+        """Called when the commit of queued hints has ended. After ReadOnly they are queued again; after another
         error they are dropped. In every case, schedule the next commit if hints are queued, and call `on_kept`."""
         again_s = WRITE_AFTER_S
         if isinstance(error, ReadOnly):  # the disk may recover: keep the hints in memory, within their bound
             self._new, again_s = {**self._writing, **self._new}, READ_ONLY_AGAIN_S
         elif error is not None:
-            self._drop(count)
+            self._drop(self._writing)
         self._writing.clear()
         if self._new:
             self._env.call_later(again_s, self._write)
@@ -345,7 +354,7 @@ class Hints:
 
     async def _keep_then(self, message: messages.HintKeep, reply: Reply[Ack]) -> None:
         if not self.room_for(message.target, 0):
-            self._drop(len(message.items))
+            self._drop(bytes.fromhex(message.target) + item for item, _ in message.items)
             return reply(ACK)
         try:
             await self.keep(message.target, message.items)

@@ -63,7 +63,7 @@ class HealingReport(TypedDict, total=False):
     hints_full: list[str]
     """The members for which it keeps no further chunks."""
     dropped_s: float | None
-    """Seconds since a hint was last dropped. A comparison begun later finds what was missed."""
+    """Seconds since a hint may last have been lost (HINT-3). A comparison begun later finds what was missed."""
     missing: int
     """Chunks that no member could send."""
     damaged: int

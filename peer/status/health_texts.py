@@ -989,7 +989,7 @@ HINTS_DROPPED = _code("hints_dropped")
 
 def hints_dropped() -> Reason:
     return HINTS_DROPPED(
-        "a peer has missed more changes than the others could keep for it; all peers are comparing their copies"
+        "a peer may have missed changes for which no hint is left; the peers are comparing their copies"
     )
 
 

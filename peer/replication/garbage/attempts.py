@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import math
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.errors import AtollError, Unavailable
@@ -76,6 +76,7 @@ class Attempts:
         self._clock = clock
         self._issued = 0
         self._open: set[int] = set()
+        self._at_end: dict[bytes, Callable[[], None]] = {}
         self._kept_until: float = -1
         """The highest tag of an epoch that can follow the present one without ending the open attempts."""
 
@@ -100,10 +101,18 @@ class Attempts:
         is above the ballot `above`."""
         number = self._issued = counter_of(self._clock.next(above))
         self._open.add(number)
+        attempt = _ATTEMPT.pack(self._me, self._boot, number)
         try:
-            yield _ATTEMPT.pack(self._me, self._boot, number)
+            yield attempt
         finally:
             self._open.discard(number)
+            if callback := self._at_end.pop(attempt, None):
+                callback()
+
+    def at_end(self, attempt: bytes, callback: Callable[[], None]) -> None:
+        """If this attempt is open, call `callback` when its `with` block ends. It replaces an earlier callback."""
+        if self.state(attempt) == OPEN:
+            self._at_end[attempt] = callback
 
     def while_open(self, attempt: bytes, judge: Judge) -> Judge:
         """Return a judge that decides like `judge`, but refuses to store a value, with Unavailable, unless `attempt` is

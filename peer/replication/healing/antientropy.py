@@ -51,6 +51,8 @@ BEAT_S = 1.0  # how often to check whether this process was suspended
 STOOD_STILL_S = 4.0
 """If this process was suspended for longer than this, it has missed writes: coordinators stop waiting for an owner
 after this time."""
+RECHECK_S = 10.0
+"""How long a `recheck` may take before status is told. It usually takes one message for each member."""
 RETRY = Backoff(0.5, 30.0)  # after a failed comparison
 REBUILD_AGAIN_S = 5.0  # until fragments of a gained seat, or chunks of an open upload, are tried again
 
@@ -113,6 +115,8 @@ class AntiEntropy(Worker):
         self._doing: list[_Task] = []  # begun, and not confirmed yet
         self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
         self._to_confirm: list[str] = []  # members of this pass that are yet to be asked whether they agree
+        self._to_recheck: set[str] = set()  # members that were last compared before `_recheck_s`
+        self._recheck_s = float("-inf")
         self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # with `Digests.changes` at that time
         self.has_marks: Callable[[str], bool] = lambda member: False
         """Whether a member answers COPY_MARKS."""
@@ -151,6 +155,16 @@ class AntiEntropy(Worker):
         else:
             self._note_compared(member, self.env.now())
         self.wake()
+
+    def recheck(self, members: Collection[str]) -> None:
+        """Compare with these members now, because another one may have lost the hints in its memory (HINT-3)."""
+        self._to_recheck, self._recheck_s = set(members) - {self._me}, self.env.now()
+        self.wake()
+
+    @property
+    def late_recheck_s(self) -> float | None:
+        """When the last `recheck` was requested, if it has taken more than RECHECK_S and is still not done."""
+        return self._recheck_s if self._to_recheck and self.env.now() > self._recheck_s + RECHECK_S else None
 
     def _beat(self) -> None:
         """Check now, and every BEAT_S from now on, whether this process was suspended for more than STOOD_STILL_S. If
@@ -297,6 +311,9 @@ class AntiEntropy(Worker):
             return True
         if self._requested or now - self._began_s >= PASS_EVERY_S:
             self._begin(epoch)
+        if self._to_recheck and not self._to_confirm:
+            self._to_recheck &= {member.id for member in epoch.members}
+            self._to_confirm = sorted(self._to_recheck - {t.member for t in self._tasks if not t.former})
         if self._to_confirm:
             await self._confirm(self._to_confirm.pop(), epoch)
             return True
@@ -315,7 +332,7 @@ class AntiEntropy(Worker):
         """Queue the tasks for the datasets in which a member may differ; after a failure, all."""
         began_s, theirs = self.env.now(), []
         with suppress(AtollError):  # the tasks will show it
-            theirs = await self._copies.marks(member, self._me)
+            theirs = await self._copies.marks(member, self._me) if self.has_marks(member) else []
         if self._epoch() is not epoch or member in self._waited_for():
             return  # a whole comparison is due anyway
         marks = zip(self._copies.numbers, self.marks(member), theirs, strict=False)
@@ -417,6 +434,8 @@ class AntiEntropy(Worker):
         """Note that everything shared with a member was compared, in a comparison that began at `began_s`."""
         self._unsure.pop(member, None)
         self._compared[member] = began_s
+        if began_s >= self._recheck_s:
+            self._to_recheck.discard(member)
 
     def _plan_fetches(self, epoch: Epoch) -> None:
         """Replace all tasks by those for the chunks that this peer needs in a new epoch. Also end all back-offs, and

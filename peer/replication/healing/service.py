@@ -14,6 +14,7 @@ from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
+from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.replication.garbage.garbage import GRACE_S, PASS_EVERY_S, Garbage
 from peer.replication.garbage.purge import AGE_S, Purge
 from peer.replication.garbage.walk import WalkLimits
@@ -136,6 +137,7 @@ class Healing:
         self.workers.expect(self.transition, *self._after_adoption)
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
+        chunks.hints.at_end = lambda key, callback: replica.attempts.at_end(key[-ATTEMPT_BYTES:], callback)
         replica.copies.is_far = replica.preference.is_far
         self.anti_entropy.has_marks = replica.knows_idle_messages
         replica.copies.on_pulled = self.anti_entropy.pulled
@@ -234,7 +236,9 @@ class Healing:
     def heard(self, member: str, state: str, boot: int) -> None:
         """Handle news of a member from gossip. If the member is alive for the first time or again, or has another
         `boot` number, ask it for hints and compare with it first. Other news, such as a changed flag or epoch, says
-        nothing about what the member holds."""
+        nothing about what the member holds. If its process may have ended, compare with the others, too (HINT-3)."""
+        if member in self._reached and (state != "alive" or self._reached[member] != boot):
+            self.anti_entropy.recheck(self._reached.keys() - {member})
         if state != "alive":
             if self._reached.pop(member, None) is not None:
                 self.anti_entropy.is_new = False  # it may miss that member's writes
@@ -343,8 +347,9 @@ class Healing:
 
     def info(self) -> HealingReport:
         """What the cluster's view shows of this peer's workers and data."""
-        digests, dropped_at_s = self._replica.register_dataset.digests, self._chunks.hints.dropped_at_s
-        hints = self._chunks.hints
+        digests, hints = self._replica.register_dataset.digests, self._chunks.hints
+        losses_s = (hints.dropped_at_s, self.anti_entropy.late_recheck_s)
+        dropped_at_s = max((at_s for at_s in losses_s if at_s is not None), default=None)
         report: HealingReport = {
             "behind": self.behind or not self._storage.counted() or self.fragment_dataset.restoring > 0,
             "recovering": self._replica.recovering,

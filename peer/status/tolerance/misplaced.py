@@ -54,8 +54,8 @@ def may_have_unrecorded_misses(cluster: MemberStates) -> bool:
     """Whether a member may have missed a write of which no record is left.
 
     If B misses a write, the member A that coordinated it keeps a hint. A drops hints if it has too many, or if its disk is
-    full. B then finds the gap only when it next compares its data with that of the others. So the doubt lasts until every
-    living member has made such a comparison since the last loss of hints.
+    full, and loses unwritten ones if it dies. B then finds the gap only when it next compares its data with that of the
+    others. So the doubt lasts until every living member has made such a comparison since the last loss of hints.
     """
     reports = [cluster.healing(member.id) for member in cluster.living]
     lost_ago_s = [ago_s for report in reports if (ago_s := report.get("dropped_s")) is not None]

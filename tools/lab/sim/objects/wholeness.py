@@ -1,18 +1,19 @@
 """Judges that `status` says "whole" of coded data, and that a machine may fail, only if it is so (P7).
 
 The real judges of `peer.status` get every running peer's report. What they cannot know is not held against them: damage
-that no read or scrub has met, and the hints that a coordinator had only in memory when it crashed.
+that no read or scrub has met, and for NOTICE_S the hints that a coordinator had only in memory when it crashed.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import cast
 
 from peer.membership.service import MemberView
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.fragments.names import COPY
+from peer.replication.healing.antientropy import RECHECK_S
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status.members import Snapshot
@@ -28,11 +29,15 @@ from tools.lab.sim.objects.whole_peer import Store
 LOOK_EVERY_S = 1.0
 STRAGGLE_S = 10.0
 """After an acknowledgement, the other holders may take so long to answer or to get a hint."""
+NOTICE_S = STRAGGLE_S + RECHECK_S
+"""After a coordinator has stopped or restarted, the others may take so long to hear of it, and to compare."""
 
 
 class Wholeness:
     def __init__(self, cluster: Cluster, stores: Mapping[str, Store], margins: Margins) -> None:
         self._cluster, self._stores, self._margins = cluster, stores, margins
+        self._states: dict[SimPeer, tuple[tuple[bool, int], float]] = {}
+        """By peer: whether it is up and how often it has started, and since when."""
 
     async def run(self) -> None:
         """Look until cancelled."""
@@ -48,6 +53,10 @@ class Wholeness:
             for peer in cluster.peers
             if peer.replica and peer.env and peer.serving and not peer.env.paused
         }
+        for peer in cluster.peers:
+            state = peer in up, peer.starts
+            if peer not in self._states or self._states[peer][0] != state:
+                self._states[peer] = state, cluster.loop.time()
         judge = next(
             (replica for replica in up.values() if replica.epoch == epoch and replica.is_member), None
         )
@@ -56,7 +65,7 @@ class Wholeness:
         snapshot, partitions = self._snapshot(judge, up), Partitions(judge.owners_of)
         coded = partitions.coded(snapshot)
         if snapshot.epoch.seats is not None and Redundancy(snapshot, coded).to_map()["whole"]:
-            self._judge_whole(snapshot.epoch, up)
+            self._judge_whole(snapshot.epoch)
         heads = snapshot.reach.margin(partitions.spread(snapshot.epoch), snapshot.lacking_or_spreading)
         if (machines := (coded.margin(heads) if coded else heads).machines) > 0:
             self._judge_machines(machines)
@@ -75,12 +84,14 @@ class Wholeness:
                 self._margins.broken(f"status says that {machines} machines may fail", reference)
                 return
 
-    def _judge_whole(self, epoch: Epoch, up: Collection[SimPeer]) -> None:
+    def _judge_whole(self, epoch: Epoch) -> None:
         cluster = self._cluster
         cluster.story.safeguards["said whole"] += 1
         for name, attempt in self._named():
             by, start, at_s = self._margins.acknowledged[name, attempt]
-            if at_s > cluster.loop.time() - STRAGGLE_S or not (by in up and by.starts == start):
+            state, since_s = self._states[by]
+            now_s = cluster.loop.time()
+            if now_s < at_s + STRAGGLE_S or (state != (True, start) and now_s < since_s + NOTICE_S):
                 continue
             held = {(peer.id, form) for peer, form in self._margins.beside((name, attempt))}
             partition = chunk_partition(chunk_key(name, epoch.partition_power))

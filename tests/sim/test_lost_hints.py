@@ -1,0 +1,94 @@
+"""A holder misses its fragment, and the hint about that is lost (HINT-3). Status must not overlook it (P7)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+
+from peer.replication import hints
+from peer.replication.healing.antientropy import PASS_EVERY_S, RECHECK_S
+from peer.replication.hints import Hints
+from tests.support.replication.repairing import Repairing, simulate
+from tests.support.replication.uploading import NAME, upload
+from tools.lab.sim.cluster.peers import SimPeer
+
+
+def gateway_and_holder(cluster: Repairing) -> tuple[SimPeer, SimPeer]:
+    """The gateway holds no fragment of the chunk, so a comparison with it does not show what the holder lacks."""
+    holders = cluster.holders(NAME)
+    return next(peer for peer in cluster.peers if peer not in holders), holders[-1]
+
+
+@contextmanager
+def full(peer: SimPeer) -> Iterator[None]:
+    peer.disk.at_floor = True
+    yield
+    peer.disk.at_floor = False
+
+
+def doubts(cluster: Repairing) -> bool:
+    """Whether status would say `hints_dropped`."""
+    reports = [cluster.healing(peer).info() for peer in cluster.living]
+    ages_s = [report["dropped_s"] for report in reports if report["dropped_s"] is not None]
+    return any(report["compared_s"] >= age_s for report in reports for age_s in ages_s)
+
+
+def test_a_hint_that_is_dropped_during_an_upload_counts_until_a_pass_after_it() -> None:
+    async def scenario(cluster: Repairing) -> None:
+        gateway, holder = gateway_and_holder(cluster)
+        with patch.object(hints, "KEYS_MOST", 0), full(holder):
+            async with upload(cluster, gateway):
+                holder.disk.at_floor = False
+                await cluster.until(lambda: doubts(cluster))
+                await cluster.until(lambda: not doubts(cluster), 2 * PASS_EVERY_S)
+        assert not cluster.has(holder, NAME) and doubts(cluster)
+        await cluster.until(lambda: not doubts(cluster), 2 * PASS_EVERY_S)
+        assert cluster.has(holder, NAME)
+
+    simulate(scenario, 5, "2+2")
+
+
+async def put_without_hint(cluster: Repairing) -> tuple[SimPeer, SimPeer]:
+    """Just after the holder's regular pass, so that the next one is far."""
+    gateway, holder = gateway_and_holder(cluster)
+    await cluster.run_pass(holder, "anti-entropy")
+    with patch.object(Hints, "_write"), full(holder):
+        async with upload(cluster, gateway):
+            pass
+        await asyncio.sleep(2)
+    assert not cluster.has(holder, NAME)
+    return gateway, holder
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_hint_that_dies_with_its_coordinator_is_made_up_for_at_once(restarts: bool) -> None:
+    async def scenario(cluster: Repairing) -> None:
+        gateway, holder = await put_without_hint(cluster)
+        if restarts:
+            gateway.crash()
+            await cluster.start(gateway)
+        else:
+            await cluster.stop(gateway)
+        await cluster.until(lambda: cluster.has(holder, NAME), RECHECK_S)
+        await asyncio.sleep(RECHECK_S + 1)
+        assert not doubts(cluster)
+
+    simulate(scenario, 5, "2+2")
+
+
+def test_a_holder_that_cannot_compare_after_a_restart_says_so() -> None:
+    async def scenario(cluster: Repairing) -> None:
+        gateway, holder = await put_without_hint(cluster)
+        await cluster.pause(holder, worker="anti-entropy")
+        gateway.crash()
+        await cluster.start(gateway)
+        await cluster.until(lambda: doubts(cluster), 2 * RECHECK_S)
+        await cluster.resume(holder, worker="anti-entropy")
+        await cluster.until(lambda: not doubts(cluster), RECHECK_S)
+        assert cluster.has(holder, NAME)
+
+    simulate(scenario, 5, "2+2")
