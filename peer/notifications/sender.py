@@ -447,7 +447,8 @@ class Sender(Worker):
         meanwhile stays. Then wake the worker."""
         event, place = one.event, place_in_row(one.row)
         made = await outcome(self._replica, self._objects, event, place, next_history(queued, one))
-        wanted = None if made is False else event.done({} if made else {UNCONFIRMED: True}).encode()
+        done = event.done({UNCONFIRMED: True} if made is None else {})
+        wanted = None if made is False else done.encode()
         result = await self._replica.registers.change(one.row, judges.replace(event.encode(), wanted))
         if made is None and result.done:
             log.warning(

@@ -21,7 +21,7 @@ async def outcome(
     happen afterwards.
 
     Returns None if that cannot be known: the bucket is gone, the change was to tags or other settings of a version, the
-    version that it was to remove is gone, or no history reaches back to the announcement.
+    event's version does not exist, or no history reaches back to the announcement.
     """
     try:
         known = await objects.buckets.find(event.bucket, fresh=True)
@@ -31,10 +31,11 @@ async def outcome(
         return None
     if not event.operation and not is_removal(event):
         return None  # no history records changes to the tags or other settings of a version
+    versions = objects.history(known, event.key)
     if not event.operation:
-        # A version that is gone may never have existed. A null version may be a newer one.
-        is_there = event.version != NULL and await objects.history(known, event.key).find(event.version)
-        return False if is_there else None
+        if event.version == NULL:
+            return None  # one that is there may be a newer one
+        return False if await versions.find(event.version) else None  # it may never have existed
     registers = replica.registers
     head = known.objects(replica.epoch.partition_power).row_key(event.key)
     await registers.settle(head, gate=known.generation, above=place)
@@ -47,9 +48,11 @@ async def outcome(
 
     await registers.change(head, judge, gate=known.generation)
     made = _in_history(event, seen[-1], later)
-    return (
-        None if not made and seen[-1].floor >= place else made
-    )  # a purged tombstone takes its history along
+    if not made and seen[-1].floor >= place:
+        return None  # a purged tombstone takes its history along
+    if made and event.version not in ("", NULL) and await versions.find(event.version) is None:
+        return None  # another try of the same request may have made the change, under another version id
+    return made
 
 
 async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:  # released name
@@ -58,7 +61,8 @@ async def happened(replica: Replica, objects: Objects, event: Event, place: byte
 
 
 def _in_history(event: Event, head: Current, later: bytes | None) -> bool | None:
-    """Both histories are of values above the event's place, so by EVENT-2 the change came before them or never."""
+    """Whether a history shows the event's change; None if neither reaches back far enough. Both are of values above the
+    event's place, so by EVENT-2 the change came before them or never."""
     for value in filter(None, (head.value, later)):
         if event.after is not None and (since := operations_since(value, event.after)) is not None:
             return event.operation in since

@@ -102,7 +102,7 @@ class Event(NamedTuple):
 
     def done(self, more: dict[str, Any]) -> Event:
         """This event in the state DONE, with further optional fields."""
-        return self._replace(state=DONE, more=(self.more or {}) | more or None)
+        return self._replace(state=DONE, more={**(self.more or {}), **more} or None)
 
     def encode(self) -> bytes:
         return bytes(msgpack.packb((1, *self)))
@@ -198,7 +198,7 @@ class Announcement:
         self._row = b""
         self._event: Event | None = None
         self._replaces = False
-        self._outcome: dict[str, Any] = {}  # the fields that the row gets when it is done
+        self._done_fields: dict[str, Any] = {}
         self.operation = operation
         """The id under which the head must be changed, so that its history names the change."""
 
@@ -305,7 +305,7 @@ class Announcement:
 
     def made(self, value: bytes) -> None:
         """Note the head's value that this change made; b"" if it is not known."""
-        self._outcome = {HISTORY: without_payload(value)} if value else {}
+        self._done_fields = {HISTORY: without_payload(value)} if value else {}
 
     def done_before(self) -> None:
         """Note that an earlier request made the same change and reported it, so this event is dropped."""
@@ -326,7 +326,7 @@ class Announcement:
 
     async def _close(self, row: bytes, event: Event, happened: bool, anew: bool) -> None:
         announced = event.encode()
-        wanted = Assign(event.done(self._outcome).encode() if happened else None)
+        wanted = Assign(event.done(self._done_fields).encode() if happened else None)
 
         def judge(current: Current) -> Assign | type[Keep]:
             return wanted if current.payload == announced or (anew and happened) else Keep

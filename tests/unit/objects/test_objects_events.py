@@ -360,6 +360,21 @@ def test_interrupted_changes_that_leave_no_history_are_marked() -> None:
     simulate(scenario, NEVER, Rule("all", "hooks", (f"{REMOVED}:*", "s3:ObjectTagging:*")))
 
 
+def test_a_repeated_try_confirms_no_version_that_it_did_not_create() -> None:
+    """Goal (EVENT-3): the history names the operation, but the other try has made the change."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.b)
+        head = (await it.a.find("bucket", KEY)).head._replace(attempt=bytes(20))
+        await it.a._writes.events.of(await it.known(), KEY, b"repeated", "Put").announce(head)
+        await it.put(it.c, operation=b"repeated")
+        await it.settled()
+        outcomes = [await outcome(it.replicas[1], it.b, event, place) for place, event in await it.rows()]
+        assert outcomes == [True, None, True]
+
+    simulate(scenario, ENABLED)
+
+
 def test_stored_events_keep_their_meaning() -> None:
     announced = Event.decode(bytes.fromhex(STORED_ANNOUNCED))
     assert (announced.state, announced.operation, announced.after) == (
