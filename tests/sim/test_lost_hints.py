@@ -15,6 +15,7 @@ from peer.replication.hints import Hints
 from tests.support.replication.repairing import Repairing, simulate
 from tests.support.replication.uploading import NAME, upload
 from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.objects.wholeness import Wholeness
 
 
 def gateway_and_holder(cluster: Repairing) -> tuple[SimPeer, SimPeer]:
@@ -32,9 +33,9 @@ def full(peer: SimPeer) -> Iterator[None]:
 
 def doubts(cluster: Repairing) -> bool:
     """Whether status would say `hints_dropped`."""
-    reports = [cluster.healing(peer).info() for peer in cluster.living]
-    ages_s = [report["dropped_s"] for report in reports if report["dropped_s"] is not None]
-    return any(report["compared_s"] >= age_s for report in reports for age_s in ages_s)
+    up = {peer: cluster.replica(peer) for peer in cluster.living}
+    judge = Wholeness(cluster.cluster, cluster.world.stores, cluster.world.margins)
+    return judge._snapshot(up[cluster.holders(NAME)[0]], up).hints_dropped
 
 
 def test_a_hint_that_is_dropped_during_an_upload_counts_until_a_pass_after_it() -> None:
@@ -52,9 +53,11 @@ def test_a_hint_that_is_dropped_during_an_upload_counts_until_a_pass_after_it() 
     simulate(scenario, 5, "2+2")
 
 
-async def put_without_hint(cluster: Repairing) -> tuple[SimPeer, SimPeer]:
+async def put_without_hint(cluster: Repairing, *, was_suspected: bool = False) -> tuple[SimPeer, SimPeer]:
     """Just after the holder's regular pass, so that the next one is far."""
     gateway, holder = gateway_and_holder(cluster)
+    if was_suspected:
+        cluster.healing(holder).heard(gateway.id, "suspect", gateway.starts)
     await cluster.run_pass(holder, "anti-entropy")
     with patch.object(Hints, "_write"), full(holder):
         async with upload(cluster, gateway):
@@ -64,10 +67,12 @@ async def put_without_hint(cluster: Repairing) -> tuple[SimPeer, SimPeer]:
     return gateway, holder
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_hint_that_dies_with_its_coordinator_is_made_up_for_at_once(restarts: bool) -> None:
+@pytest.mark.parametrize(("restarts", "was_suspected"), [(False, False), (True, False), (True, True)])
+def test_a_hint_that_dies_with_its_coordinator_is_made_up_for_at_once(
+    restarts: bool, was_suspected: bool
+) -> None:
     async def scenario(cluster: Repairing) -> None:
-        gateway, holder = await put_without_hint(cluster)
+        gateway, holder = await put_without_hint(cluster, was_suspected=was_suspected)
         if restarts:
             gateway.crash()
             await cluster.start(gateway)
@@ -87,8 +92,25 @@ def test_a_holder_that_cannot_compare_after_a_restart_says_so() -> None:
         gateway.crash()
         await cluster.start(gateway)
         await cluster.until(lambda: doubts(cluster), 2 * RECHECK_S)
+        gateway.crash()
+        await cluster.start(gateway)
+        for _ in range(20):  # a further restart does not withdraw the doubt
+            assert doubts(cluster)
+            await asyncio.sleep(0.5)
         await cluster.resume(holder, worker="anti-entropy")
         await cluster.until(lambda: not doubts(cluster), RECHECK_S)
         assert cluster.has(holder, NAME)
+
+    simulate(scenario, 5, "2+2")
+
+
+def test_a_refuted_suspicion_leaves_no_doubt() -> None:
+    async def scenario(cluster: Repairing) -> None:
+        gateway, holder = gateway_and_holder(cluster)
+        await cluster.pause(holder, worker="anti-entropy")
+        for state in ("suspect", "alive"):
+            cluster.healing(holder).heard(gateway.id, state, gateway.starts)
+        await asyncio.sleep(2 * RECHECK_S)
+        assert not doubts(cluster)
 
     simulate(scenario, 5, "2+2")

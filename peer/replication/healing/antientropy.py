@@ -5,7 +5,7 @@ This guarantees that all owners hold the same some time after a fault. Hints and
 
 A pass compares all partitions that this peer shares with the other owners. One begins when the peer starts, and then
 every PASS_EVERY_S. A member whose last pass has not ended is left out. A member that comes back, or with which this
-peer had lost contact, is compared first.
+peer had lost contact, is compared first. When a member dies or returns, the others are compared at once (`recheck`).
 
 A regular pass first asks each member for one digest of each dataset, over all that the two share. Only datasets in which
 these differ are compared partition by partition.
@@ -115,7 +115,8 @@ class AntiEntropy(Worker):
         self._doing: list[_Task] = []  # begun, and not confirmed yet
         self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
         self._to_confirm: list[str] = []  # members of this pass that are yet to be asked whether they agree
-        self._to_recheck: set[str] = set()  # members that were last compared before `_recheck_s`
+        self._to_recheck: dict[str, float] = {}
+        """Members that were last compared before `_recheck_s` -> since when they are due."""
         self._recheck_s = float("-inf")
         self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # with `Digests.changes` at that time
         self.has_marks: Callable[[str], bool] = lambda member: False
@@ -158,13 +159,15 @@ class AntiEntropy(Worker):
 
     def recheck(self, members: Collection[str]) -> None:
         """Compare with these members now, because another one may have lost the hints in its memory (HINT-3)."""
-        self._to_recheck, self._recheck_s = set(members) - {self._me}, self.env.now()
+        now = self._recheck_s = self.env.now()
+        self._to_recheck = {m: self._to_recheck.get(m, now) for m in members if m != self._me}
         self.wake()
 
     @property
     def late_recheck_s(self) -> float | None:
-        """When the last `recheck` was requested, if it has taken more than RECHECK_S and is still not done."""
-        return self._recheck_s if self._to_recheck and self.env.now() > self._recheck_s + RECHECK_S else None
+        """When the last `recheck` was requested, if a member has been due for more than RECHECK_S."""
+        is_late = any(self.env.now() > since_s + RECHECK_S for since_s in self._to_recheck.values())
+        return self._recheck_s if is_late else None
 
     def _beat(self) -> None:
         """Check now, and every BEAT_S from now on, whether this process was suspended for more than STOOD_STILL_S. If
@@ -312,8 +315,9 @@ class AntiEntropy(Worker):
         if self._requested or now - self._began_s >= PASS_EVERY_S:
             self._begin(epoch)
         if self._to_recheck and not self._to_confirm:
-            self._to_recheck &= {member.id for member in epoch.members}
-            self._to_confirm = sorted(self._to_recheck - {t.member for t in self._tasks if not t.former})
+            self._to_recheck = {m: since_s for m, since_s in self._to_recheck.items() if epoch.member(m)}
+            unfinished = {task.member for task in self._tasks if not task.former}  # asked after those tasks
+            self._to_confirm = sorted(self._to_recheck.keys() - unfinished)
         if self._to_confirm:
             await self._confirm(self._to_confirm.pop(), epoch)
             return True
@@ -435,7 +439,7 @@ class AntiEntropy(Worker):
         self._unsure.pop(member, None)
         self._compared[member] = began_s
         if began_s >= self._recheck_s:
-            self._to_recheck.discard(member)
+            self._to_recheck.pop(member, None)
 
     def _plan_fetches(self, epoch: Epoch) -> None:
         """Replace all tasks by those for the chunks that this peer needs in a new epoch. Also end all back-offs, and

@@ -79,6 +79,7 @@ class Healing:
         self._is_spreading = False  # whether what it fetches may be on too few machines until then
         self._is_rebuilding = False  # whether what it fetches may lack a copy until then
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
+        self._boots: dict[str, int | None] = {}  # also of suspected members; None for dead ones
         self.workers = Workers(env, replica.notes, replica.throttle)
         self.rate_limit = RateLimit(replica, self.workers.bandwidth_changed)
         self.departure = Departure(replica, on_removed)
@@ -232,13 +233,13 @@ class Healing:
         self.garbage.ring_changed()
         self.release.follow(epoch)
         self.departure.ring_changed(epoch)
+        self._boots = {m: boot for m, boot in self._boots.items() if boot is not None or epoch.member(m)}
 
     def heard(self, member: str, state: str, boot: int) -> None:
         """Handle news of a member from gossip. If the member is alive for the first time or again, or has another
         `boot` number, ask it for hints and compare with it first. Other news, such as a changed flag or epoch, says
-        nothing about what the member holds. If its process may have ended, compare with the others, too (HINT-3)."""
-        if member in self._reached and (state != "alive" or self._reached[member] != boot):
-            self.anti_entropy.recheck(self._reached.keys() - {member})
+        nothing about what the member holds."""
+        self._note_process(member, boot if state in ("alive", "suspect") else None)
         if state != "alive":
             if self._reached.pop(member, None) is not None:
                 self.anti_entropy.is_new = False  # it may miss that member's writes
@@ -247,6 +248,13 @@ class Healing:
             self.rate_limit.tell(member)
             self.handoff.returned(member)
             self.anti_entropy.returned(member)
+
+    def _note_process(self, member: str, boot: int | None) -> None:
+        """When a member dies, returns or restarts, compare with the others: it may have lost hints (HINT-3)."""
+        if self._boots.get(member, boot) != boot:
+            living = [other for other, its in self._boots.items() if its is not None and other != member]
+            self.anti_entropy.recheck(living)
+        self._boots[member] = boot
 
     def writable(self) -> None:
         """Note that the disk takes writes again. Workers that failed while it was full or read-only try again at once,
