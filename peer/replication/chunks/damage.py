@@ -62,10 +62,9 @@ class Damage:
             with contextlib.suppress(Corrupt, Unavailable):
                 if not self._index.is_locked(name) and self._index.find(name) == extent:
                     self._index.before_change(key)
-                    row = self._row(key, LIVE, new)
-                    self._rows.commit([*self._index.beside_chunk(new), row], partial(committed, new))
-                    self._index.lock(name)
-                    return None
+                    writes = [*self._index.beside_chunk(new), self._row(key, LIVE, new)]
+                    self._index.lock(name, extent)
+                    return self._rows.commit(writes, partial(committed, new))
             self._disk.abandon(new)
             return done()
 

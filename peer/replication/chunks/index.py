@@ -88,6 +88,8 @@ class ChunkIndex:
         self._ring = ring
         self._committing: dict[bytes, list[Callable[[], None]]] = {}
         """By the name of a chunk whose row is being committed: the functions to call after that."""
+        self._releasing: dict[bytes, Extent] = {}
+        """By the name of such a chunk: the extent that is released after the commit."""
 
     def find(self, name: bytes) -> Extent | None:
         """The extent that a chunk's durable row names; None if this peer does not hold the chunk, its row fails its
@@ -129,9 +131,13 @@ class ChunkIndex:
     def is_locked(self, name: bytes) -> bool:
         return name in self._committing
 
-    def lock(self, name: bytes) -> None:
+    def lock(self, name: bytes, releasing: Extent | None = None) -> None:
+        """Call it before queueing a commit after which the extent `releasing` is released (CHUNK-5)."""
         self._committing[name] = []
+        if releasing is not None:
+            self._releasing[name] = releasing
 
     def unlock(self, name: bytes) -> None:
+        self._releasing.pop(name, None)
         for resume in self._committing.pop(name, ()):
             resume()

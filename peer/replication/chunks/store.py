@@ -12,7 +12,8 @@ CHUNK-1  A chunk's row commits only after its bytes are synced; the row decides 
 CHUNK-2  If two puts store the same chunk on a peer, only one extent gets a row. While the first put commits, the second
     waits; then it adds its reference and releases its own extent. A callback that waits for this must not raise, or
     those behind it would never run.
-CHUNK-5  An extent is released once: when its row has been replaced or deleted, durably.
+CHUNK-5  An extent is released once: when its row has been replaced or deleted, durably. Threads see that before the loop
+    is told, and must not take the extent for a stray meanwhile.
 CHUNK-6  If a chunk is kept for an owner that is out of reach, the hint for that owner is in the same commit. The chunk
     is dropped only after the owner has confirmed that it holds the bytes and the reference.
 CHUNK-7  The commit that deletes a chunk's row is queued only if, in the same turn of the event loop, no reference to
@@ -308,6 +309,7 @@ class ChunkStore(ChunkIndex):
         duplicate = state == LIVE
         if not duplicate:
             writes.append((self.tables.chunks, key, encode_chunk_row(key, LIVE, extent)))
+            self.lock(name, old if state == QUARANTINED else None)
 
         def committed(error: AtollError | None) -> None:
             """Unless the chunk was here already, keep or release the extent and resume waiting calls. Then call `done`."""
@@ -331,7 +333,6 @@ class ChunkStore(ChunkIndex):
             self._disk.abandon(extent)
         else:
             self.counts["stored"] += 1
-            self.lock(name)
 
     def refer(self, name: bytes, attempt: bytes, back: bytes, done: Ended, instead_of: str = "") -> None:
         """Add a reference to a chunk that this peer holds. Calls `done(None)` when it is durable, or `done(error)`:
@@ -572,9 +573,14 @@ class ChunkStore(ChunkIndex):
 
     def names(self, name: bytes, extent: Extent) -> bool:
         """Whether the row of a chunk or of a fragment names this record (FRAG-8). A row that marks it as lost does not; a
-        damaged one may. Any thread may call this. Raises as `find`."""
+        damaged one may. A record counts as named until it is released (CHUNK-5). Any thread may call this. Raises as
+        `find`."""
         store, key = self.of(name), self.key_of(name)
         row = self._rows.get(store.tables.chunks, key)
+        if (
+            store._releasing.get(name) == extent
+        ):  # only after the row is read, as the lock comes before the commit
+            return True
         if row is None:
             return False
         try:
@@ -782,7 +788,7 @@ class ChunkStore(ChunkIndex):
         commit fails."""
         name = chunk[2:]
         self.before_change(chunk)
-        self.lock(name)
+        self.lock(name, extent)
 
         def committed(error: AtollError | None) -> None:
             """Unless the commit failed, release the extent and call `on_change`. Then resume waiting calls, and call

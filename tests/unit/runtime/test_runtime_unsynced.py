@@ -255,3 +255,30 @@ def test_a_write_without_o_direct_starts_its_writeback(tmp_path: Path) -> None:
         assert advise.call_args.args[1:] == (0, 4096, os.POSIX_FADV_DONTNEED)
 
     run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("change", ["remove", "repair", "rewrite"])
+def test_a_record_is_no_stray_between_its_commit_and_its_release(tmp_path: Path, change: str) -> None:
+    """Goal (CHUNK-5): scrub's thread looks just then. The release would fail, and leave the chunk locked for good."""
+    name = blake3(b"data").digest()
+
+    async def scenario(owner: Owner) -> None:
+        await owner.receive(b"data")
+        store, done, answers = owner.store, owner.env.future(), []
+        extent = store.find(name)
+        if change == "repair":
+            store.damage.quarantine(name, extent, lambda: done.set_result(None))
+            await done
+        with patch.object(owner.disk, "unnamed", lambda _: answers.append(store.names(name, extent))):
+            if change == "remove":
+                store.remove(store.key_of(name), done.set_result, [ATTEMPT])
+            elif change == "repair":
+                await owner.receive(b"data")
+            else:
+                lease = await owner.pool.take(5)
+                lease.fill(b"data")
+                store.damage.rewrite(name, extent, lease, lambda: done.set_result(None))
+            await done
+        assert answers == [True] and not store.names(name, extent)
+
+    run(tmp_path, scenario)
