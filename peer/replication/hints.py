@@ -84,10 +84,11 @@ _NOTHING = Kept()
 class Hints:
     """The hints one peer keeps for others.
 
-    Three callbacks are assigned later, by objects that need the hints themselves:
+    These callbacks are assigned later, by objects that need the hints themselves:
 
     on_chunk_delivered(target, reference)   by `Chunks`: called when a target has a chunk that was kept here for it
     on_kept()                               by `Handoff`: called for a target's first hint, and after writing queued ones
+    on_written(key)                         by `Handoff`: called when a hint has become durable
     at_end(key, callback)                   by `Healing`: `Attempts.at_end` for the attempt in the key of a chunk's hint
     """
 
@@ -101,6 +102,7 @@ class Hints:
         self.counts = {"kept": 0, "dropped": 0, "delivered": 0}
         self.dropped_at_s: float | None = None  # when the last one was dropped
         self.on_kept: Callable[[], None] = lambda: None
+        self.on_written: Callable[[bytes], None] = lambda key: None
         self.at_end: Callable[[bytes, Callable[[], None]], None] = lambda key, callback: None
         self._new: dict[bytes, bytes] = {}  # not written yet
         self._writing: dict[bytes, bytes] = {}
@@ -287,6 +289,8 @@ class Hints:
                 queued.size = old
             else:
                 self._count(key, (new is not None) - (old is not None), (new or 0) - (old or 0))
+                if value is not None:
+                    self.on_written(key)
 
         return ended
 

@@ -1,4 +1,4 @@
-"""A holder misses its fragment, and the hint about that is lost (HINT-3). Status must not overlook it (P7)."""
+"""Hints that are lost (HINT-3) or outdated. Status must not overlook a missing fragment (P7), nor stay degraded."""
 
 from __future__ import annotations
 
@@ -114,3 +114,22 @@ def test_a_refuted_suspicion_leaves_no_doubt() -> None:
         assert not doubts(cluster)
 
     simulate(scenario, 5, "2+2")
+
+
+def test_a_late_hint_for_a_former_owner_is_redirected() -> None:
+    """Its target would never confirm it, and status would stay degraded."""
+
+    async def scenario(cluster: Repairing) -> None:
+        owner = cluster.owners(NAME)[0]
+        other = next(peer for peer in cluster.peers if peer not in cluster.owners(NAME))
+        kept = cluster.store(owner).chunks.hints
+        async with upload(cluster, owner):
+            pass
+        ((reference, _),) = owner.disk.tables["refs"].items()
+        back = cluster.store(owner).chunks.store.back_of(reference)
+        for _ in range(3):  # the first hints of an epoch are checked anyway
+            kept.missed_chunk(other.id, reference, back)
+            await asyncio.sleep(30)
+            assert not kept.total
+
+    simulate(scenario, 4, None)

@@ -42,7 +42,6 @@ ASK_S = 5.0  # deadline of one request
 RETRY = Backoff(1.0, 30.0)  # after failed requests
 FULL_BACKOFF_S = 10.0  # back-off while this peer's disk is full
 CHUNKS_AT_ONCE = 4
-PASS_AGAIN_S = 15.0  # until the hints kept here are checked a second time in an epoch
 STEP_BYTES = 64 << 20
 """A step fetches no further chunk once it has moved more than this (WORK-1)."""
 
@@ -72,19 +71,24 @@ class Handoff(Worker):
         self._left: dict[str, int] = {}  # member -> how many hints about this peer it still has
         self._failures: dict[str, int] = {}  # member -> failed requests in a row
         self._pause_s: dict[str, float] = {}  # member -> pause before it is asked again
-        self._passed_tag = -1  # the epoch under which `_redirect` last looked through all hints
-        self._pass_again_s = 0.0
-        self._passing = b""
+        self._passed_tag = -1  # the epoch under which `_redirect` last began to look through all hints
+        self._passing: bytes | None = None  # where it goes on
         self.detail = self._hints.counts
         self._put_off_s: dict[str, float] = {}  # member with the pause QUIET_S -> its usual time
         self._is_telling = False
-        self._hints.on_kept = self._on_kept
+        self._hints.on_kept, self._hints.on_written = self._on_kept, self._on_written
         replica.serve(messages.HintsKept, self._on_told, votes=False)
 
     def _on_kept(self) -> None:
         self.wake()
         if not self._is_telling:
             self._tell_targets()
+
+    def _on_written(self, key: bytes) -> None:
+        """A write that began in an earlier epoch can leave a hint for a former owner at any time."""
+        epoch = self._replica.epochs.current
+        if epoch is not None and key[:TARGET_BYTES].hex() not in _targets(epoch, key[TARGET_BYTES:]):
+            self._passed_tag = -1
 
     def _tell_targets(self) -> None:
         """Repeats itself while hints are kept. It is no step, as those may be paused or wait for a slow line."""
@@ -339,16 +343,14 @@ class Handoff(Worker):
         If a target no longer owns the item, its hint is replaced by hints for the present owners other than this peer.
         That of a fragment goes to the holder of its seat, or is deleted if there is none: the coders see to misplaced ones.
         If this peer owns no partition, as when it drains or leaves, hints for dead targets go to another keeper. A
-        check is due in each new epoch, once more after PASS_AGAIN_S, and all the time while this peer owns no
+        check is due in each new epoch, after an outdated hint was written, and all the time while this peer owns no
         partition. Raises the error of a failed commit or hand-over.
         """
         leaving = epoch.table.partitions_of(self._replica.me) == 0
-        tag, again = self._replica.tag, self._pass_again_s and self.env.now() >= self._pass_again_s
-        if self._passed_tag == tag and not leaving and not again and not self._passing:
-            return False
-        if not self._passing:
-            # Check again after PASS_AGAIN_S: late writes of the previous epoch may still add hints.
-            self._pass_again_s = 0.0 if self._passed_tag == tag else self.env.now() + PASS_AGAIN_S
+        if self._passing is None:
+            if self._passed_tag == self._replica.tag and not leaving:
+                return False
+            self._passing, self._passed_tag = b"", self._replica.tag
         page = await read_rows(self.env, self._replica.rows, partial(self._hints.page, self._passing))
         outdated: list[Item] = []
         instead: dict[bytes, bytes] = {}
@@ -368,11 +370,8 @@ class Handoff(Worker):
         for key, value in stranded:
             await self._hand_over(key[:TARGET_BYTES].hex(), key[TARGET_BYTES:], value)
             await durable(self.env, partial(self._hints.forget, [(key, value)], []))
-        if len(page) == PAGE:
-            self._passing = page[-1][0] + b"\0"
-            return True
-        self._passing, self._passed_tag = b"", tag
-        return False
+        self._passing = page[-1][0] + b"\0" if len(page) == PAGE else None
+        return self._passing is not None
 
     async def _hand_over(self, target: str, item: bytes, value: bytes) -> None:
         """Give a hint for `target` to another member. If the chunk's bytes are kept here and a fallback may be alive,
