@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from peer.base.words import names
 from peer.status.health_texts import REMEDIES, remedy
 from peer.status.reasons import hanging, warnings_of
 from peer.status.verdict.answers import BY_ITSELF, CALLED_AT, PAUSED, summarize, with_summary
+from tools.cli.cluster import checkup
 
 WHOLE = "Every object has its 3 copies."
 
@@ -212,6 +214,14 @@ def test_it_heals_by_itself_only_if_no_reason_has_a_remedy_and_nothing_is_paused
 ) -> None:
     facts = cluster(codes=tuple((code, "peer-2") for code in codes), tolerates=1)
     assert with_summary(facts, paused=paused)["summary"]["advice"] == advice
+
+
+@pytest.mark.parametrize(("paused", "advice"), [(False, BY_ITSELF), (True, PAUSED)])
+def test_doctor_advises_to_wait_only_while_repair_runs(paused: bool, advice: str) -> None:
+    facts = cluster(codes=(("hints_dropped", "peer-2"),), tolerates=1)
+    with patch.multiple(checkup.text, ring=lambda _: "", verdict=lambda _: ""):
+        _, finding = checkup.health(with_summary(facts, paused=paused))
+    assert finding.remedy == advice
 
 
 def test_the_answer_of_an_older_peer_gets_the_judgements_that_it_lacks() -> None:

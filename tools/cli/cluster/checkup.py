@@ -16,7 +16,7 @@ from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from peer.status.health_texts import remedy as remedy_of
 from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
-from peer.status.summary.todo import BY_ITSELF
+from peer.status.summary.todo import BY_ITSELF, PAUSED
 from peer.status.verdict import opinions
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
@@ -90,9 +90,10 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     after = text.upgrade(cluster) if state == OK else "the reasons follow"
     yield Finding("health", state, text.verdict(cluster) + level, after)
     remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
+    otherwise = next((line for line in cluster["summary"]["advice"] if line.startswith(PAUSED)), BY_ITSELF)
     for one in (*cluster["reasons"], *cluster["warnings"]):
         code = one["code"]
-        found = one.get("remedy") or remedies.get(code) or remedy_of(code) or BY_ITSELF
+        found = one.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
         yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(one), found)
     yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))
 
