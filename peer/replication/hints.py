@@ -88,7 +88,7 @@ class Hints:
 
     on_chunk_delivered(target, reference)   by `Chunks`: called when a target has a chunk that was kept here for it
     on_kept()                               by `Handoff`: called for a target's first hint, and after writing queued ones
-    on_written(key)                         by `Handoff`: called when a hint has become durable
+    on_written(key)                         by `Handoff`: called when a new or repeated hint is durable
     at_end(key, callback)                   by `Healing`: `Attempts.at_end` for the attempt in the key of a chunk's hint
     """
 
@@ -187,6 +187,7 @@ class Hints:
             value = self._new.pop(key)
             target, there = key[:TARGET_BYTES], self._size_of(key) is not None
             if there and key[TARGET_BYTES] != REGISTER:
+                self.on_written(key)
                 continue  # the old hint may say that bytes are kept here
             if not there:
                 wanted[target] = wanted.get(target, 0) + 1

@@ -131,5 +131,11 @@ def test_a_late_hint_for_a_former_owner_is_redirected() -> None:
             kept.missed_chunk(other.id, reference, back)
             await asyncio.sleep(30)
             assert not kept.total
+        with patch.object(kept, "page", wraps=kept.page) as page:
+            for _ in range(10):
+                kept.missed_chunk(other.id, reference, back)
+                await asyncio.sleep(1)
+            await cluster.until(lambda: not kept.total)
+        assert page.call_count == 1, "each one has caused a scan of all hints"
 
     simulate(scenario, 4, None)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from math import inf
 
 from peer.base.backoff import Backoff
 from peer.errors import AtollError, Corrupt, Full, Unavailable
@@ -42,6 +43,7 @@ ASK_S = 5.0  # deadline of one request
 RETRY = Backoff(1.0, 30.0)  # after failed requests
 FULL_BACKOFF_S = 10.0  # back-off while this peer's disk is full
 CHUNKS_AT_ONCE = 4
+CHECK_AGAIN_S = 15.0  # after an outdated hint was written. In a joint epoch most writes leave one.
 STEP_BYTES = 64 << 20
 """A step fetches no further chunk once it has moved more than this (WORK-1)."""
 
@@ -58,8 +60,7 @@ class Handoff(Worker):
     def __init__(
         self, replica: Replica, chunks: Chunks, dataset: ChunkDataset, fragments: ChunkDataset | None = None
     ) -> None:
-        """Set `Hints.on_kept`, so that new hints wake this worker. `dataset` fetches the missed chunks, and `fragments`
-        rebuilds the missed fragments."""
+        """`dataset` fetches the missed chunks, and `fragments` rebuilds the missed fragments."""
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
@@ -71,8 +72,9 @@ class Handoff(Worker):
         self._left: dict[str, int] = {}  # member -> how many hints about this peer it still has
         self._failures: dict[str, int] = {}  # member -> failed requests in a row
         self._pause_s: dict[str, float] = {}  # member -> pause before it is asked again
-        self._passed_tag = -1  # the epoch under which `_redirect` last began to look through all hints
-        self._passing: bytes | None = None  # where it goes on
+        self._checked_tag = -1  # the epoch under which `_redirect` last began to check all hints
+        self._check_again_s = inf
+        self._cursor: bytes | None = None  # None between two checks
         self.detail = self._hints.counts
         self._put_off_s: dict[str, float] = {}  # member with the pause QUIET_S -> its usual time
         self._is_telling = False
@@ -88,7 +90,7 @@ class Handoff(Worker):
         """A write that began in an earlier epoch can leave a hint for a former owner at any time."""
         epoch = self._replica.epochs.current
         if epoch is not None and key[:TARGET_BYTES].hex() not in _targets(epoch, key[TARGET_BYTES:]):
-            self._passed_tag = -1
+            self._check_again_s = min(self._check_again_s, self.env.now() + CHECK_AGAIN_S)
 
     def _tell_targets(self) -> None:
         """Repeats itself while hints are kept. It is no step, as those may be paused or wait for a slow line."""
@@ -162,7 +164,7 @@ class Handoff(Worker):
             return False
         if await self._hints.count_next():
             return True
-        if self._hints.kept and await self._redirect(epoch):
+        if self._hints.kept and await self._redirect():
             return True
         member = self._next(epoch)
         if member is None:
@@ -337,21 +339,22 @@ class Handoff(Worker):
 
     # --- the keeper redirects hints
 
-    async def _redirect(self, epoch: Epoch) -> bool:
+    async def _redirect(self) -> bool:
         """Redirect one page of the hints kept here, if a check is due. Return whether another page follows.
 
         If a target no longer owns the item, its hint is replaced by hints for the present owners other than this peer.
         That of a fragment goes to the holder of its seat, or is deleted if there is none: the coders see to misplaced ones.
         If this peer owns no partition, as when it drains or leaves, hints for dead targets go to another keeper. A
-        check is due in each new epoch, after an outdated hint was written, and all the time while this peer owns no
+        check is due in each new epoch, soon after an outdated hint was written, and all the time while this peer owns no
         partition. Raises the error of a failed commit or hand-over.
         """
+        epoch, tag = self._replica.epoch, self._replica.tag
         leaving = epoch.table.partitions_of(self._replica.me) == 0
-        if self._passing is None:
-            if self._passed_tag == self._replica.tag and not leaving:
+        if self._cursor is None:
+            if self._checked_tag == tag and not leaving and self.env.now() < self._check_again_s:
                 return False
-            self._passing, self._passed_tag = b"", self._replica.tag
-        page = await read_rows(self.env, self._replica.rows, partial(self._hints.page, self._passing))
+            self._cursor, self._checked_tag, self._check_again_s = b"", tag, inf
+        page = await read_rows(self.env, self._replica.rows, partial(self._hints.page, self._cursor))
         outdated: list[Item] = []
         instead: dict[bytes, bytes] = {}
         stranded: list[Item] = []
@@ -370,8 +373,8 @@ class Handoff(Worker):
         for key, value in stranded:
             await self._hand_over(key[:TARGET_BYTES].hex(), key[TARGET_BYTES:], value)
             await durable(self.env, partial(self._hints.forget, [(key, value)], []))
-        self._passing = page[-1][0] + b"\0" if len(page) == PAGE else None
-        return self._passing is not None
+        self._cursor = page[-1][0] + b"\0" if len(page) == PAGE else None
+        return self._cursor is not None
 
     async def _hand_over(self, target: str, item: bytes, value: bytes) -> None:
         """Give a hint for `target` to another member. If the chunk's bytes are kept here and a fallback may be alive,
