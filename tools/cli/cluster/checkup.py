@@ -90,7 +90,9 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     after = text.upgrade(cluster) if state == OK else "the reasons follow"
     yield Finding("health", state, text.verdict(cluster) + level, after)
     remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
-    otherwise = next((line for line in cluster["summary"]["advice"] if line.startswith(PAUSED)), BY_ITSELF)
+    otherwise = (
+        "; ".join(line for line in cluster["summary"]["advice"] if line.startswith(PAUSED)) or BY_ITSELF
+    )
     for one in (*cluster["reasons"], *cluster["warnings"]):
         code = one["code"]
         found = one.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
