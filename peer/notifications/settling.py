@@ -35,7 +35,8 @@ async def outcome(
     if not event.operation:
         if event.version == NULL:
             return None  # one that is there may be a newer one
-        return False if await versions.find(event.version) else None  # it may never have existed
+        # A version that is gone may never have existed.
+        return False if await versions.find(event.version) else None
     registers = replica.registers
     head = known.objects(replica.epoch.partition_power).row_key(event.key)
     await registers.settle(head, gate=known.generation, above=place)

@@ -132,7 +132,7 @@ class ChunkIndex:
         return name in self._committing
 
     def lock(self, name: bytes, releasing: Extent | None = None) -> None:
-        """Call it before queueing a commit after which the extent `releasing` is released (CHUNK-5)."""
+        """Lock a chunk's row before its commit is queued. `releasing`: the extent to release afterwards (CHUNK-5)."""
         self._committing[name] = []
         if releasing is not None:
             self._releasing[name] = releasing

@@ -577,9 +577,8 @@ class ChunkStore(ChunkIndex):
         `find`."""
         store, key = self.of(name), self.key_of(name)
         row = self._rows.get(store.tables.chunks, key)
-        if (
-            store._releasing.get(name) == extent
-        ):  # only after the row is read, as the lock comes before the commit
+        # Read the row first. The lock precedes the commit, so if the row has changed, this is set or the extent is released.
+        if store._releasing.get(name) == extent:
             return True
         if row is None:
             return False
