@@ -198,9 +198,9 @@ def next_history(queued: Sequence[Waiting], announced: Waiting) -> bytes | None:
 
 def is_over(one: Waiting, target: Target | None, now_us: int) -> bool:
     """Whether an event has to be dropped: its target is gone (None) or does not serve its tenant, or it is older than
-    KEPT_S (NOTIFY-3). Its coordinator's clock may have been behind, so its place counts, too, unless that is ahead."""
-    place_us = counter_of(place_in_row(one.row))
-    time_us = max(one.event.time_us, place_us if place_us < now_us + KEPT_S * 1e6 else 0)
+    KEPT_S (NOTIFY-3). Its coordinator's clock may have been behind, so its place counts, too. If places are ahead, no age
+    is reliable, and only LANE_MOST limits the queue."""
+    time_us = max(one.event.time_us, counter_of(place_in_row(one.row)))
     return target is None or not target.serves(one.event.tenant) or time_us < now_us - KEPT_S * 1e6
 
 

@@ -30,6 +30,7 @@ from peer.objects.heads import ENABLED
 from peer.objects.notifications import Rule
 from peer.objects.store import Objects
 from peer.outgoing.guard import check_url, refusal
+from peer.replication.ballot import ceiling
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
 from peer.status.reasons import warnings_of
@@ -384,11 +385,14 @@ def test_a_recreated_target_gets_only_later_events() -> None:
     simulate(scenario)
 
 
-def test_the_event_of_a_peer_whose_clock_is_behind_is_not_dropped_as_old() -> None:
+@pytest.mark.parametrize("was_ahead", [False, True])
+def test_the_event_of_a_peer_whose_clock_is_behind_is_not_dropped_as_old(was_ahead: bool) -> None:
     async def scenario(world: SimPeers, it: Sending) -> None:
         await it.put(it.a)
         await it.drained(600)
         env = it.replicas[0].env
+        if was_ahead:  # its ballots stay ahead
+            it.replicas[0].registers.clock.next(ceiling(env.wall_us() + int(2 * KEPT_S * 1e6)))
         right_us, env.wall_us = env.wall_us, lambda: right_us() - int(2 * KEPT_S * 1e6)
         await it.put(it.a, b"late")
         env.wall_us = right_us
