@@ -10,7 +10,7 @@ import pytest
 from peer.base.words import names
 from peer.status.health_texts import REMEDIES, remedy
 from peer.status.reasons import hanging, warnings_of
-from peer.status.verdict.answers import BY_ITSELF, CALLED_AT, PAUSED, summarize, with_summary
+from peer.status.verdict.answers import BY_ITSELF, CALLED_AT, PAUSED, as_drill, summarize, with_summary
 from tools.cli.cluster import checkup
 
 WHOLE = "Every object has its 3 copies."
@@ -221,6 +221,8 @@ def test_doctor_advises_to_wait_only_while_repair_runs(paused: bool, advice: str
     facts = cluster(codes=(("hints_dropped", "peer-2"),), tolerates=1)
     with patch.multiple(checkup.text, ring=lambda _: "", verdict=lambda _: ""):
         _, finding = checkup.health(with_summary(facts, paused=paused))
+        drill = as_drill(with_summary(facts, paused=True), ["hints", "scrub"])
+        assert f"{PAUSED} hints; atoll repair resume scrub" in [one.remedy for one in checkup.health(drill)]
     assert finding.remedy == advice
 
 

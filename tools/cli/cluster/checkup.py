@@ -90,9 +90,9 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     after = text.upgrade(cluster) if state == OK else "the reasons follow"
     yield Finding("health", state, text.verdict(cluster) + level, after)
     remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
-    otherwise = (
-        "; ".join(line for line in cluster["summary"]["advice"] if line.startswith(PAUSED)) or BY_ITSELF
-    )
+    # In a drill, each of these lines ends with the name of a worker.
+    workers = [line.removeprefix(PAUSED) for line in cluster["summary"]["advice"] if line.startswith(PAUSED)]
+    otherwise = PAUSED + "; atoll repair resume".join(workers) if workers else BY_ITSELF
     for one in (*cluster["reasons"], *cluster["warnings"]):
         code = one["code"]
         found = one.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
