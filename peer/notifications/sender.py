@@ -10,7 +10,8 @@ NOTIFY-2  The events of one key for one target are sent in order. The next one i
     change has several rows if a client repeated the request; then only the row of the coordinator that made it is sent.
 NOTIFY-3  The number of waiting events is bounded. An event is dropped after KEPT_S, if more than LANE_MOST newer ones wait
     for its target in the lane, or if the target does not exist any more. Dropped events are counted.
-    Those of a target that exists are logged, and reported for DROPS_TOLD_S.
+    Those of a target that exists are logged, and reported for DROPS_TOLD_S. Age counts from the later of an event's time
+    and its place, as its coordinator's clock may have been behind. So a place in the future delays the drop.
 NOTIFY-4  After a target refused an event, it is tried again with one event after a pause. The pause doubles up to
     five minutes.
 NOTIFY-5  Announced events are settled even while their target refuses, as the head's history only goes back some changes.
@@ -198,8 +199,7 @@ def next_history(queued: Sequence[Waiting], announced: Waiting) -> bytes | None:
 
 def is_over(one: Waiting, target: Target | None, now_us: int) -> bool:
     """Whether an event has to be dropped: its target is gone (None) or does not serve its tenant, or it is older than
-    KEPT_S (NOTIFY-3). Its coordinator's clock may have been behind, so its place counts, too. If places are ahead, no age
-    is reliable, and only LANE_MOST limits the queue."""
+    KEPT_S (NOTIFY-3)."""
     time_us = max(one.event.time_us, counter_of(place_in_row(one.row)))
     return target is None or not target.serves(one.event.tenant) or time_us < now_us - KEPT_S * 1e6
 

@@ -576,8 +576,8 @@ class ChunkStore(ChunkIndex):
         damaged one may. A record counts as named until it is released (CHUNK-5). Any thread may call this. Raises as
         `find`."""
         store, key = self.of(name), self.key_of(name)
+        # Read the row before `_releasing`, which is set before the commit and cleared after the release.
         row = self._rows.get(store.tables.chunks, key)
-        # Read the row first. The lock precedes the commit, so if the row has changed, this is set or the extent is released.
         if store._releasing.get(name) == extent:
             return True
         if row is None:

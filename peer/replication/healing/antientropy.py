@@ -316,7 +316,7 @@ class AntiEntropy(Worker):
             self._begin(epoch)
         if self._to_recheck and not self._to_confirm:
             self._to_recheck = {m: since_s for m, since_s in self._to_recheck.items() if epoch.member(m)}
-            # `_confirm` cannot count a member as compared while it has such tasks.
+            # `_confirm` cannot count a member as compared while it has tasks as a present owner.
             unfinished = {task.member for task in self._tasks if not task.former}
             self._to_confirm = sorted(self._to_recheck.keys() - unfinished)
         if self._to_confirm:
