@@ -47,12 +47,12 @@ def test_each_event_is_told_once_also_without_a_majority_and_after_a_restart(tmp
         assert "To do: Start m3" in message["message"]
 
         sender, other = (one, two) if "was told: Working" in one.log else (two, one)
-        wait_until(lambda: has_stored(other, "down m3-disk1"), "the other has learnt it")
+        wait_until(lambda: has_stored(other, hook), "the other has learnt it")
         sender.kill()
         lost = ("unavailable", "degraded", "down m3-disk1", f"down {sender.name}-disk1")
         assert told(hook, *lost)["title"].endswith("Storage is offline")
 
-        wait_until(lambda: has_stored(other, "unavailable"), "it has stored that")
+        wait_until(lambda: has_stored(other, hook), "it has stored that")
         other.kill()
         one.options, two.environment = one.options[:-2], three.environment  # the disks remember it
         start(world)
@@ -72,8 +72,10 @@ def test_a_machine_that_returns_alone_after_a_power_cut_tells_that_storage_is_of
         assert message["title"].endswith("Storage is offline") and len(heard_by(hook)) == 1
 
 
-def has_stored(machine: Machine, fault: str) -> bool:
-    return any(fault.encode() in path.read_bytes() for path in (machine.disks[0] / "rows").glob("atoll.db*"))
+def has_stored(machine: Machine, hook: Hook) -> bool:
+    """Whether it has the record of the last message. A fault's name would also match the record of a slow start."""
+    stamp = int(hook.got[-1].id.removeprefix("alert_")).to_bytes(8, "big")
+    return any(stamp in path.read_bytes() for path in (machine.disks[0] / "rows").glob("atoll.db*"))
 
 
 @pytest.mark.slow
