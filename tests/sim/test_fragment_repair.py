@@ -78,6 +78,8 @@ def test_an_owner_fetches_no_copy_of_what_all_holders_have(worker: str, unsafe: 
             await cluster.pause(away, worker=one)
         await cluster.stop(away)
         names = await cluster.fill(1)
+        # The chunk's hint follows the head's if the call to the dead owner has to time out.
+        await cluster.until(lambda: cluster.healing(cluster.peers[0]).handoff.owing.get(away.id) == 2)
         await cluster.start(away)
         await cluster.until(lambda: cluster.whole(names), 120)
         owed = cluster.healing(cluster.peers[0]).handoff.owing
