@@ -1,6 +1,7 @@
 """aiohttp's HTTP protocol, changed where its defaults would mislead a client.
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
+- A client that is still sending after its last answer gets that answer, and no reset.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
@@ -136,6 +137,9 @@ class Connection(RequestHandler):
         self.owed: StreamReader | None = None  # the body of the request that is being answered
         self._newest: StreamReader | None = None  # the body of the newest request
         self._head_bytes = 0  # received of the next request's head
+        self._is_garbled = False  # where the input ends is unknown
+        self._sent_last_answer = False
+        self._linger_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: Any) -> None:
         self.outflow = Outflow(transport)
@@ -145,6 +149,8 @@ class Connection(RequestHandler):
     def connection_lost(self, exc: BaseException | None) -> None:
         self._outflows.discard(self.outflow)
         self.outflow.lose()
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
         super().connection_lost(exc)
 
     def pause_writing(self) -> None:
@@ -171,8 +177,10 @@ class Connection(RequestHandler):
             self._task_handler.cancel()
 
     def data_received(self, data: bytes) -> None:
-        """Parse received bytes. Close the connection (`_end_head`) if a request's line and headers are still incomplete
+        """Parse received bytes, unless they are discarded. Refuse a request whose line and headers are still incomplete
         after more than MAX_HEAD_BYTES. Bytes that come while earlier requests are queued are not counted."""
+        if self._linger_timer is not None or self._head_bytes > MAX_HEAD_BYTES:
+            return
         in_head = self._newest is None or self._newest.is_eof()
         known = len(self._messages)
         self._parse(data)
@@ -183,8 +191,8 @@ class Connection(RequestHandler):
             self._newest, self._head_bytes = content, 0
         elif in_head and not self._messages:
             self._head_bytes += len(data)
-            if self._head_bytes > MAX_HEAD_BYTES:
-                self._end_head()
+        if self.owed is None:
+            self._end_input()
 
     def _fail(self, content: StreamReader, error: BaseException) -> None:
         """End a body that will not come completely: a handler that reads it gets `error`. Does nothing if it is complete."""
@@ -194,18 +202,34 @@ class Connection(RequestHandler):
             content.set_exception(error)  # otherwise its request is answered, and aiohttp only skips the rest
         content.feed_eof()
 
-    def _end_head(self) -> None:
-        """Close the connection of a request whose line and headers are too long together. First send a refusal, unless
-        an earlier request is still being answered."""
-        if self.transport is None or self.transport.is_closing():
+    def _end_input(self) -> None:
+        """Between two answers: refuse a head that is too long, and linger if input follows the last answer."""
+        transport = self.transport
+        if transport is None or transport.is_closing():
             return
-        if self.owed is None:  # otherwise the refusal would end up within the answer to the previous request
-            _note_address(self.transport)
+        is_too_long = self._head_bytes > MAX_HEAD_BYTES
+        if is_too_long and not self._sent_last_answer:
+            _note_address(transport)
             refusal = self._refuse(
                 *TOO_LARGE, f"request line and headers may have {MAX_HEAD_BYTES} bytes; shorten them"
             )
-            self.transport.write(encoded(refusal))
-        self.transport.close()
+            transport.write(encoded(refusal))
+            self._sent_last_answer = True
+        if self._sent_last_answer and not self._ended and (is_too_long or self._is_garbled or self._messages):
+            self._linger(transport)
+
+    def _linger(self, transport: asyncio.Transport) -> None:
+        """Discard the input until the client closes, or aiohttp's `lingering_time` has passed.
+
+        Closing with unread input would reset the connection, and the client could lose its answer (RFC 9112, 9.6).
+        """
+        self._force_close = True  # aiohttp then takes no further request, and leaves the transport open
+        self._messages.clear()
+        self._linger_timer = self._loop.call_later(self._lingering_time, self.force_close)
+        transport.resume_reading()
+        if transport.can_write_eof():  # TLS cannot
+            with suppress(OSError):  # the client has gone
+                transport.write_eof()
 
     def _parse(self, data: bytes) -> None:
         """Pass received bytes to aiohttp's parser. While the server stops, aiohttp would drop them. They are parsed
@@ -235,9 +259,11 @@ class Connection(RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send an answer. If the client has closed its sending side, close the connection after the last one."""
+        """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
         finished = await super().finish_response(request, resp, start_time)
         self.owed = None
+        self._sent_last_answer = not finished[0].keep_alive
+        self._end_input()
         if self._ended and not self._messages:
             self._close = True
         return finished
@@ -257,6 +283,7 @@ class Connection(RequestHandler):
         """
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
+        self._is_garbled = True
         if status >= 500 and exc is not None and not isinstance(exc, ConnectionError):
             caught("a request failed outside its handler", exc)
             told = f"the peer had an internal error ({in_short(exc)}); its log has the details"

@@ -1,0 +1,171 @@
+"""A client that is still sending after its last answer gets that answer, and no reset (RFC 9112, 9.6)."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+import time
+from collections.abc import Callable
+from pathlib import Path
+from threading import Event
+
+import pytest
+import uvloop
+from aiohttp import web
+from aiohttp.http import HttpProcessingError
+
+from peer.client.trust import trust
+from peer.http.protocol import MAX_HEAD_BYTES, HttpServer
+from peer.tls.certificates import Certificates, Files
+from tests.support.network.certificates import new_authority, put_pair
+from tests.support.waiting import until
+
+DEADLINE_S = 60.0
+NEVER_S = 3600.0
+REST = b"x" * (16 << 20)  # more than the sockets hold
+LONG_HEAD = b"GET / HTTP/1.1\r\n" + b"h: %b\r\n" % (b"x" * 8000) * (MAX_HEAD_BYTES // 100)
+CHUNKED = b"Transfer-Encoding: chunked\r\n"
+
+
+def head(path: bytes, headers: bytes = b"") -> bytes:
+    return b"PUT %b HTTP/1.1\r\nHost: x\r\n%b\r\n" % (path, headers)
+
+
+def statuses(link: socket.socket, count: int) -> list[int]:
+    """Read `count` answers without bodies."""
+    reply = b""
+    while reply.count(b"\r\n\r\n") < count and (piece := link.recv(4096)):
+        reply += piece
+    return [int(status) for status in re.findall(rb"HTTP/1\.. (\d+)", reply)]
+
+
+class Served:
+    """One client's connection to a server whose answers depend on the path."""
+
+    def __init__(self, folder: Path, is_encrypted: bool, lingering_s: float = NEVER_S) -> None:
+        self._server_tls = self._client_tls = None
+        if is_encrypted:
+            authority = new_authority()
+            (folder / "ca.pem").write_bytes(authority.pem)
+            self._server_tls = Certificates(Files(*put_pair(folder, authority.issue("127.0.0.1")))).context
+            self._client_tls = trust(str(folder / "ca.pem"))
+        self._lingering_s = lingering_s
+        self.has_begun, self.has_sent, self.is_closing = Event(), Event(), Event()
+
+    async def _answer(self, request: web.BaseRequest) -> web.Response:
+        self.has_begun.set()
+        response, transport = web.Response(), request.transport
+        if request.path == "/slow":
+            await until(self.has_sent.is_set, DEADLINE_S)
+            return response
+        if request.path == "/paused":
+            await until(lambda: not transport.is_reading(), DEADLINE_S)
+        elif request.path == "/large":
+            response.body = REST
+            self._watcher = asyncio.create_task(self._watch(transport))
+        elif request.path == "/read":
+            with pytest.raises(HttpProcessingError):
+                await request.read()
+            response.set_status(422)
+        response.force_close()
+        return response
+
+    async def _watch(self, transport: asyncio.Transport) -> None:
+        await until(transport.is_closing, DEADLINE_S)
+        self.is_closing.set()
+
+    def _connect(self, port: int, play: Callable[[socket.socket], None]) -> None:
+        link = socket.create_connection(("127.0.0.1", port), DEADLINE_S)
+        if self._client_tls is not None:
+            link = self._client_tls.wrap_socket(link, server_hostname="127.0.0.1")
+        with link:
+            play(link)
+
+    def run(self, play: Callable[[socket.socket], None]) -> None:
+        """Run `play` in a thread, and wait until the server has closed its connection."""
+
+        async def serve() -> None:
+            server = HttpServer(
+                self._answer, lambda status, *_: web.Response(status=status), lingering_time=self._lingering_s
+            )
+            port = await asyncio.get_running_loop().create_server(
+                server, "127.0.0.1", 0, ssl=self._server_tls
+            )
+            try:
+                await asyncio.to_thread(self._connect, port.sockets[0].getsockname()[1], play)
+                await until(lambda: not server.open, DEADLINE_S)
+            finally:
+                port.close()
+
+        uvloop.run(serve())
+
+
+CASES = {  # a request, what follows once its handler has begun, and the answers
+    "no HTTP": (b"", b"\0\0", [400]),
+    "long line": (b"", b"GET /", [431]),
+    "long head": (b"", LONG_HEAD, [431]),
+    "long head behind a request": (head(b"/slow"), LONG_HEAD, [200, 431]),
+    "bad chunk": (head(b"/read", CHUNKED), b"zz\r\n", [422]),
+    "bad chunk in an unread body": (head(b"/", CHUNKED), b"zz\r\n", [200]),
+}
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("what", CASES)
+def test_a_client_that_sends_all_before_it_reads_gets_its_answers(
+    tmp_path: Path, what: str, is_encrypted: bool
+) -> None:
+    request, fault, wanted = CASES[what]
+    served = Served(tmp_path, is_encrypted)
+
+    def play(link: socket.socket) -> None:
+        link.sendall(request)
+        assert not request or served.has_begun.wait(DEADLINE_S)
+        link.sendall(fault + REST)
+        served.has_sent.set()
+        assert statuses(link, len(wanted)) == wanted
+        assert is_encrypted or link.recv(4096) == b""
+
+    served.run(play)
+
+
+def test_input_that_arrives_only_after_the_refusal_is_discarded(tmp_path: Path) -> None:
+    def play(link: socket.socket) -> None:
+        link.sendall(b"\0\0")
+        assert statuses(link, 2) == [400]
+        link.sendall(REST)
+
+    Served(tmp_path, False).run(play)
+
+
+def test_a_request_behind_the_last_answer_is_discarded(tmp_path: Path) -> None:
+    """Its body has made the server stop reading."""
+
+    def play(link: socket.socket) -> None:
+        link.sendall(head(b"/paused") + head(b"/", b"Content-Length: %d\r\n" % len(REST)) + REST)
+        assert statuses(link, 2) == [200]
+
+    Served(tmp_path, False).run(play)
+
+
+def test_an_answer_that_is_read_after_the_lingering_is_whole(tmp_path: Path) -> None:
+    """TLS takes the whole answer at once, so the lingering begins before the client has it."""
+    served = Served(tmp_path, True, lingering_s=0.05)
+
+    def play(link: socket.socket) -> None:
+        link.sendall(head(b"/large") + head(b"/"))
+        assert served.is_closing.wait(DEADLINE_S)
+        assert b"".join(iter(lambda: link.recv(1 << 20), b"")).endswith(b"\r\n\r\n" + REST)
+
+    served.run(play)
+
+
+def test_a_refused_client_that_never_stops_sending_is_cut_off(tmp_path: Path) -> None:
+    def play(link: socket.socket) -> None:
+        end_s = time.monotonic() + DEADLINE_S
+        with pytest.raises(ConnectionError):
+            while time.monotonic() < end_s:
+                link.sendall(REST)
+
+    Served(tmp_path, False, lingering_s=0.05).run(play)
