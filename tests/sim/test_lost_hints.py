@@ -145,3 +145,17 @@ def test_a_late_hint_for_a_former_owner_is_redirected() -> None:
         await cluster.until(lambda: not kept.total)
 
     simulate(scenario, 4, None)
+
+
+@pytest.mark.parametrize("kind", [hints.REGISTER, hints.CHUNK, hints.FRAGMENT])
+def test_a_hint_for_no_partition_is_deleted(kind: int) -> None:
+    """Only a faulty peer hands one over. It must not keep the other hints from being written or redirected."""
+
+    async def scenario(cluster: Repairing) -> None:
+        keeper, target, *_ = cluster.peers
+        kept = cluster.store(keeper).chunks.hints
+        await kept.keep(target.id, [(bytes([kind]) + b"\xff" * 60, bytes(20))])
+        assert kept.total == 1
+        await cluster.until(lambda: not kept.total)
+
+    simulate(scenario, 4, "2+2")

@@ -407,6 +407,8 @@ class Handoff(Worker):
 def _targets(epoch: Epoch, item: bytes) -> Sequence[str]:
     """The members that are to hold what a hint names."""
     partition = partition_in(item[1:]) if item[0] == REGISTER else chunk_partition(item[1:])
+    if partition >= epoch.table.partitions:  # from a faulty peer
+        return ()
     if item[0] != FRAGMENT:
         return epoch.table.owners(partition)
     return [one for one in epoch.holders(partition) if epoch.is_seat(one, partition, item[3], item[4])]
