@@ -30,7 +30,9 @@ from peer.replication.value import operations_since, wrap
 from tests.support.objects.told import ALL, KEY, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.purging import purging
 from tests.support.replication.world import SimPeers, error_of
+from tests.support.waiting import until
 from tools.lab.sim.objects.notified import Receiver
 
 HOOKS = Rule("all", "hooks", ALL)
@@ -340,6 +342,20 @@ def test_an_event_with_an_unknown_outcome_is_marked(is_made: bool, caplog: pytes
 
     simulate(scenario)
     assert "of the bucket bucket is sent as unconfirmed" in caplog.text
+
+
+def test_a_put_whose_history_was_purged_keeps_its_event() -> None:
+    """Goal (EVENT-3): the key looks as if nothing had ever been put."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await interrupted_put(it, is_made=True)
+        await it.b.delete("bucket", KEY)
+        head = (await it.known()).objects(it.replicas[0].epoch.partition_power).row_key(KEY)
+        purging(world, *world.peers)
+        await until(lambda: not any(head in peer.disk.tables["rows"] for peer in world.peers))
+        assert await sent(world, it) == ["?"]
+
+    simulate(scenario, NEVER, Rule("puts", "hooks", (f"{CREATED}:*",)))
 
 
 def test_interrupted_changes_that_leave_no_history_are_marked() -> None:
