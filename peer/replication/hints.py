@@ -197,8 +197,10 @@ class Hints:
             writes.append(("hints", key, value))
             self._writing[key] = value
         if not writes:
-            return self._written(None)
-        return self._commit(writes, self._written)
+            self._written(None)
+            return
+        with contextlib.suppress(Unavailable):  # the database has closed, as the process ends (HINT-3)
+            self._commit(writes, self._written)
 
     def _written(self, error: AtollError | None) -> None:
         """Called when the commit of queued hints has ended. After ReadOnly they are queued again; after another

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -64,6 +65,18 @@ def test_a_write_missed_just_after_a_start_or_a_change_of_the_ring_is_fetched_so
         a.chunks.hints.missed(c.peer.id, KEY, (await a.peer.put(b"missed")).ballot)
         assert healers.kept == 1
         await until(lambda: a.chunks.hints.counts["delivered"], 2.5)
+
+    simulate_stores(scenario)
+
+
+def test_a_hint_that_is_due_after_the_database_has_closed_raises_nothing() -> None:
+    """Goal (HINT-3): its timer can fire while the peer stops."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        a.chunks.hints.missed(c.peer.id, KEY, (await a.peer.put(b"missed")).ballot)
+        with patch.object(a.peer.rows, "commit", side_effect=Unavailable("shutting down")) as commit:
+            await asyncio.sleep(1)
+        assert [write[0] for write in commit.call_args.args[0]] == ["hints"]
 
     simulate_stores(scenario)
 
