@@ -1,7 +1,7 @@
 """aiohttp's HTTP protocol, changed where its defaults would mislead a client.
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
-- A client that is still sending after its last answer gets that answer, and no reset.
+- Invalid input or unanswered requests do not make a closing connection lose its last answer.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
@@ -137,7 +137,7 @@ class Connection(RequestHandler):
         self.owed: StreamReader | None = None  # the body of the request that is being answered
         self._newest: StreamReader | None = None  # the body of the newest request
         self._head_bytes = 0  # received of the next request's head
-        self._is_garbled = False  # where the input ends is unknown
+        self._is_garbled = False  # `handle_error` was called, so unread input may follow
         self._sent_last_answer = False
         self._linger_timer: asyncio.TimerHandle | None = None
 
@@ -178,7 +178,7 @@ class Connection(RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         """Parse received bytes, unless they are discarded. Refuse a request whose line and headers are still incomplete
-        after more than MAX_HEAD_BYTES. Bytes that come while earlier requests are queued are not counted."""
+        after more than MAX_HEAD_BYTES. Bytes that come behind queued requests or an upgrade are not counted."""
         if self._linger_timer is not None or self._head_bytes > MAX_HEAD_BYTES:
             return
         in_head = self._newest is None or self._newest.is_eof()
@@ -189,10 +189,10 @@ class Connection(RequestHandler):
             if self._newest is not None and not isinstance(message, RawRequestMessage):
                 self._fail(self._newest, message.exc)
             self._newest, self._head_bytes = content, 0
-        elif in_head and not self._messages:
+        elif in_head and not self._messages and not self._upgraded:
             self._head_bytes += len(data)
         if self.owed is None:
-            self._end_input()
+            self._refuse_or_linger()
 
     def _fail(self, content: StreamReader, error: BaseException) -> None:
         """End a body that will not come completely: a handler that reads it gets `error`. Does nothing if it is complete."""
@@ -202,7 +202,7 @@ class Connection(RequestHandler):
             content.set_exception(error)  # otherwise its request is answered, and aiohttp only skips the rest
         content.feed_eof()
 
-    def _end_input(self) -> None:
+    def _refuse_or_linger(self) -> None:
         """Between two answers: refuse a head that is too long, and linger if input follows the last answer."""
         transport = self.transport
         if transport is None or transport.is_closing():
@@ -222,12 +222,13 @@ class Connection(RequestHandler):
         """Discard the input until the client closes, or aiohttp's `lingering_time` has passed.
 
         Closing with unread input would reset the connection, and the client could lose its answer (RFC 9112, 9.6).
+        TLS cannot close one direction, so its clients see the end of the output only afterwards.
         """
         self._force_close = True  # aiohttp then takes no further request, and leaves the transport open
-        self._messages.clear()
+        self._messages.clear()  # else `eof_received` would keep the connection open for them
         self._linger_timer = self._loop.call_later(self._lingering_time, self.force_close)
         transport.resume_reading()
-        if transport.can_write_eof():  # TLS cannot
+        if transport.can_write_eof():
             with suppress(OSError):  # the client has gone
                 transport.write_eof()
 
@@ -262,8 +263,10 @@ class Connection(RequestHandler):
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
         finished = await super().finish_response(request, resp, start_time)
         self.owed = None
+        if self._messages:  # aiohttp has just parsed those behind a declined upgrade
+            self._newest = self._messages[-1][1]
         self._sent_last_answer = not finished[0].keep_alive
-        self._end_input()
+        self._refuse_or_linger()
         if self._ended and not self._messages:
             self._close = True
         return finished

@@ -199,7 +199,7 @@ class Hints:
         if not writes:
             self._written(None)
             return
-        with contextlib.suppress(Unavailable):  # the database has closed, as the process ends (HINT-3)
+        with contextlib.suppress(Unavailable):  # the database is closed or dead: the process ends (HINT-3)
             self._commit(writes, self._written)
 
     def _written(self, error: AtollError | None) -> None:

@@ -1,4 +1,4 @@
-"""A client that is still sending after its last answer gets that answer, and no reset (RFC 9112, 9.6)."""
+"""Invalid input or unanswered requests do not make a closing connection lose its last answer (RFC 9112, 9.6)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from peer.client.trust import trust
-from peer.http.protocol import MAX_HEAD_BYTES, HttpServer
+from peer.http.protocol import HttpServer
 from peer.tls.certificates import Certificates, Files
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.waiting import until
@@ -24,7 +24,9 @@ from tests.support.waiting import until
 DEADLINE_S = 60.0
 NEVER_S = 3600.0
 REST = b"x" * (16 << 20)  # more than the sockets hold
-LONG_HEAD = b"GET / HTTP/1.1\r\n" + b"h: %b\r\n" % (b"x" * 8000) * (MAX_HEAD_BYTES // 100)
+LONG_HEAD = (
+    b"GET / HTTP/1.1\r\n" + b"h: %b\r\n" % (b"x" * 8000) * 100
+)  # beyond MAX_HEAD_BYTES by more than one read
 CHUNKED = b"Transfer-Encoding: chunked\r\n"
 
 
@@ -33,7 +35,7 @@ def head(path: bytes, headers: bytes = b"") -> bytes:
 
 
 def statuses(link: socket.socket, count: int) -> list[int]:
-    """Read `count` answers without bodies."""
+    """Read `count` answers without bodies, or fewer if the server ends its output."""
     reply = b""
     while reply.count(b"\r\n\r\n") < count and (piece := link.recv(4096)):
         reply += piece
@@ -56,10 +58,11 @@ class Served:
     async def _answer(self, request: web.BaseRequest) -> web.Response:
         self.has_begun.set()
         response, transport = web.Response(), request.transport
-        if request.path == "/slow":
+        if request.path in ("/slow", "/last"):
             await until(self.has_sent.is_set, DEADLINE_S)
-            return response
-        if request.path == "/paused":
+        elif request.path == "/skip":
+            await request.release()
+        elif request.path == "/paused":
             await until(lambda: not transport.is_reading(), DEADLINE_S)
         elif request.path == "/large":
             response.body = REST
@@ -68,7 +71,8 @@ class Served:
             with pytest.raises(HttpProcessingError):
                 await request.read()
             response.set_status(422)
-        response.force_close()
+        if request.path not in ("/slow", "/skip"):
+            response.force_close()
         return response
 
     async def _watch(self, transport: asyncio.Transport) -> None:
@@ -106,6 +110,7 @@ CASES = {  # a request, what follows once its handler has begun, and the answers
     "long line": (b"", b"GET /", [431]),
     "long head": (b"", LONG_HEAD, [431]),
     "long head behind a request": (head(b"/slow"), LONG_HEAD, [200, 431]),
+    "long head behind the last request": (head(b"/last"), LONG_HEAD, [200]),
     "bad chunk": (head(b"/read", CHUNKED), b"zz\r\n", [422]),
     "bad chunk in an unread body": (head(b"/", CHUNKED), b"zz\r\n", [200]),
 }
@@ -124,8 +129,7 @@ def test_a_client_that_sends_all_before_it_reads_gets_its_answers(
         assert not request or served.has_begun.wait(DEADLINE_S)
         link.sendall(fault + REST)
         served.has_sent.set()
-        assert statuses(link, len(wanted)) == wanted
-        assert is_encrypted or link.recv(4096) == b""
+        assert statuses(link, len(wanted) + (not is_encrypted)) == wanted  # without TLS, up to the end
 
     served.run(play)
 
@@ -145,6 +149,15 @@ def test_a_request_behind_the_last_answer_is_discarded(tmp_path: Path) -> None:
     def play(link: socket.socket) -> None:
         link.sendall(head(b"/paused") + head(b"/", b"Content-Length: %d\r\n" % len(REST)) + REST)
         assert statuses(link, 2) == [200]
+
+    Served(tmp_path, False).run(play)
+
+
+def test_a_body_behind_a_declined_upgrade_is_not_taken_for_a_head(tmp_path: Path) -> None:
+    def play(link: socket.socket) -> None:
+        upgrade = head(b"/skip", b"Connection: Upgrade\r\nUpgrade: websocket\r\n")
+        link.sendall(upgrade + head(b"/skip", b"Content-Length: %d\r\n" % len(REST)) + REST)
+        assert statuses(link, 2) == [200, 200]
 
     Served(tmp_path, False).run(play)
 
