@@ -1,7 +1,7 @@
 """aiohttp's HTTP protocol, changed where its defaults would mislead a client.
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
-- Invalid input or unanswered requests do not make a closing connection lose its last answer.
+- A client gets its last answer even if invalid input or unanswered requests follow.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
@@ -137,7 +137,7 @@ class Connection(RequestHandler):
         self.owed: StreamReader | None = None  # the body of the request that is being answered
         self._newest: StreamReader | None = None  # the body of the newest request
         self._head_bytes = 0  # received of the next request's head
-        self._is_garbled = False  # `handle_error` was called, so unread input may follow
+        self._expects_input = False  # unparsed input may follow: after an error, or behind an upgrade
         self._sent_last_answer = False
         self._linger_timer: asyncio.TimerHandle | None = None
 
@@ -215,14 +215,18 @@ class Connection(RequestHandler):
             )
             transport.write(encoded(refusal))
             self._sent_last_answer = True
-        if self._sent_last_answer and not self._ended and (is_too_long or self._is_garbled or self._messages):
+        if (
+            self._sent_last_answer
+            and not self._ended
+            and (is_too_long or self._expects_input or self._messages)
+        ):
             self._linger(transport)
 
     def _linger(self, transport: asyncio.Transport) -> None:
         """Discard the input until the client closes, or aiohttp's `lingering_time` has passed.
 
         Closing with unread input would reset the connection, and the client could lose its answer (RFC 9112, 9.6).
-        TLS cannot close one direction, so its clients see the end of the output only afterwards.
+        TLS has no half-close, so a TLS client sees EOF only when the connection closes.
         """
         self._force_close = True  # aiohttp then takes no further request, and leaves the transport open
         self._messages.clear()  # else `eof_received` would keep the connection open for them
@@ -261,9 +265,10 @@ class Connection(RequestHandler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
+        self._expects_input |= bool(self._message_tail)
         finished = await super().finish_response(request, resp, start_time)
         self.owed = None
-        if self._messages:  # aiohttp has just parsed those behind a declined upgrade
+        if self._messages:  # aiohttp parses requests behind a declined upgrade here, not in `data_received`
             self._newest = self._messages[-1][1]
         self._sent_last_answer = not finished[0].keep_alive
         self._refuse_or_linger()
@@ -286,7 +291,7 @@ class Connection(RequestHandler):
         """
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
-        self._is_garbled = True
+        self._expects_input = True
         if status >= 500 and exc is not None and not isinstance(exc, ConnectionError):
             caught("a request failed outside its handler", exc)
             told = f"the peer had an internal error ({in_short(exc)}); its log has the details"

@@ -1,4 +1,4 @@
-"""Invalid input or unanswered requests do not make a closing connection lose its last answer (RFC 9112, 9.6)."""
+"""A client gets its last answer even if invalid input or unanswered requests follow (RFC 9112, 9.6)."""
 
 from __future__ import annotations
 
@@ -24,9 +24,8 @@ from tests.support.waiting import until
 DEADLINE_S = 60.0
 NEVER_S = 3600.0
 REST = b"x" * (16 << 20)  # more than the sockets hold
-LONG_HEAD = (
-    b"GET / HTTP/1.1\r\n" + b"h: %b\r\n" % (b"x" * 8000) * 100
-)  # beyond MAX_HEAD_BYTES by more than one read
+LONG_HEAD = b"GET / HTTP/1.1\r\n" + b"h: %b\r\n" % (b"x" * 8000) * 100  # several reads beyond the limit
+UPGRADE = b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n"
 
 
@@ -62,7 +61,7 @@ class Served:
             await until(self.has_sent.is_set, DEADLINE_S)
         elif request.path == "/skip":
             await request.release()
-        elif request.path == "/paused":
+        elif request.path in ("/paused", "/full"):
             await until(lambda: not transport.is_reading(), DEADLINE_S)
         elif request.path == "/large":
             response.body = REST
@@ -71,7 +70,7 @@ class Served:
             with pytest.raises(HttpProcessingError):
                 await request.read()
             response.set_status(422)
-        if request.path not in ("/slow", "/skip"):
+        if request.path not in ("/slow", "/skip", "/full"):
             response.force_close()
         return response
 
@@ -134,10 +133,15 @@ def test_a_client_that_sends_all_before_it_reads_gets_its_answers(
     served.run(play)
 
 
-def test_input_that_arrives_only_after_the_refusal_is_discarded(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("sent", "status"), [(b"\0\0", 400), (head(b"/", UPGRADE) + b"GET /", 200)], ids=["no HTTP", "upgrade"]
+)
+def test_input_that_goes_on_after_the_last_answer_is_discarded(
+    tmp_path: Path, sent: bytes, status: int
+) -> None:
     def play(link: socket.socket) -> None:
-        link.sendall(b"\0\0")
-        assert statuses(link, 2) == [400]
+        link.sendall(sent)
+        assert statuses(link, 2) == [status]
         link.sendall(REST)
 
     Served(tmp_path, False).run(play)
@@ -154,12 +158,15 @@ def test_a_request_behind_the_last_answer_is_discarded(tmp_path: Path) -> None:
 
 
 def test_a_body_behind_a_declined_upgrade_is_not_taken_for_a_head(tmp_path: Path) -> None:
+    served = Served(tmp_path, False)
+
     def play(link: socket.socket) -> None:
-        upgrade = head(b"/skip", b"Connection: Upgrade\r\nUpgrade: websocket\r\n")
-        link.sendall(upgrade + head(b"/skip", b"Content-Length: %d\r\n" % len(REST)) + REST)
+        link.sendall(head(b"/full", UPGRADE))
+        assert served.has_begun.wait(DEADLINE_S)
+        link.sendall(head(b"/skip", b"Content-Length: %d\r\n" % len(REST)) + REST)
         assert statuses(link, 2) == [200, 200]
 
-    Served(tmp_path, False).run(play)
+    served.run(play)
 
 
 def test_an_answer_that_is_read_after_the_lingering_is_whole(tmp_path: Path) -> None:
