@@ -1,7 +1,8 @@
 """aiohttp's HTTP protocol, changed where its defaults would mislead a client.
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
-- A client gets its last answer even if invalid input or unanswered requests follow.
+- A client gets its last answer even if invalid input or queued requests follow.
+- A request for an upgrade is the last of its connection.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
@@ -86,11 +87,13 @@ class HttpServer(web.Server):
     def _request(
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
     ) -> web.BaseRequest:
-        """Make the request object, and note its body as that of the request being answered (`connection.owed`). While
-        the server stops or sheds, mark the request as the last one of its connection."""
+        """Make the request object, and note its body as that of the request being answered (`connection.owed`). Mark
+        it as the last one of its connection if it asks for an upgrade, or the server stops or sheds."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.owed = content
-        if self._leaving or self.sheds:
+        # aiohttp drops what it read behind an upgrade to `h2c`, so the rest of a body could pass for a request.
+        connection.expects_input |= bool(message.upgrade)
+        if message.upgrade or self._leaving or self.sheds:
             message = message._replace(should_close=True)
         return web.BaseRequest(message, content, connection, writer, task, self._loop)
 
@@ -137,7 +140,7 @@ class Connection(RequestHandler):
         self.owed: StreamReader | None = None  # the body of the request that is being answered
         self._newest: StreamReader | None = None  # the body of the newest request
         self._head_bytes = 0  # received of the next request's head
-        self._expects_input = False  # unparsed input may follow: after an error, or behind an upgrade
+        self.expects_input = False  # unparsed input may follow: after an error, or behind an upgrade
         self._sent_last_answer = False
         self._linger_timer: asyncio.TimerHandle | None = None
 
@@ -178,7 +181,7 @@ class Connection(RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         """Parse received bytes, unless they are discarded. Refuse a request whose line and headers are still incomplete
-        after more than MAX_HEAD_BYTES. Bytes that come behind queued requests or an upgrade are not counted."""
+        after more than MAX_HEAD_BYTES. Bytes that come behind queued requests are not counted."""
         if self._linger_timer is not None or self._head_bytes > MAX_HEAD_BYTES:
             return
         in_head = self._newest is None or self._newest.is_eof()
@@ -189,7 +192,7 @@ class Connection(RequestHandler):
             if self._newest is not None and not isinstance(message, RawRequestMessage):
                 self._fail(self._newest, message.exc)
             self._newest, self._head_bytes = content, 0
-        elif in_head and not self._messages and not self._upgraded:
+        elif in_head and not self._messages:
             self._head_bytes += len(data)
         if self.owed is None:
             self._refuse_or_linger()
@@ -218,7 +221,7 @@ class Connection(RequestHandler):
         if (
             self._sent_last_answer
             and not self._ended
-            and (is_too_long or self._expects_input or self._messages)
+            and (is_too_long or self.expects_input or self._messages)
         ):
             self._linger(transport)
 
@@ -265,11 +268,8 @@ class Connection(RequestHandler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
-        self._expects_input |= bool(self._message_tail)
         finished = await super().finish_response(request, resp, start_time)
         self.owed = None
-        if self._messages:  # aiohttp parses requests behind a declined upgrade here, not in `data_received`
-            self._newest = self._messages[-1][1]
         self._sent_last_answer = not finished[0].keep_alive
         self._refuse_or_linger()
         if self._ended and not self._messages:
@@ -291,7 +291,7 @@ class Connection(RequestHandler):
         """
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
-        self._expects_input = True
+        self.expects_input = True
         if status >= 500 and exc is not None and not isinstance(exc, ConnectionError):
             caught("a request failed outside its handler", exc)
             told = f"the peer had an internal error ({in_short(exc)}); its log has the details"

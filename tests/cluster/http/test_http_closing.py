@@ -1,4 +1,4 @@
-"""A client gets its last answer even if invalid input or unanswered requests follow (RFC 9112, 9.6)."""
+"""A client gets its last answer even if invalid input or queued requests follow (RFC 9112, 9.6)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DEADLINE_S = 60.0
 NEVER_S = 3600.0
 REST = b"x" * (16 << 20)  # more than the sockets hold
 LONG_HEAD = b"GET / HTTP/1.1\r\n" + b"h: %b\r\n" % (b"x" * 8000) * 100  # several reads beyond the limit
-UPGRADE = b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
+UPGRADE = b"Connection: Upgrade\r\nUpgrade: %b\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n"
 
 
@@ -61,7 +61,7 @@ class Served:
             await until(self.has_sent.is_set, DEADLINE_S)
         elif request.path == "/skip":
             await request.release()
-        elif request.path in ("/paused", "/full"):
+        elif request.path == "/paused":
             await until(lambda: not transport.is_reading(), DEADLINE_S)
         elif request.path == "/large":
             response.body = REST
@@ -70,7 +70,7 @@ class Served:
             with pytest.raises(HttpProcessingError):
                 await request.read()
             response.set_status(422)
-        if request.path not in ("/slow", "/skip", "/full"):
+        if request.path not in ("/slow", "/skip"):
             response.force_close()
         return response
 
@@ -133,15 +133,10 @@ def test_a_client_that_sends_all_before_it_reads_gets_its_answers(
     served.run(play)
 
 
-@pytest.mark.parametrize(
-    ("sent", "status"), [(b"\0\0", 400), (head(b"/", UPGRADE) + b"GET /", 200)], ids=["no HTTP", "upgrade"]
-)
-def test_input_that_goes_on_after_the_last_answer_is_discarded(
-    tmp_path: Path, sent: bytes, status: int
-) -> None:
+def test_input_that_goes_on_after_the_last_answer_is_discarded(tmp_path: Path) -> None:
     def play(link: socket.socket) -> None:
-        link.sendall(sent)
-        assert statuses(link, 2) == [status]
+        link.sendall(b"\0\0")
+        assert statuses(link, 2) == [400]
         link.sendall(REST)
 
     Served(tmp_path, False).run(play)
@@ -157,16 +152,22 @@ def test_a_request_behind_the_last_answer_is_discarded(tmp_path: Path) -> None:
     Served(tmp_path, False).run(play)
 
 
-def test_a_body_behind_a_declined_upgrade_is_not_taken_for_a_head(tmp_path: Path) -> None:
-    served = Served(tmp_path, False)
+@pytest.mark.parametrize("body", [b"", b"some text"], ids=["no body", "body"])
+@pytest.mark.parametrize("protocol", [b"websocket", b"h2c"])
+def test_an_upgrade_request_is_the_last_of_its_connection(
+    tmp_path: Path, protocol: bytes, body: bytes
+) -> None:
+    """aiohttp drops the head behind `h2c`, and would take that request's body for a request."""
+    upgrade = head(b"/skip", UPGRADE % protocol + b"Content-Length: %d\r\n" % len(body)) + body
+    inner = head(b"/skip") + REST
 
     def play(link: socket.socket) -> None:
-        link.sendall(head(b"/full", UPGRADE))
-        assert served.has_begun.wait(DEADLINE_S)
-        link.sendall(head(b"/skip", b"Content-Length: %d\r\n" % len(REST)) + REST)
-        assert statuses(link, 2) == [200, 200]
+        link.sendall(upgrade + head(b"/skip", b"Content-Length: %d\r\n" % len(inner)))
+        assert statuses(link, 1) == [200]
+        link.sendall(inner)
+        assert statuses(link, 1) == []
 
-    served.run(play)
+    Served(tmp_path, False).run(play)
 
 
 def test_an_answer_that_is_read_after_the_lingering_is_whole(tmp_path: Path) -> None:
