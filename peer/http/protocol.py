@@ -2,7 +2,7 @@
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
 - A client gets its last answer even if invalid input or queued requests follow.
-- A request for an upgrade is the last of its connection.
+- A request for an upgrade, or with a trailer, is the last of its connection.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
@@ -36,6 +36,7 @@ MAX_HEAD_BYTES = 128 * 1024
 """The limit for request line and headers together. aiohttp limits only each of them, and keeps all until the last has
 come."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
+_END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
 
 
 def encoded(response: web.Response) -> bytes:
@@ -92,7 +93,7 @@ class HttpServer(web.Server):
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.owed = content
         # aiohttp drops what it read behind an upgrade to `h2c`, so the rest of a body could pass for a request.
-        connection.expects_input |= bool(message.upgrade)
+        connection.expects_input |= message.upgrade
         if message.upgrade or self._leaving or self.sheds:
             message = message._replace(should_close=True)
         return web.BaseRequest(message, content, connection, writer, task, self._loop)
@@ -140,7 +141,9 @@ class Connection(RequestHandler):
         self.owed: StreamReader | None = None  # the body of the request that is being answered
         self._newest: StreamReader | None = None  # the body of the newest request
         self._head_bytes = 0  # received of the next request's head
-        self.expects_input = False  # unparsed input may follow: after an error, or behind an upgrade
+        self._last_bytes = b""  # of the input so far
+        self._without_trailer: StreamReader | None = None  # the last body that was seen to end without one
+        self.expects_input = False  # unparsed input may follow the last request
         self._sent_last_answer = False
         self._linger_timer: asyncio.TimerHandle | None = None
 
@@ -194,8 +197,16 @@ class Connection(RequestHandler):
             self._newest, self._head_bytes = content, 0
         elif in_head and not self._messages:
             self._head_bytes += len(data)
+        self._note_end_of_chunks(data)
         if self.owed is None:
             self._refuse_or_linger()
+
+    def _note_end_of_chunks(self, data: bytes) -> None:
+        """Note the newest body if it is complete, and the input ends with a last chunk. aiohttp reports no trailers."""
+        size = len(_END_WITHOUT_TRAILER)
+        self._last_bytes = (self._last_bytes + data[-size:])[-size:]
+        if self._last_bytes == _END_WITHOUT_TRAILER and self._newest is not None and self._newest.is_eof():
+            self._without_trailer = self._newest
 
     def _fail(self, content: StreamReader, error: BaseException) -> None:
         """End a body that will not come completely: a handler that reads it gets `error`. Does nothing if it is complete."""
@@ -268,6 +279,9 @@ class Connection(RequestHandler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
+        if "Transfer-Encoding" in request.headers and self.owed is not self._without_trailer:
+            resp.force_close()  # aiohttp would make a trailer a header of the next request
+            self.expects_input = True
         finished = await super().finish_response(request, resp, start_time)
         self.owed = None
         self._sent_last_answer = not finished[0].keep_alive

@@ -170,6 +170,43 @@ def test_an_upgrade_request_is_the_last_of_its_connection(
     Served(tmp_path, False).run(play)
 
 
+@pytest.mark.parametrize("is_pipelined", [False, True], ids=["in turn", "pipelined"])
+@pytest.mark.parametrize("trailer", [b"Range: bytes=0-0", b"Sum: 0"])
+def test_a_request_with_a_trailer_is_the_last_of_its_connection(
+    tmp_path: Path, trailer: bytes, is_pipelined: bool
+) -> None:
+    """aiohttp would make the trailer a header of the next request."""
+    following = head(b"/skip", CHUNKED) + b"0\r\n\r\n"
+
+    def play(link: socket.socket) -> None:
+        link.sendall(
+            head(b"/skip", CHUNKED) + b"1\r\nx\r\n0\r\n%b\r\n\r\n" % trailer + following * is_pipelined
+        )
+        assert statuses(link, 1) == [200]
+        link.sendall(following + REST)
+        assert statuses(link, 1) == []
+
+    Served(tmp_path, False).run(play)
+
+
+def test_a_chunked_request_without_a_trailer_keeps_its_connection(tmp_path: Path) -> None:
+    """boto3 sends every upload over TLS in this way. The end of the body may come in two reads."""
+    served = Served(tmp_path, True)
+    large = b"%x\r\n%b\r\n0\r\n\r\n" % (len(REST), REST)
+    small = b"1\r\nx\r\n0\r\n\r\n"
+    cuts = [(b"", b"0\r\n\r\n"), (b"", large), *((small[:at], small[at:]) for at in range(len(small)))]
+
+    def play(link: socket.socket) -> None:
+        for first, second in cuts:
+            served.has_begun.clear()
+            link.sendall(head(b"/skip", CHUNKED) + first)
+            assert served.has_begun.wait(DEADLINE_S)
+            link.sendall(second)
+            assert statuses(link, 1) == [200]
+
+    served.run(play)
+
+
 def test_an_answer_that_is_read_after_the_lingering_is_whole(tmp_path: Path) -> None:
     """TLS takes the whole answer at once, so the lingering begins before the client has it."""
     served = Served(tmp_path, True, lingering_s=0.05)
