@@ -91,7 +91,7 @@ class HttpServer(web.Server):
         """Make the request object, and note its body as that of the request being answered (`connection.owed`). Mark
         it as the last one of its connection if it asks for an upgrade, or the server stops or sheds."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
-        connection.owed = content
+        connection.begin_answer(content)
         # aiohttp drops what it read behind an upgrade to `h2c`, so the rest of a body could pass for a request.
         connection.expects_input |= message.upgrade
         if message.upgrade or self._leaving or self.sheds:
@@ -182,6 +182,13 @@ class Connection(RequestHandler):
         if self._task_handler is not None:
             self._task_handler.cancel()
 
+    def begin_answer(self, body: StreamReader) -> None:
+        """Make `body` the `owed` one. If no request waits behind it, look at the input again: the parser may hold some
+        back, which aiohttp does not always resume, and the body may have ended already."""
+        self.owed = body
+        if not self._messages:
+            self.data_received(b"")
+
     def data_received(self, data: bytes) -> None:
         """Parse received bytes, unless they are discarded. Refuse a request whose line and headers are still incomplete
         after more than MAX_HEAD_BYTES. Bytes that come behind queued requests are not counted."""
@@ -202,11 +209,12 @@ class Connection(RequestHandler):
             self._refuse_or_linger()
 
     def _note_end_of_chunks(self, data: bytes) -> None:
-        """Note the newest body if it is complete, and the input ends with a last chunk. aiohttp reports no trailers."""
+        """Note `owed` if it is complete, and the input ends with its last chunk. aiohttp reports no trailers."""
         size = len(_END_WITHOUT_TRAILER)
         self._last_bytes = (self._last_bytes + data[-size:])[-size:]
-        if self._last_bytes == _END_WITHOUT_TRAILER and self._newest is not None and self._newest.is_eof():
-            self._without_trailer = self._newest
+        body = self.owed
+        if self._last_bytes == _END_WITHOUT_TRAILER and body and body is self._newest and body.is_eof():
+            self._without_trailer = body
 
     def _fail(self, content: StreamReader, error: BaseException) -> None:
         """End a body that will not come completely: a handler that reads it gets `error`. Does nothing if it is complete."""

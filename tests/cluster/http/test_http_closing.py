@@ -61,6 +61,10 @@ class Served:
             await until(self.has_sent.is_set, DEADLINE_S)
         elif request.path == "/skip":
             await request.release()
+        elif request.path == "/early":
+            await response.prepare(request)
+            await response.write_eof()
+            await until(lambda: request.protocol._messages, DEADLINE_S)
         elif request.path == "/paused":
             await until(lambda: not transport.is_reading(), DEADLINE_S)
         elif request.path == "/large":
@@ -70,7 +74,7 @@ class Served:
             with pytest.raises(HttpProcessingError):
                 await request.read()
             response.set_status(422)
-        if request.path not in ("/slow", "/skip"):
+        if request.path not in ("/slow", "/skip", "/early"):
             response.force_close()
         return response
 
@@ -176,15 +180,45 @@ def test_a_request_with_a_trailer_is_the_last_of_its_connection(
     tmp_path: Path, trailer: bytes, is_pipelined: bool
 ) -> None:
     """aiohttp would make the trailer a header of the next request."""
+    served = Served(tmp_path, False)
     following = head(b"/skip", CHUNKED) + b"0\r\n\r\n"
 
     def play(link: socket.socket) -> None:
-        link.sendall(
-            head(b"/skip", CHUNKED) + b"1\r\nx\r\n0\r\n%b\r\n\r\n" % trailer + following * is_pipelined
-        )
+        link.sendall(head(b"/skip", CHUNKED) + b"4\r\n\n0\r\n\r\n")  # data that look like the last chunk
+        assert served.has_begun.wait(DEADLINE_S)
+        link.sendall(b"0\r\n%b\r\n\r\n" % trailer + following * is_pipelined)
         assert statuses(link, 1) == [200]
         link.sendall(following + REST)
         assert statuses(link, 1) == []
+
+    served.run(play)
+
+
+@pytest.mark.parametrize("ahead", range(29, 33))
+def test_input_that_the_parser_holds_back_hides_no_trailer(tmp_path: Path, ahead: int) -> None:
+    """aiohttp stops parsing at 32 queued requests, or at 31 after a body that came late."""
+    served = Served(tmp_path, False)
+    with_trailer = head(b"/skip", CHUNKED) + b"0\r\nRange: bytes=0-0\r\n\r\n"
+    like_a_last_chunk = head(b"/skip", b"Content-Length: 7\r\n") + b"\n0\r\n\r\n"
+
+    def play(link: socket.socket) -> None:
+        link.sendall(head(b"/skip", b"Content-Length: 1\r\n"))
+        assert served.has_begun.wait(DEADLINE_S)
+        link.sendall(b"x")
+        assert statuses(link, 1) == [200]
+        link.sendall(head(b"/skip") * ahead + with_trailer + like_a_last_chunk)
+        assert statuses(link, ahead + 1) == [200] * (ahead + 1)
+        link.sendall(b"x")
+        assert statuses(link, 1) == []
+
+    served.run(play)
+
+
+def test_a_request_that_overtakes_the_last_handler_is_not_taken_for_a_trailer(tmp_path: Path) -> None:
+    def play(link: socket.socket) -> None:
+        for path in (b"/early", b"/skip"):
+            link.sendall(head(path, CHUNKED) + b"0\r\n\r\n")
+            assert statuses(link, 1) == [200]
 
     Served(tmp_path, False).run(play)
 
