@@ -50,6 +50,23 @@ class Damage:
 
         return self._rows.commit([self._row(key, QUARANTINED, extent)], committed)
 
+    def unquarantine(self, name: bytes, extent: Extent, done: Ended) -> None:
+        """Mark a quarantined chunk as live again, because its bytes in `extent` were verified. Does nothing if its row is
+        being committed or has changed."""
+        if self._index.is_locked(name) or self._index.state_of(name) != (QUARANTINED, extent):
+            return done(None)
+        key = self._index.key_of(name)
+        self._index.before_change(key)
+        self._index.lock(name)
+
+        def committed(error: AtollError | None) -> None:
+            self._index.damaged -= error is None
+            self._index.on_change(key)
+            self._index.unlock(name)
+            done(error)
+
+        return self._rows.commit([self._row(key, LIVE, extent)], committed)
+
     def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
         """Take over `lease`, into whose buffer the record at `extent` was read and verified, and put a new record in its
         place, for the sake of its sums (RANGE-2). If that fails, or the row has changed meanwhile, nothing happens. Then

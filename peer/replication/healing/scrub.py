@@ -42,6 +42,7 @@ from peer.replication.chunks.rows import (
     FRAGMENTS,
     KEYS_END,
     LIVE,
+    QUARANTINED,
     RowKey,
     chunk_key,
     copy_key,
@@ -412,12 +413,15 @@ class Scrub(Worker):
         """Try to fetch a chunk whose row is damaged, or says that its bytes are. Return the bytes to charge to the rate
         limit."""
         try:
-            _, extent = decode_chunk_row(key, row)
+            state, extent = decode_chunk_row(key, row)
         except Corrupt:
             store.on_change(key)  # its references no longer count as copies
             self._note_damaged(store.tables.chunks, key)
             await self._rebuild(store, key, bad_row=True)
             return len(row)
+        # The bytes may have been read from a faulty copy of this disk, or through a loose cable.
+        if state == QUARANTINED and await self._verify(store, key[2:], extent) is None:
+            await durable(self.env, partial(store.damage.unquarantine, key[2:], extent))
         if store.find(key[2:]) is None:
             await self._rebuild(store, key)
         return extent.record_bytes

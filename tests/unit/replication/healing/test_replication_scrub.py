@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import nullcontext
+from functools import partial
 
 import pytest
 
 from peer.errors import Unavailable
 from peer.jobs.workers import Workers
 from peer.replication.chunks.rows import chunk_key, chunk_partition
+from peer.replication.env import durable
 from peer.replication.healing.scrub import Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import partition_in
@@ -360,5 +362,31 @@ def test_a_pass_shows_a_row_that_has_vanished_to_anti_entropy() -> None:
         scrub = scrubbing(Collected(a, walks=False))
         await until(lambda: scrub.detail["passes"] == 1)
         assert dataset.digests.mark(partitions) not in (None, before)
+
+    simulate_stores(scenario)
+
+
+def test_a_quarantined_chunk_is_live_again_only_if_its_bytes_are_intact_and_still_named() -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        peers = [Collected(store, walks=False) for store in (a, b, c)]
+        with a.peer.replica.attempts.one() as attempt:
+            name = await named(peers[0], LARGE, attempt)
+        await until(lambda: all(one.holds(LARGE) for one in peers))
+        store = a.chunks.store
+        first = store.find(name)
+        world.isolate(a.peer)
+        store.damage.quarantine(name, first)
+        await until(lambda: store.damaged == 1)
+        scrub = scrubbing(peers[0])
+        await until(lambda: store.find(name) == first and not store.damaged, 100)
+
+        a.files.rot(name)
+        passes = scrub.detail["passes"]
+        await until(lambda: scrub.detail["passes"] > passes + 2, 200)
+        assert store.damaged == 1 and scrub.detail["bad_chunks"] == 1
+        world.join_up()
+        await until(lambda: a.holds(name), 100)
+        await durable(a.peer.env, partial(store.damage.unquarantine, name, first))
+        assert store.find(name) not in (first, None) and not store.damaged
 
     simulate_stores(scenario)
