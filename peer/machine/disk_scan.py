@@ -30,6 +30,7 @@ from peer.runtime.identity_files import BOTH_KEYS
 from peer.runtime.settings import damaged_message, remembered
 from peer.storage import datadir
 from peer.storage.datadir import DataDir, read_cluster_keys, read_json
+from peer.storage.relocation import DATABASE
 
 SCAN_TIMEOUT_S = 30.0
 """A disk that is asleep needs ten seconds to spin up."""
@@ -71,6 +72,8 @@ class DiskScan:
     """DIR/failed says that its peer has met an I/O error since the disk was mounted."""
     lost_rows: str = ""
     """The target of the link DIR/rows, if that target is missing."""
+    new_rows: Location | None = None
+    """Where a new database would be made, if it has none."""
 
     has_own_file_system: bool = False
     """The file system holds nothing else. Not checked for a member."""
@@ -127,7 +130,7 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
                 scan, record=record, approved=exists(path / datadir.USE_FILE), in_use=_in_use_message(path)
             )
         if scan.exists and exists(path / datadir.PEER_FILE):
-            scan = _scan_member(scan, path)
+            scan = _scan_member(scan, path, machine)
             if not scan.in_use and _refuses_writes(path / datadir.PEER_FILE):
                 return replace(scan, refusal="", damage=f"{path} is read-only", is_read_only=True)
             return replace(scan, refusal=_key_mismatch(scan, path, machine) or _peer_refusal(scan, path))
@@ -187,7 +190,7 @@ def _in_use_message(path: Path) -> str:
     return ""
 
 
-def _scan_member(scan: DiskScan, path: Path) -> DiskScan:
+def _scan_member(scan: DiskScan, path: Path, machine: MachineConfig) -> DiskScan:
     (path / datadir.PEER_FILE).open("rb").close()  # raises the plain OSError if the file is unreadable
     options, stored = remembered(path), read_json(path / datadir.PEER_FILE) or {}
     member = stored.get("id")
@@ -198,6 +201,7 @@ def _scan_member(scan: DiskScan, path: Path) -> DiskScan:
     except StartupError:  # the peer will rewrite the file
         known = _NO_CLUSTER
     rows = path / "rows"
+    new_rows = rows if exists(rows) else machine.rows
     return replace(
         scan,
         member=member,
@@ -209,6 +213,7 @@ def _scan_member(scan: DiskScan, path: Path) -> DiskScan:
         marked_failed=_is_marked_failed(scan, path),
         lost_rows=os.readlink(rows) if rows.is_symlink() and not exists(rows) else "",
         rows=location_of(rows) if rows.is_symlink() else None,
+        new_rows=location_of(new_rows) if new_rows and not exists(rows / DATABASE) else None,
     )
 
 

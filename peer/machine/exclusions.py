@@ -149,9 +149,9 @@ def io_error(path: Path, scan: DiskScan) -> Exclusion:
 
 def rows_missing(path: Path, scan: DiskScan, others_have: Literal["all", "some", "none"]) -> Exclusion:
     recovery = {
-        "all": f"let the peer copy them from the others: `{approval_command(path)}`",
+        "all": f"mount another in its place, and let the peer copy them from the others: `{approval_command(path)}`",
         "some": 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md;'
-        f" once the cluster answers without this disk, run `{approval_command(path)}`",
+        f" once the cluster answers without this disk, mount another for the rows, and run `{approval_command(path)}`",
         "none": "no other disk has the rows, so no object can be read: restore a backup into a new cluster",
     }
     remedy = f"mount their disk; if that is lost, {recovery[others_have]}"
@@ -170,9 +170,10 @@ def not_mounted(path: Path, mount_point: str) -> Exclusion:
     )
 
 
-def rows_not_mounted(mount_point: str) -> Exclusion:
+def rows_not_mounted(mount_point: str, lost_rows: str = "") -> Exclusion:
     problem = f"no disk is mounted at {mount_point}, for its rows"
-    return Exclusion("not_mounted", problem, _mount_remedy(mount_point))
+    fault: DiskFault = {"missing_rows": lost_rows} if lost_rows else {}
+    return Exclusion("not_mounted", problem, _mount_remedy(mount_point), fault)
 
 
 def _mount_remedy(mount_point: str) -> str:

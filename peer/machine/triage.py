@@ -132,10 +132,13 @@ class Triage:
             self._refuse(path, exclusions.unusable(path, scan))
         elif scan.damage:
             self._exclude(path, exclusions.damaged(path, scan))
+        elif scan.lost_rows and not scan.approved:
+            self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks()))
+        elif mount_point := self._check.missing_mount(self._machine.rows or path / "rows", scan.new_rows):
+            # The operator's approval is for a new database, but not for one on the system's disk (DISK-2).
+            self._exclude(path, exclusions.rows_not_mounted(mount_point, scan.lost_rows))
         elif scan.approved:
             return
-        elif scan.lost_rows:
-            self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks()))
         elif scan.marked_failed or has_failed:
             # Until the disk is mounted again, the page cache may show data that the disk does not hold (DISK-4).
             self._exclude(path, exclusions.io_error(path, scan))
@@ -223,7 +226,7 @@ class Triage:
             self._refuse(path, exclusions.unusable(path, scan))
         elif not scan.exists and self._machine.join:
             self._exclude(path, exclusions.does_not_exist(path))
-        elif rows and not is_intended and (mount_point := check.missing_mount(rows, scan.rows)):
+        elif rows and (mount_point := check.missing_mount(rows, scan.rows)):
             self._exclude(path, exclusions.rows_not_mounted(mount_point))
         elif pending_join:
             if pending_join.replaces in check.absent:

@@ -206,7 +206,13 @@ def test_a_machine_without_any_disk_founds_nothing_and_starts_when_they_come(
         assert not any(points[0].iterdir())
         shelf.mount(images[0], points[0])
         wait_until(lambda: "its rows are missing" in machine.log, "it says so")
+        (points[0] / "use-this-disk").touch()
+        wait_until(
+            lambda: f"no disk is mounted at {points[1]}" in machine.log, "it refuses the bare mount point"
+        )
         assert not any(points[1].iterdir())
+        doctor = world.atoll("doctor", "--data", str(points[0]))
+        assert doctor.returncode == 11 and "mount its disk" in doctor.stdout, doctor
         shelf.mount(images[1], points[1])
         assert machine.wait_ready().call("GET", OBJECT).body == BODY
 
