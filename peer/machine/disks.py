@@ -37,6 +37,7 @@ from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.machine.triage import Triage
 from peer.reports.disk_fault import DiskFault
+from peer.runtime.older_database import was_asked
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
@@ -209,7 +210,8 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
         if disk.state == "new" or exists(path / USE_FILE):
             _link_rows(disk, plan.machine.rows)
         _write_record(disk, disk.record)
-        for name in (FAILED_FILE, USE_FILE):
+        # If the peer has asked whether to use an older database, the answer is left for it (OLDER-3).
+        for name in (FAILED_FILE,) if was_asked(path) else (FAILED_FILE, USE_FILE):
             if exists(path / name):
                 (path / name).unlink()
                 sync_directory(path)
@@ -243,9 +245,11 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
     link = disk.path / "rows"
     if exists(link):
         return
+    lost = link.resolve()
     link.unlink(missing_ok=True)  # there may be a link whose target is lost
     if rows is not None and disk.peer is not None:
-        target = new_folder(rows, disk.peer.name)
+        # The folder keeps its name, so that the database is found if its disk turns up again.
+        target = rows / lost.name if lost.parent == rows.resolve() else new_folder(rows, disk.peer.name)
         try:
             _make_directories(target)
         except PermissionError as error:  # a new SSD belongs to root, and the data disk is not at fault

@@ -48,7 +48,7 @@ from peer.machine.settings import MachineConfig
 from peer.machine.zone import default_machine_name
 from peer.reports.disk_fault import DiskFault
 from peer.rpc import resolver
-from peer.runtime import masterkeys, preflight, tls_options
+from peer.runtime import masterkeys, older_database, preflight, tls_options
 from peer.runtime.advertise import readdressed
 from peer.runtime.notify import Supervisor as ParentLink
 from peer.runtime.run import run_peer
@@ -453,7 +453,7 @@ class MachineSupervisor:
         if not (wait_reasons or self._is_ready):
             self._is_ready = True
             log.info("ready: %s", serving)
-        disk_notices = tuple(map(self._disk_notice, self._plan.disks))
+        disk_notices = tuple(map(self._disk_notice, self._disks()))
         absent = tuple(disk.member for disk in self._plan.disks if disk.absent)
         default_name = default_machine_name(self._config, self._planner.identity)
         name, is_name_given = self._plan.peer.zone, bool(self._config.given.get("zone"))
@@ -474,9 +474,24 @@ class MachineSupervisor:
         """Return the problems of the disks, but only if no peer here or on another machine can send the alert."""
         # Before they ended, the peers noted on the board whether another machine can send alerts.
         other_machines_alert = bool(self._board.others_alert[0])
-        if self._running_paths() or other_machines_alert:
+        if other_machines_alert or not all(map(self._has_older_database, self._running_paths())):
             return []
-        return [disk.message for disk in self._plan.disks if disk.state in DISK_CODES]
+        return [disk.message for disk in self._disks() if disk.state in DISK_CODES]
+
+    def _has_older_database(self, path: Path) -> bool:
+        child = self._peers.get(path, Task()).child
+        return child is not None and child.reported.get("STATUS", "").startswith(older_database.PROBLEM)
+
+    def _disks(self) -> list[DiskPlan]:
+        """The planned disks, with the problem that only a disk's peer can find."""
+        return [
+            disk._replace(
+                state="waiting", problem=older_database.PROBLEM, remedy=older_database.remedy(disk.path)
+            )
+            if self._has_older_database(disk.path)
+            else disk
+            for disk in self._plan.disks
+        ]
 
     def _alert_options(self) -> PeerConfig:
         """Prefer those of a peer that has run: the plan lacks options that only a failed disk remembers."""

@@ -14,6 +14,7 @@ from typing import Generic, NamedTuple, Self, TypeVar
 
 from peer.base.system import is_dir
 from peer.errors import AtollError, Corrupt, NotFound
+from peer.recovery import watermark
 from peer.recovery.decoding import fragment_names, restored
 from peer.replication import meta
 from peer.replication.chunks.rows import chunk_key, decode_chunk_row, tables_of
@@ -47,6 +48,9 @@ class Disk:
             self.rows = OfflineRows(path / "rows" / "atoll.db", self.problem)
         except (NotFound, Corrupt) as error:
             self.problem(f"{error}; its chunks can be read, but not its buckets and objects")
+        with suppress(Corrupt):  # whoever reads the damaged rows reports that
+            if self.rows is not None and watermark.is_older(self.rows, path / "segments"):
+                self.problem(f"the database of {path} is older than the disk, so it lacks the latest changes")
         self.segments = OfflineSegments(path / "segments", self.problem)
 
     def problem(self, text: str) -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import zlib
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 import msgpack
 
@@ -62,6 +62,12 @@ _WHAT = {
 }
 
 
+class Readable(Protocol):
+    """A `RowStore`, or the database of a stopped peer."""
+
+    def get(self, table: str, key: bytes, /) -> bytes | None: ...
+
+
 def write(key: bytes, value: bytes) -> Write:
     """The write that stores `value` under `key`, for a commit."""
     return (TABLE, key, _crc(key, value) + value)
@@ -82,7 +88,7 @@ def value_of(key: bytes, stored: bytes) -> bytes:
     return value
 
 
-def load(rows: RowStore, key: bytes) -> bytes | None:
+def load(rows: Readable, key: bytes) -> bytes | None:
     """The value stored under `key`; None if there is none. Raises Corrupt if its checksum disagrees."""
     stored = rows.get(TABLE, key)
     return None if stored is None else value_of(key, stored)

@@ -13,6 +13,7 @@ preflight       refuses options and ports that cannot work
 selftest        tests the installed packages
 examine         checks a machine and a data directory without a start: `atoll doctor`
 duplicate       refuses to start a copy of a running peer's directory
+older_database  keeps a peer from starting with a database that is older than its disk
 segment_check   compares the rows of chunks with the files
 census          does that for a large disk while the peer serves
 summary         keeps what was computed from the rows from a stop to the next start
@@ -33,6 +34,7 @@ realenv         the real clock, random source, tasks and disk threads
 dispatch        decodes messages from other peers
 bulkservice     receives chunks from other peers, and sends them
 housekeeping    watches the free space, and returns unused memory to the system
+watermark_keeper  notes on the disk how far the database has come
 compaction      empties the segments that earlier versions preallocated on btrfs
 twin            lets one of a machine's two disks go on when the other fails
 resignation     ends a peer whose disk is read-only or hangs, if it is not needed

@@ -48,7 +48,9 @@ from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.outgoing.webhook import Webhooks
+from peer.recovery import watermark
 from peer.replication import messages, meta
+from peer.replication.agreement.identity import StartHistory
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.ranges import on_read_range
 from peer.replication.chunks.store import ChunkStore
@@ -66,7 +68,7 @@ from peer.rpc.listener import Listener, Service
 from peer.rpc.peers import Peers
 from peer.rpc.siblings import Siblings
 from peer.rpc.stats import Stats
-from peer.runtime import join, rejoin, tls_options
+from peer.runtime import join, older_database, rejoin, tls_options
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
 from peer.runtime.changes import Changes
@@ -142,6 +144,8 @@ class Assembly:
         self._budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
         self.running = Running()
         cluster_keys(config, directory)
+        self.watermark = watermark.read(directory.segments_path)
+        """As this start has found it."""
         self.env = LoopEnv(loop)
         self.changes = Changes(directory)
         self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)
@@ -174,10 +178,14 @@ class Assembly:
 
     def _member_id(self) -> str:
         """The member id in the database, or a new random one, which is not stored yet. Raises Forgot or StartupError if
-        the database is not this directory's (`rejoin.check_owner`), Corrupt if its table `meta` is damaged."""
+        the database is not this directory's (`rejoin.check_owner`), Older if the disk is ahead of it, and Corrupt if
+        its table `meta` is damaged."""
         meta.check(self.rows)
         me = (meta.load(self.rows, rejoin.MEMBER_KEY) or b"").decode()
+        if self.watermark and self.watermark.is_ahead_of(me, StartHistory.of(self.rows, self.rows.sequence)):
+            raise older_database.Older(self._directory, me, self.watermark)
         rejoin.check_owner(self._directory, me)
+        older_database.withdraw_question(self._directory)
         return me or secrets.token_hex(8)
 
     def _storage(self) -> None:

@@ -18,7 +18,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -28,12 +28,15 @@ from peer.base.addresses import address_text, covers, host_of, named_url, with_h
 from peer.base.authorities import expires_soon
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError
+from peer.recovery import watermark
 from peer.reports.records import Certificate
-from peer.runtime import preflight, tls_options
+from peer.runtime import older_database, preflight, tls_options
 from peer.runtime.cluster_file import known_peers
 from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
-from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir
+from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir, check_rows_link
+from peer.storage.offline import OfflineRows
+from peer.storage.relocation import DATABASE
 from peer.storage.syscalls import file_system, punch_hole
 from peer.tls.certificates import Certificates, Files
 
@@ -136,7 +139,7 @@ def _clock() -> Finding:
 def directory_and_ports(config: PeerConfig, *, running: bool) -> Iterator[Finding]:
     """Check a peer's directory, the permissions of its keys, its ports and, with TLS, its certificate. `running`: the
     peer runs now, so the ports are not tried."""
-    yield from _directory(config.data)
+    yield from _directory(config.data, running)
     yield from _secrets(config.data)
     if running:
         yield Finding("ports", OK, f"the peer runs, with ports {_ports(config)} on {config.host}")
@@ -167,13 +170,17 @@ def _tried(check: str, attempt: Callable[[], object], fine: str) -> Finding:
     return Finding(check, OK, fine)
 
 
-def _directory(data: Path) -> Iterator[Finding]:
+def _directory(data: Path, running: bool) -> Iterator[Finding]:
     """Check the directory, its owner, the features of its file system and the free space. The first problem ends the
     checks."""
     try:
         concerns = DataDir.examine(data)
+        check_rows_link(data)
     except StartupError as error:
         yield refused("directory", error)
+        return
+    if is_initialised(data) and (problem := _database_problem(data, running)):
+        yield problem
         return
     for concern in concerns:
         yield Finding("directory", WARNING, concern.message, concern.remedy)
@@ -198,6 +205,21 @@ def _directory(data: Path) -> Iterator[Finding]:
     yield Finding(
         "directory", OK, f"{data} {state}, on {system} with {free / 1e9:,.1f} of {total / 1e9:,.1f} GB free"
     )
+
+
+def _database_problem(data: Path, running: bool) -> Finding | None:
+    is_older = older_database.was_asked(data)
+    if not running:
+        try:
+            with closing(OfflineRows(data / "rows" / DATABASE)) as rows:
+                is_older = watermark.is_older(rows, data / "segments")
+        except (AtollError, OSError) as error:
+            remedy = (
+                "mount its disk; if the database is lost, start the peer, which copies it from the others"
+            )
+            return Finding("directory", PROBLEM, str(error), remedy)
+    message = f"{data}: {older_database.PROBLEM}"
+    return Finding("directory", PROBLEM, message, older_database.remedy(data)) if is_older else None
 
 
 def _lacks(path: Path) -> str:

@@ -14,7 +14,7 @@ import logging
 import random
 import secrets
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol
 
 from gossip.record import Record
@@ -314,20 +314,15 @@ async def check_membership(
     StartupError if no member answers and some refuse this peer because they are in another ring. Silence does not
     prevent a start: a peer that was removed learns it later. Returns the newest epoch.
     """
-    others = chance.sample(places, min(len(places), ASKED_MOST))
-    newest, answered, refused, rejects = epoch, 0, "", ""
-    calls = [peers.call_address(host, port, messages.EpochGet(0), SEED_CALL_S) for host, port in others]
-    for address, reply in zip(others, await asyncio.gather(*calls, return_exceptions=True), strict=True):
+    replies = await _ask_for_epochs(peers, places, chance)
+    newest = _newest_in(replies.values(), epoch) or epoch
+    answered = any(not isinstance(reply, BaseException) for reply in replies.values())
+    refused = rejects = ""
+    for address, reply in replies.items():
         if isinstance(reply, Refused) and reply.code == _WRONG_KEY:
             rejects = address_text(*address)
         if isinstance(reply, Refused) and reply.code in _OTHER_RING:
             refused = str(reply)
-        if isinstance(reply, BaseException):
-            continue
-        answered += 1
-        with contextlib.suppress(ValueError):
-            if isinstance(ok := messages.EpochGet.reply_in(reply), EpochOk):
-                newest = max(newest, Epoch.decode(ok.epoch), key=lambda one: one.order)
     if rejects and not answered:  # it starts nevertheless, as the other one may have the old key
         log.warning("%s", _key_rejected(rejects))
     if refused and not answered:
@@ -340,6 +335,30 @@ async def check_membership(
         asked = own is not None and own.state == LEAVING
         raise LeftOut(newest, newest.generation > epoch.generation, asked)
     return newest
+
+
+async def newest_epoch(peers: Peers, places: Sequence[tuple[str, int]]) -> Epoch | None:
+    """The newest epoch that the peers at `places` know; None if none of them answers."""
+    return _newest_in((await _ask_for_epochs(peers, places, CHANCE)).values())
+
+
+async def _ask_for_epochs(
+    peers: Peers, places: Sequence[tuple[str, int]], chance: random.Random
+) -> dict[tuple[str, int], list[Any] | BaseException]:
+    asked = chance.sample(places, min(len(places), ASKED_MOST))
+    calls = [peers.call_address(host, port, messages.EpochGet(0), SEED_CALL_S) for host, port in asked]
+    return dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+
+
+def _newest_in(replies: Iterable[list[Any] | BaseException], *own: Epoch) -> Epoch | None:
+    epochs = list(own)
+    for reply in replies:
+        with contextlib.suppress(ValueError):
+            if not isinstance(reply, BaseException) and isinstance(
+                ok := messages.EpochGet.reply_in(reply), EpochOk
+            ):
+                epochs.append(Epoch.decode(ok.epoch))
+    return max(epochs, key=lambda epoch: epoch.order, default=None)
 
 
 async def admit(
@@ -394,9 +413,18 @@ def _of_level(base: Epoch, level: int) -> Epoch:
 
 def _resolved(ring: Epoch, asked: Arrival) -> Arrival:
     """`asked` with the id of the member that it replaces; with none if a former request has been granted."""
+    if asked.same and ring.member(asked.instead) is None:
+        # An old copy of this disk may have rejoined while the disk itself was away.
+        successors = (other.id for other in ring.members if _is_in_place_of(other, asked.member))
+        return next((Arrival(asked.member, successor) for successor in successors), asked)
     if asked.same or not asked.instead:
         return asked
     return asked._replace(instead="" if ring.member(asked.member.id) else _find(ring, asked.instead).id)
+
+
+def _is_in_place_of(other: Member, member: Member) -> bool:
+    place = member.name, member.host, member.peer_port
+    return other.id != member.id and (other.name, other.host, other.peer_port) == place
 
 
 def _find(ring: Epoch, name: str) -> Member:

@@ -39,6 +39,7 @@ from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import in_thread, open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.runtime.twin import Twin
+from peer.runtime.watermark_keeper import WatermarkKeeper
 from peer.status.local.about import activity, watched
 from peer.status.local.vitals import FULL
 from peer.status.members import TLS
@@ -91,6 +92,7 @@ class Peer:
         self._replica = self._parts.replica
         self._twin = None if shared is None else Twin(self._parts, directory, shared)
         self._resignation = Resignation(self._parts, shared, self._twin)
+        self._watermark = WatermarkKeeper(self._parts, directory.segments_path)
         self.me = self._parts.me
         self._parts.cluster_keys.on_change = self._use_keys
 
@@ -125,6 +127,7 @@ class Peer:
         newest = None if before is None else await self._check_membership(before)
         await self._enter_ring()
         await self._replica.begin()
+        await self._watermark.write()
         if newest is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
             with suppress(Full, ReadOnly):  # a full disk still serves reads
                 await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)
@@ -284,6 +287,7 @@ class Peer:
         except Amnesia as error:
             return self._end(error)
         log.info("identity confirmed: start %d", self._replica.identity.boot)
+        self._parts.env.spawn_loop(self._watermark.watch, "watermark")
         self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
         for listener in (*self._parts.changes.on_readiness, self.on_confirmed):
             self._loop.call_soon(listener)  # an error here would repeat the confirmation
@@ -439,6 +443,8 @@ class Peer:
         await asyncio.to_thread(parts.disk.close)
         await asyncio.to_thread(parts.files.close)
         parts.rows.close()
+        if self._replica.identity.confirmed:
+            await self._watermark.write()
         if self.fatal is None or isinstance(self.fatal, advertise.Moved):  # also after a failed start
             await asyncio.to_thread(summary.write_journal, parts, self._directory.rows_path)
         if self._ran and self.fatal is None:

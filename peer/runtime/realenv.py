@@ -94,7 +94,7 @@ class DiskThreads:
 
     def __init__(self, files: ChunkFiles, loop: asyncio.AbstractEventLoop, threads: int = 8) -> None:
         """Make four pools of up to `threads` threads. The methods that are taken over from `files`,
-        such as `named` and `scan`, run in the caller's thread."""
+        such as `named`, run in the caller's thread."""
         self._files = files
         self._loop = loop
         self._threads = ThreadPoolExecutor(threads, thread_name_prefix="disk")
@@ -109,7 +109,7 @@ class DiskThreads:
         self.named = files.named
         self.abandon = files.abandon
         self.unnamed = files.unnamed
-        self.segments, self.scan = files.segments, files.scan
+        self.segments = files.segments
         self.adopt, self.adopted = files.adopt, files.adopted
 
     async def work(self, size: int, work: Callable[[], T]) -> T:
@@ -257,6 +257,11 @@ class DiskThreads:
         Unavailable."""
         self._run(lambda: self._files.read(extent, name, buffer, direct=True), done, self._reading)
 
+    def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
+        """As `ChunkFiles.scan`, but a segment is not read if rows name all its data."""
+        if self._files.may_have_strays(segment):
+            yield from self._files.scan(segment, buffer)
+
     def some(
         self, records: Iterator[tuple[bytes, Extent]], most: int,
         done: Callable[[list[tuple[bytes, Extent]] | AtollError], None],
@@ -290,8 +295,7 @@ class DiskThreads:
         def work() -> int:
             """Scan the segment, report each record without a row as a stray, and return how many were queued."""
             try:
-                records = files.scan(segment, buffer) if files.may_have_strays(segment) else ()
-                found = [extent for name, extent in records if not named(name, extent)]
+                found = [extent for name, extent in self.scan(segment, buffer) if not named(name, extent)]
             except OSError as error:
                 raise Unavailable(f"cannot read segment {segment}: {error}") from error
             return sum(files.stray(extent) for extent in found)

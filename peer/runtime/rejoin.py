@@ -24,14 +24,14 @@ import logging
 import random
 import secrets
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError, Unavailable
-from peer.membership.addressbook import AddressBook
+from peer.membership.addressbook import Address, AddressBook
 from peer.recovery.override import write_ring
 from peer.replication import meta
 from peer.rpc.hello import WIRE_LEVEL, Hello
@@ -143,9 +143,7 @@ async def come_back(
     member = member_of(asked, back.id, directory.total_bytes)
     if known.weight:
         member = replace(member, zone=known.zone, weight=known.weight)
-    peers = Peers(
-        lambda: Hello(known.cluster_id, "", 0, WIRE_LEVEL, 0), lambda: keys, _answer_nothing, lambda _: None
-    )
+    peers = outsider(known.cluster_id, keys, places={})
     try:
         epoch = await _admitted(asked, member, peers, back.former)
     finally:
@@ -191,6 +189,13 @@ async def _admitted(config: PeerConfig, member: Any, peers: Peers, former: str) 
             log.warning("%s; %s", error, NO_MAJORITY)
             # Change the order: if many addresses are silent, there was no time to ask the last ones.
             config = replace(config, join=tuple(random.sample(config.join, len(config.join))))
+
+
+def outsider(cluster_id: str, keys: list[bytes], places: Mapping[str, Address], member_id: str = "") -> Peers:
+    """Connections for a peer that may not act as a member. Without an id it may only ask to join. The caller closes them."""
+    return Peers(
+        lambda: Hello(cluster_id, member_id, 0, WIRE_LEVEL, 0), lambda: keys, _answer_nothing, places.get
+    )
 
 
 def _answer_nothing(sender: str, message: list[Any], reply: Callable[[Any], None]) -> None:

@@ -13,7 +13,7 @@ import gc
 import logging
 import os
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -33,6 +33,7 @@ from peer.runtime import (
     faults,
     identity_files,
     masterkeys,
+    older_database,
     preflight,
     rejoin,
     tls_options,
@@ -179,6 +180,7 @@ async def _run_until_signal(
     """
     loop = asyncio.get_running_loop()
     returns_s = loop.time()
+    why: AtollError
     while not stop.is_set():
         present = config
         if shared is None:
@@ -197,10 +199,31 @@ async def _run_until_signal(
                     "if `atoll peer` is started again on this directory, it joins again, under a new id"
                 )
             return
+        if isinstance(why, older_database.Older):
+            if (reason := await _wait_for_way_on(present, directory, why, stop, supervisor)) is None:
+                continue
+            why = reason
         await _pause(returns_s - loop.time(), stop)
         returns_s = loop.time() + RETURNS_EVERY_S
         if not await _come_back(present, directory, why, stop):
             return
+
+
+async def _wait_for_way_on(
+    config: PeerConfig,
+    directory: DataDir,
+    why: older_database.Older,
+    stop: asyncio.Event,
+    supervisor: Supervisor,
+) -> AtollError | None:
+    """As `older_database.wait`, but return None at `stop`, too."""
+    supervisor.set_peer(lambda: [f"{older_database.PROBLEM}. {older_database.remedy(directory.path)}"])
+    keys = identity_files.cluster_keys(config, directory)
+    waiting = asyncio.ensure_future(older_database.wait(config, directory, keys, why))
+    try:
+        return waiting.result() if await _unless(stop, waiting) else None
+    finally:
+        supervisor.set_peer(None)
 
 
 async def _pause(delay_s: float, stop: asyncio.Event) -> None:
@@ -262,7 +285,7 @@ def _overrules(why: AtollError) -> bool:
     return isinstance(why, Overruled) or (isinstance(why, LeftOut) and why.overrules)
 
 
-async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, object]) -> bool:
+async def _unless(stop: asyncio.Event, work: Awaitable[object]) -> bool:
     """Run `work` and return True, or raise what it raises. If `stop` is set first, cancel `work` and return False."""
     task = asyncio.ensure_future(work)
     signalled = asyncio.ensure_future(stop.wait())

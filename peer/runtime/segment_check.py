@@ -9,14 +9,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from peer.errors import Full, ReadOnly
 from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_A_PAGE, named_extents
 from peer.replication.env import RowStore, durable
-from peer.replication.healing.adoption import is_adopting
+from peer.replication.healing.adoption import begin_adoption, is_adopting
 from peer.runtime import summary
 from peer.runtime.assembly import Assembly
 from peer.storage.records import Extent, described
@@ -40,7 +42,13 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
     StartupError, or Full if the result cannot be written."""
     files, rows, census = parts.files, parts.rows, parts.census
     kept = await in_thread(partial(summary.take, database, rows.sequence))
-    adopting = is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
+    # The database has run with another disk, such as a copy of this one, or it is an old copy that was accepted.
+    last_start = parts.replica.identity.history.last_start
+    was_exchanged = parts.watermark is not None and parts.watermark.opened != last_start
+    if was_exchanged:
+        with suppress(Full, ReadOnly):  # such a disk still starts
+            await begin_adoption(parts.env, rows)
+    adopting = was_exchanged or is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
     newest, marked = census.newest(), False
     if adopting or newest is None or _few(rows):
         marked = await _compare(parts, adopting)
@@ -55,6 +63,11 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
         summary.resume(
             parts, kept, chunks=not (files.counting or parts.store.damaged or parts.store.fragments.damaged)
         )
+    if was_exchanged and (parts.store.damaged or parts.store.fragments.damaged):
+        log.warning(
+            "%s lacks chunks that its database names. If either is a copy, prefer the original", segments
+        )
+        parts.healing.scrub.start()  # what was quarantined on the other disk may be intact on this one
     return Opened(adopting, marked)
 
 
@@ -71,6 +84,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
     lost: list[tuple[bytes, Extent]] = []
     # Chunks that were lost at an earlier start. The extent is set when `named` meets them.
     before: dict[bytes, Extent | None] = {}
+    gone = 0  # of both kinds
 
     def named() -> Iterator[tuple[bytes, Extent]]:
         """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls
@@ -82,11 +96,16 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
                 if name in before:
                     before[name] = extent
                 store.held_bytes += extent.length
-                yield name, extent
+                if (adopting or name in before) and files.is_erased(extent):
+                    missing(name, extent, f"segment {extent.segment} has no data there")
+                else:
+                    yield name, extent
 
     def missing(name: bytes, extent: Extent, why: str) -> None:
         """Add a chunk whose bytes are gone to `lost`, and log the first ten. If it is marked as lost already, only drop
         it from `before`."""
+        nonlocal gone
+        gone += 1
         parts.store.of(name).held_bytes -= extent.length
         if name in before:
             del before[name]
@@ -98,7 +117,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
     report = await in_thread(partial(files.open, named(), missing, adopting=adopting))
     again = [(name, extent) for name, extent in before.items() if extent is not None]
     log.info(
-        "segments: %d, chunks: %d, lost: %d, there again: %d", report.segments, report.named, report.lost, len(again)
+        "segments: %d, chunks: %d, lost: %d, there again: %d", report.segments, report.named, gone, len(again)
     )  # fmt: skip
     if lost:
         await parts.census.forget_newest()
@@ -107,7 +126,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
             some = [one for one in both if parts.store.of(one[0]) is store]
             for at in range(0, len(some), 1000):
                 await durable(env, partial(keep, some[at : at + 1000]))
-    return report.lost > 0
+    return gone > 0
 
 
 def _few(rows: RowStore) -> bool:

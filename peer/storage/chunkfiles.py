@@ -41,7 +41,7 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments
-from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges
+from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, is_hole
 
 log = logging.getLogger(__name__)
 
@@ -186,6 +186,13 @@ class ChunkFiles:
         """Whether the extent's segment is missing or ends too early."""
         with self._lock:
             return self._machine.lacks(extent) is not None
+
+    def is_erased(self, extent: Extent) -> bool:
+        """Whether the extent was punched, although a row names it. Reads no record. False if that cannot be found out."""
+        if not self.lacks(extent):
+            with suppress(OSError), self._files.readable(extent.segment) as fd:
+                return is_hole(fd, extent.offset)
+        return False
 
     def counted(self, summary: Mapping[int, Sequence[int]] | None = None) -> bool:
         """As `Segments.counted`."""

@@ -122,6 +122,7 @@ class DataDir:
             raise unusable(path, error) from error
         try:
             concerns = _check(path)
+            check_rows_link(path)
             # A volume of Kubernetes is root's; what lies in it is private anyway.
             with suppress(PermissionError):
                 os.fchmod(lock, 0o700)
@@ -334,6 +335,16 @@ def _check(path: Path) -> list[Concern]:
         _check_disk(place, PEER_FILE not in names, concerns)
     _check_open_files()
     return concerns
+
+
+def check_rows_link(path: Path) -> None:
+    """Raise StartupError if DIR/rows is a link that leads nowhere."""
+    rows = path / "rows"
+    if rows.is_symlink() and not exists(rows):
+        raise StartupError(
+            f"the database of {path} is missing at {rows.resolve()}; mount its disk, or see"
+            ' "A disk is not served" in docs/troubleshoot.md'
+        )
 
 
 def _check_disk(path: Path, new: bool, concerns: list[Concern]) -> None:

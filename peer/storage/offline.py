@@ -109,6 +109,15 @@ class OfflineRows:
         if self._copy is not None:
             self._copy.cleanup()
 
+    @property
+    def sequence(self) -> int:
+        """The number of the last commit. Raises Corrupt."""
+        try:
+            (sequence,) = self._connection.execute("select max(sequence) from commits").fetchone()
+        except sqlite3.DatabaseError as error:
+            raise Corrupt(f"{self._path} is not a readable database: {error}") from error
+        return int(sequence or 0)
+
     def get(self, table: str, key: Key) -> bytes | None:
         """The key's value; None if it has no row. Damage or a read error is reported to `problem`, and gives None,
         too."""

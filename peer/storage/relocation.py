@@ -32,10 +32,11 @@ from peer.storage.syscalls import UNSUPPORTED_ERRNOS, exchange, sync_file_system
 log = logging.getLogger(__name__)
 
 SPARE, MOVING, DATABASE, BALLAST = "rows.spare", "moving", "atoll.db", "ballast"
+OLDER_NOTE = "older-than-disk"
 _FOLDER_NAME = re.compile(r".+\.[a-z0-9_]{8}")
 _OWN_NAME = re.compile(
     r"atoll\.db(-wal|-shm|-journal)?|ballast|summary|backup-journal|erase-pending|lost(-\d+|\.new)?"
-    r"|new|try\.tmp|\..+\.\d+\.tmp"
+    r"|older-than-disk|new|try\.tmp|\..+\.\d+\.tmp"
 )
 """Matches all that a peer keeps in DIR/rows."""
 PIECE_BYTES = 4 << 20

@@ -96,6 +96,16 @@ def is_blank(fd: int) -> bool:
     return True
 
 
+def is_hole(fd: int, offset: int) -> bool:
+    """Whether the file has no data at this offset. Raises OSError."""
+    try:
+        return os.lseek(fd, offset, system.SEEK_DATA) != offset
+    except OSError as error:
+        if error.errno != errno.ENXIO:  # no data from here on
+            raise
+        return True
+
+
 def data_end(fd: int) -> int:
     """Offset at which the last of `data_ranges` ends; 0 if there is none."""
     return max((data.stop for data in data_ranges(fd)), default=0)

@@ -33,6 +33,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
 import msgpack
 
@@ -67,6 +68,34 @@ class Amnesia(AtollError):
     code = "Amnesia"
 
 
+class StartHistory(NamedTuple):
+    """The starts that a database has been through."""
+
+    lineage: list[Start]
+    ends: dict[int, int]
+    """Boot -> its last commit. Later commits of an old copy do not make up for those that it lacks."""
+    sequence: int
+
+    @classmethod
+    def of(cls, rows: meta.Readable, sequence: int) -> StartHistory:
+        """`sequence` is the last commit of `rows`."""
+        lineage = [(boot, nonce) for boot, nonce in msgpack.unpackb(meta.load(rows, _BOOT) or b"\x90")]
+        last_boot, sequence = (lineage[-1][0], sequence) if lineage else (0, 0)
+        ends = msgpack.unpackb(meta.load(rows, _ENDS) or b"\x90")
+        return cls(lineage, dict([*ends[1 - LINEAGE_KEPT :], (last_boot, sequence)]), sequence)
+
+    @property
+    def last_start(self) -> Start:
+        return self.lineage[-1] if self.lineage else (0, 0)
+
+    def includes(self, start: Start, sequence: int) -> bool:
+        """Whether the database has been through this start, and has its commits up to `sequence`."""
+        next_start = self.last_start[0] + 1, -1
+        return _continues(
+            start, sequence, self.ends.get(start[0], self.sequence), [*self.lineage, next_start]
+        )
+
+
 class Identity:
     """This peer's id and starts, and the starts that it has seen of other peers."""
 
@@ -79,18 +108,13 @@ class Identity:
         self._rows = rows
         self._send = send
         self.me = me
-        stored = meta.load(rows, _BOOT)
-        self._lineage: list[tuple[int, int]] = (
-            [(boot, nonce) for boot, nonce in msgpack.unpackb(stored)] if stored else []
-        )
-        last_boot = self._lineage[-1][0] if self._lineage else 0
-        self._before = rows.sequence if stored else 0
-        ends = msgpack.unpackb(meta.load(rows, _ENDS) or b"\x90")
-        self._ends: dict[int, int] = dict([*ends[1 - LINEAGE_KEPT :], (last_boot, self._before)])
-        """Boot -> its last commit. Later commits of an old copy do not make up for those that it lacks."""
-        self.boot = last_boot + 1
+        self.history = StartHistory.of(rows, rows.sequence)
+        """As it was before this start."""
+        self._before = self.history.sequence
+        self.boot = self.history.last_start[0] + 1
         self._nonce = env.rng.getrandbits(63)
-        self._lineage = [*self._lineage[1 - LINEAGE_KEPT :], (self.boot, self._nonce)]
+        self.start = self.boot, self._nonce
+        self._lineage = [*self.history.lineage[1 - LINEAGE_KEPT :], self.start]
         self._seen: dict[str, dict[Start, int]] = {}  # member -> its starts -> highest sequence seen in each
         self.confirmed = False
         self.amnesiac = meta.load(rows, _AMNESIAC) is not None
@@ -114,7 +138,7 @@ class Identity:
         """Make this start's boot counter durable. Call this before anything is sent. Raises AtollError if the disk does not
         store it."""
         write = meta.write(_BOOT, bytes(msgpack.packb(self._lineage)))
-        ends = meta.write(_ENDS, bytes(msgpack.packb(list(self._ends.items()))))
+        ends = meta.write(_ENDS, bytes(msgpack.packb(list(self.history.ends.items()))))
         await durable(self._env, partial(self._rows.commit, [write, ends]))
 
     async def confirm(self, ring: Callable[[], Epoch]) -> None:
@@ -162,9 +186,9 @@ class Identity:
                     raise await self._record_amnesia(boot, sequence)
 
     def _remembers(self, start: Start, sequence: int) -> bool:
-        if start == self._lineage[-1]:  # a snapshot of a machine may include its memory
+        if start == self.start:  # a snapshot of a machine may include its memory
             return sequence <= self._rows.sequence
-        return _continues(start, sequence, self._ends.get(start[0], self._before), self._lineage)
+        return self.history.includes(start, sequence)
 
     async def _record_amnesia(self, boot: int, sequence: int) -> Amnesia:
         """Stop this peer from voting, try to store durably that its data is an old copy, and return the error to raise.

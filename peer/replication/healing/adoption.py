@@ -37,6 +37,11 @@ def is_adopting(rows: RowStore) -> bool:
     return all(rows.last(kind.chunks) is None for kind in BOTH) or meta.load(rows, _KEY) is not None
 
 
+async def begin_adoption(env: Env, rows: RowStore) -> None:
+    """Store that an adoption is in progress (ADOPT-2)."""
+    await durable(env, partial(rows.commit, [meta.write(_KEY, b"1")]))
+
+
 class Adoption(Worker):
     """Adopts the chunks of one peer. `ended()` is called once, when every intact chunk in the segments has a row."""
 
@@ -63,7 +68,7 @@ class Adoption(Worker):
         """Adopt the next records, and return True. The first step stores that an adoption has begun (ADOPT-2). After
         the last segment, store that the adoption has ended, call `ended`, and return False."""
         if self._segments is None:
-            await durable(self.env, partial(self._rows.commit, [meta.write(_KEY, b"1")]))
+            await begin_adoption(self.env, self._rows)
             self._segments = self._disk.segments()
             self._total = len(self._segments)
         self.set_progress(1 - len(self._segments) / self._total if self._segments else None)

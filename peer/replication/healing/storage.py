@@ -43,7 +43,7 @@ class Disk(store.Disk, Protocol):
 
     def scan(self, segment: int, buffer: Buffer) -> Records:
         """The records of a segment whose bytes match the hash in their header. They are found by reading the segment,
-        without rows. The iterator blocks on the disk, so advance it with `some`."""
+        without rows. It may be empty if rows name them all. The iterator blocks on the disk, so advance it with `some`."""
 
     def some(
         self, records: Records, most: int, done: Callable[[list[tuple[bytes, Extent]] | AtollError], None]

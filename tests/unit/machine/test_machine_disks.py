@@ -20,7 +20,7 @@ from peer.machine.disks import DiskScan, MachinePlan
 from peer.machine.mounts import MountStamp, location_of, mount_of, parse_mounts
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.settings import MachineConfig
-from peer.runtime import cluster_file
+from peer.runtime import cluster_file, examine
 from peer.runtime.join import founding_epoch, member_of
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import DataDir
@@ -243,7 +243,32 @@ def test_rows_lie_on_the_fast_disk_and_are_waited_for(tmp_path: Path) -> None:
     with patch.object(Path, "mkdir", side_effect=PermissionError), refused:
         served(*paths, rows=fast)
     assert states(served(*paths, rows=fast)) == ["member", "member"]
-    assert (paths[1] / "rows").is_dir() and (paths[0] / "rows").readlink() == first
+    assert second.is_dir() and [(path / "rows").readlink() for path in paths] == [first, second]
+
+
+@pytest.mark.parametrize("has_folder", [False, True])
+def test_no_approval_puts_a_database_below_a_bare_mount_point(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_folder: bool
+) -> None:
+    """Goal (DISK-2): neither for a member whose SSD is gone, nor for a new disk."""
+    paths, fast = (tmp_path / "a", tmp_path / "new"), tmp_path / "fast"
+    served(paths[0], rows=fast)
+    if not has_folder:
+        (paths[0] / "rows").readlink().rmdir()
+    for path in paths:
+        path.mkdir(exist_ok=True)
+        (path / "use-this-disk").touch()
+    (fstab := tmp_path / "fstab").write_text(f"/dev/ssd {fast} ext4 defaults 0 2\n")
+    monkeypatch.setattr(mounts, "FSTAB", fstab)
+    before = everything(tmp_path)
+    for disk in served(*paths, rows=fast).disks:
+        assert disk.state == "not_mounted" and f"no disk is mounted at {fast}" in disk.message
+    assert everything(tmp_path) == before
+    findings = examine.directory_and_ports(PeerConfig(data=paths[0]), running=False)
+    assert next(finding for finding in findings if finding.check == "directory").state == examine.PROBLEM
+
+    fstab.write_text("")
+    assert served(*paths, rows=fast).disks[0].state == "member"
 
 
 def test_bad_rows_are_named(tmp_path: Path) -> None:

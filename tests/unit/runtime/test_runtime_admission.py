@@ -220,3 +220,26 @@ def test_several_disks_join_and_replace_in_one_change() -> None:
         assert epoch.number == before.number + 1 and ids(epoch) == [member(n).id for n in (1, 2, 7, 8, 9)]
 
     simulate(scenario)
+
+
+def test_a_disk_replaces_the_copy_of_it_that_has_rejoined_meanwhile() -> None:
+    """Goal: the returning disk's former id has left the ring, and a dead member has its name and address."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"data")
+        c.crash()
+
+        async def comes_back(as_member: Any, around: Any) -> Any:
+            answers: list[Any] = []
+            message = Join(0, JOIN_LEVEL, as_member, "f" * 16, True)
+            await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+            return answers[0]
+
+        original = replace(c.member, id=member(9).id)
+        assert (await comes_back(original, Surroundings(there=True)))[:2] == (FAILED, "StillAlive")
+        assert (await comes_back(replace(original, peer_port=1), Surroundings()))[0] == FAILED
+        for _ in range(2):
+            answer = await comes_back(original, Surroundings())
+            assert ids(Epoch.decode(answer[1])) == [a.id, b.id, original.id]
+
+    simulate(scenario)

@@ -1,0 +1,83 @@
+"""The watermark: a small file beside the segments that says how far their database had come.
+
+The database may be on another disk, and so may be replaced by an older copy while the segments stay. A peer would then take
+all newer chunks for garbage. The other peers cannot always tell (ID-1), because their databases may be on the same disk.
+
+WATERMARK-1  A watermark names only commits that were durable when it was written. So a database that lacks them is an older
+    copy, and one that survived a crash or was snapshotted together with the segments never is.
+WATERMARK-2  A watermark that is missing, damaged, behind or of an unrelated member accuses no database. Earlier versions do
+    not write it, and a full or read-only disk may refuse to.
+"""
+
+from __future__ import annotations
+
+import os
+import zlib
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from peer.replication import meta
+from peer.replication.agreement.identity import Start, StartHistory
+from peer.storage.durable import sync_directory
+from peer.storage.offline import OfflineRows
+
+FILE = "watermark"
+JSON_BYTES = 508
+"""With its checksum the file is one sector, so it can be overwritten in place: that takes one flush, and no free space."""
+MAX_FORMER_IDS = 16
+NO_START = (0, 0)
+
+
+class Watermark(msgspec.Struct, frozen=True):
+    member: str
+    start: Start = NO_START
+    """The last start in which the member could vote."""
+    sequence: int = 0
+    """A commit of that start."""
+    opened: Start = NO_START
+    """The last start that opened the segments, even if it never voted."""
+    former: tuple[str, ...] = ()
+    """The ids that this directory had before it rejoined the ring."""
+
+    def is_ahead_of(self, member: str, history: StartHistory) -> bool:
+        """Whether the database with this member id and history lacks changes that were made with these segments."""
+        if member != self.member:
+            return member in self.former
+        return not history.includes(self.start, self.sequence)
+
+    def restarted_as(self, member: str) -> Watermark:
+        """A watermark that any database of `member` passes."""
+        former = [other for other in (*self.former, self.member) if other != member]
+        return Watermark(member, former=tuple(former[-MAX_FORMER_IDS:]))
+
+
+def read(segments: Path) -> Watermark | None:
+    """None if the file is missing, unreadable or damaged."""
+    with suppress(OSError, msgspec.DecodeError), (segments / FILE).open("rb") as file:
+        checksum, body = file.read(4), file.read(JSON_BYTES)
+        if checksum == _checksum(body):
+            return msgspec.json.decode(body, type=Watermark)
+    return None
+
+
+def is_older(rows: OfflineRows, segments: Path) -> bool:
+    """Whether a stopped peer's database is older than its segments. Raises Corrupt."""
+    mark, member = read(segments), (meta.load(rows, b"member") or b"").decode()
+    return mark is not None and mark.is_ahead_of(member, StartHistory.of(rows, rows.sequence))
+
+
+def write(segments: Path, watermark: Watermark) -> None:
+    """Blocks until it is durable. Raises OSError."""
+    body = msgspec.json.encode(watermark).ljust(JSON_BYTES)
+    with open(os.open(segments / FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
+        if not os.fstat(file.fileno()).st_size:
+            sync_directory(segments)
+        file.write(_checksum(body) + body)
+        file.flush()
+        os.fdatasync(file.fileno())
+
+
+def _checksum(body: bytes) -> bytes:
+    return zlib.crc32(body).to_bytes(4, "big")

@@ -1,0 +1,143 @@
+"""What a peer does if its database is older than its disk (`peer.recovery.watermark`): it does not start, and waits.
+
+OLDER-1  The peer commits nothing, opens no segment and answers nobody. So it frees nothing, confirms no other peer with
+    an old database, and starts as usual once the newer database is back.
+OLDER-2  It rejoins under a new id only if every partition has a majority of voting peers, and one of them knows the start
+    that the watermark names. Otherwise they may be as old as this database.
+OLDER-3  DIR/use-this-disk accepts the loss, once. It counts only after the peer has asked for it, which the peer notes
+    beside the old database. An earlier approval was meant for something else, such as an I/O error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from peer.base.system import exists
+from peer.errors import AtollError
+from peer.membership.addressbook import Address
+from peer.recovery import watermark
+from peer.recovery.watermark import Watermark
+from peer.replication import messages
+from peer.rpc.peers import Peers
+from peer.runtime import join, rejoin
+from peer.runtime.cluster_file import address_book, known_cluster
+from peer.runtime.settings import PEER_FILE, PeerConfig
+from peer.storage.datadir import USE_FILE, DataDir, unusable
+from peer.storage.durable import sync_directory
+from peer.storage.relocation import OLDER_NOTE
+from ring.epoch import Epoch
+from ring.eviction import lost_majorities
+
+log = logging.getLogger("atoll.peer")
+
+PROBLEM = "its database is older than the disk, such as a copy or the stale half of a mirror"
+RETRY_S = 1.0
+
+
+class Older(rejoin.Forgot):
+    """The database, whose member id is `member`, lacks what `mark` names."""
+
+    def __init__(self, directory: DataDir, member: str, mark: Watermark) -> None:
+        super().__init__(f"the database {directory.rows_path.resolve()} is an old copy")
+        self.member, self.mark = member, mark
+
+
+def remedy(data: Path) -> str:
+    return (
+        "Put the newer database back, and restart Atoll. If it is lost, start all other machines: if they have the"
+        " data, this disk rejoins by itself. Otherwise accept the loss of all changes since the copy was made:"
+        f" `touch {shlex.quote(str(data / USE_FILE))}`."
+    )
+
+
+def was_asked(data: Path) -> bool:
+    """Whether DIR/use-this-disk would accept an older database (OLDER-3)."""
+    return exists(data / "rows" / OLDER_NOTE)
+
+
+def withdraw_question(directory: DataDir) -> None:
+    """Call this when the database is in use again, so that no answer is left for the next time (OLDER-3)."""
+    with suppress(OSError):  # a read-only disk still starts
+        _remove(directory.path / USE_FILE)
+        _remove(directory.rows_path.with_name(OLDER_NOTE))
+
+
+async def wait(config: PeerConfig, directory: DataDir, keys: list[bytes], older: Older) -> AtollError | None:
+    """Wait, without a time limit, for a way on. Return the reason to rejoin under a new id, or None if the operator has
+    accepted the database. Raises StartupError if the directory cannot be written."""
+    known, book = known_cluster(directory.path), address_book(directory)
+    places: dict[str, Address] = {}
+    # Under its own id it would disturb a running original, of which this may be a copy (DUPLICATE-2).
+    peers = rejoin.outsider(known.cluster_id, keys, places, secrets.token_hex(8))
+    try:
+        _ask(directory)
+        while not exists(directory.path / USE_FILE):
+            epoch = await join.newest_epoch(peers, (*config.join, *known.seeds))
+            if epoch is not None and epoch.order >= known.order:
+                if epoch.kind == "final" and epoch.member(older.mark.member) is None:
+                    return join.LeftOut(epoch, overrules=epoch.generation > known.generation)
+                for member in epoch.everybody:
+                    places[member.id] = book.of(member.id) or (member.host, member.peer_port)
+                if await _others_vouch(peers, epoch, older.mark):
+                    return older
+            await asyncio.sleep(RETRY_S)
+        _accept(directory, older)
+    except OSError as error:
+        raise unusable(directory.path, error) from error
+    finally:
+        await peers.close()
+    return None
+
+
+def _ask(directory: DataDir) -> None:
+    if not was_asked(directory.path):
+        _remove(directory.path / USE_FILE)
+        with suppress(OSError):  # without the note, only an answer to this process counts
+            directory.rows_path.with_name(OLDER_NOTE).touch()
+    if not exists(directory.path / USE_FILE):
+        log.error("%s: %s. %s", directory.path, PROBLEM, remedy(directory.path))
+
+
+def _accept(directory: DataDir, older: Older) -> None:
+    """A crash before the last step only repeats this."""
+    log.warning("%s is used with its older database, as the operator wished", directory.path)
+    if rejoin.peer_id_in(directory) != older.member:  # the database is from before it rejoined
+        directory.write_json(PEER_FILE, (directory.read_json(PEER_FILE) or {}) | {"id": older.member})
+    watermark.write(directory.segments_path, older.mark.restarted_as(older.member))
+    _remove(directory.path / USE_FILE)
+
+
+def _remove(file: Path) -> None:
+    if exists(file):
+        file.unlink()
+        sync_directory(file.parent)
+
+
+async def _others_vouch(peers: Peers, epoch: Epoch, mark: Watermark) -> bool:
+    """OLDER-2."""
+    members = [member.id for member in epoch.everybody]
+    answers = await asyncio.gather(*(_boots_known_to(peers, member) for member in members))
+    # A peer lists its own start only once it may vote (ID-5).
+    not_voting = {member for member, boots in zip(members, answers, strict=True) if member not in boots}
+    newest_boot = max(boots.get(mark.member, 0) for boots in answers)
+    return newest_boot >= mark.start[0] and not lost_majorities(epoch, not_voting)
+
+
+async def _boots_known_to(peers: Peers, member: str) -> dict[str, int]:
+    """The highest boot that this member has seen of each peer; empty if it does not answer."""
+    # A peer ignores what a report says about itself, so one in its own name only reads.
+    query = messages.Boots(0, [(member, 0, 0, 0)], 0, [watermark.NO_START])
+    answers: asyncio.Queue[list[Any] | AtollError] = asyncio.Queue()
+    peers.call(member, query, join.SEED_CALL_S, answers.put_nowait)
+    answer = await answers.get()
+    if isinstance(answer, AtollError) or not isinstance(
+        reply := messages.Boots.reply_in(answer), messages.Items
+    ):
+        return {}
+    return {other: boot for other, boot, _, _ in sorted(reply.items)}

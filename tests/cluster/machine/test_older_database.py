@@ -1,0 +1,150 @@
+"""A machine that starts with databases that are older than its disks (OLDER-1 to OLDER-3)."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from peer.recovery import watermark
+from tests.support.cluster.wrong_disks import IS_OLDER, Site, copy, site
+from tests.support.waiting import wait_until
+
+
+def ids_of(made: Site) -> set[str]:
+    return {node["id"] for node in made.machine.json_of("/v1/cluster/nodes")["nodes"]}
+
+
+def test_the_stale_half_of_a_mirror_changes_nothing_and_the_current_one_serves_again(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 3) as made:
+        before, first = made.data_disks(), str(made.machine.disks[0])
+        made.exchange(rows="older")
+        doctor = made.world.atoll("doctor", "--data", first)
+        assert doctor.returncode == 11 and IS_OLDER in doctor.stdout, doctor
+        export = made.world.atoll("recover", "export", "--data", first, str(tmp_path / "out"))
+        assert export.returncode == 7 and "older than the disk" in export.stderr, export
+
+        made.accept_loss()  # meant for something else, as nobody has asked yet
+        made.start()
+        made.wait_for_log(IS_OLDER, 3)
+        assert "Put the newer database back" in made.log and f"`touch {first}/use-this-disk`" in made.log
+        made.stop()
+        assert made.data_disks() == before
+
+        made.put_back()
+        made.start()
+        made.world.wait_healthy()
+        assert not made.wrong_files() and "new id" not in made.log
+
+
+@pytest.mark.slow
+def test_accepting_the_loss_ends_healthy_holds_the_backup_and_counts_once(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 3, backup=True) as made:
+        copy(made.machine.place / "older-ssd", tmp_path / "again")
+        made.exchange(rows="older")
+        made.start()
+        made.wait_for_log(IS_OLDER, 3)
+        made.stop()
+        for command in set(re.findall("`(touch .*?)`", made.log)):
+            subprocess.run(command, shell=True, check=True)
+        made.start()
+        made.machine.wait_ready()
+        wait_until(lambda: made.backup_state() == "held", "the backup is held")
+        made.run("rm", "kept/old/1")  # its bytes may have been freed
+        made.world.wait_healthy()
+        assert made.wrong_files() == [key for key in made.files if key.startswith("new/")]
+        identity = str(made.target.home / "identity.txt")
+        made.run("backup", "restore", "kept", "--from", made.target.address, "--identity", identity, "--yes")
+        assert not made.wrong_files()
+
+        made.stop()
+        shutil.rmtree(made.ssd)
+        (tmp_path / "again").rename(made.ssd)
+        made.start()
+        made.wait_for_log(IS_OLDER, 3)
+
+
+def test_a_file_whose_bytes_were_freed_since_the_copy_is_not_called_well(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 1) as made:
+        made.start()
+        segment = min(made.machine.disks[0].glob("segments/*.seg"))
+        wait_until(lambda: segment.stat().st_blocks * 512 < 1_000_000, "the deleted file is punched")
+        made.stop()
+        made.exchange(rows="older")
+        made.start()
+        made.wait_for_log(IS_OLDER)
+        made.accept_loss()
+        made.machine.wait_ready()
+        assert made.machine.json_of("/v1/cluster")["verdict"] != "healthy"
+        wait_until(lambda: "old/1" in made.world.atoll("repair", "damaged").stdout, "it is named")
+        made.run("rm", "kept/old/1")
+        made.world.wait_healthy()
+
+
+@pytest.mark.slow
+def test_a_copy_from_the_middle_of_a_run_is_noticed_after_a_crash(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 1) as made:
+        shutil.rmtree(older := made.machine.place / "older-ssd")
+        made.start()
+        made.world.wait_healthy()
+        copy(made.ssd, older)
+        made.store("last")
+        segments = made.machine.disks[0] / "segments"
+        stored = watermark.read(segments).sequence
+        wait_until(lambda: watermark.read(segments).sequence > stored, "the watermark follows the chunks")
+        made.machine.kill()
+        made.exchange(rows="older")
+        made.start()
+        made.wait_for_log(IS_OLDER)
+
+
+@pytest.mark.slow
+def test_one_of_three_machines_heals_from_the_others_and_again_when_its_own_ssd_is_back(
+    tmp_path: Path,
+) -> None:
+    with site(tmp_path, 3, 1) as made:
+        made.exchange(rows="older")
+        seen = []
+        for _ in range(2):
+            made.start()
+            made.wait_for_log("admitted in epoch")
+            made.world.wait_healthy()
+            assert not made.wrong_files() and ids_of(made) not in seen
+            seen.append(ids_of(made))
+            made.stop()
+            made.put_back()
+
+
+@pytest.mark.slow
+def test_disks_that_were_rolled_back_with_their_databases_vouch_for_nobody(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 3) as made:
+        made.places["disks"] = made.machine.disks[:2]
+        made.exchange(rows="older", disks="older")
+        made.start()
+        made.machine.wait_ready()
+        wait_until(lambda: IS_OLDER in made.world.atoll("status").stdout, "status names the third disk")
+        made.wait_for_scrubs()
+        assert "new id" not in made.log and made.machine.json_of("/v1/cluster")["verdict"] != "healthy"
+
+
+def test_a_faulty_copy_of_a_disk_costs_no_file_of_the_original(tmp_path: Path) -> None:
+    """The copy has zeros in place of the old files, and lacks the new ones. One of these is uploaded again, so that the
+    database no longer names its bytes on the original."""
+    with site(tmp_path, 1, 1) as made:
+        made.exchange(disks="older")
+        for segment in made.machine.disks[0].glob("segments/0*"):
+            segment.write_bytes(bytes(min(segment.stat().st_size, 2_000_000)))
+        made.start()
+        made.machine.wait_ready()
+        assert {"old/2", "new/2"} <= set(made.wrong_files()) and "prefer the original" in made.log
+        assert made.machine.call("PUT", "/v1/buckets/kept/objects/new%2F2", made.files["new/2"]).status == 200
+        made.stop()
+
+        made.put_back()
+        made.machine.environment["ATOLL_SCRUB_EVERY"] = "30d"
+        made.start()
+        made.world.wait_healthy()
+        assert not made.wrong_files()
