@@ -245,8 +245,7 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
     link = disk.path / "rows"
     if exists(link):
         return
-    lost = link.resolve()
-    link.unlink(missing_ok=True)  # there may be a link whose target is lost
+    target, lost = None, link.resolve()  # there may be a link whose target is lost
     if rows is not None and disk.peer is not None:
         # The folder keeps its name, so that the database is found if its disk turns up again.
         target = rows / lost.name if lost.parent == rows.resolve() else new_folder(rows, disk.peer.name)
@@ -254,7 +253,10 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
             _make_directories(target)
         except PermissionError as error:  # a new SSD belongs to root, and the data disk is not at fault
             raise StartupError(permission_message(rows, "written", create=True)) from error
-        link.symlink_to(target)
+    if not exists(link):
+        link.unlink(missing_ok=True)
+        if target is not None:
+            link.symlink_to(target)
     sync_directory(disk.path)
 
 

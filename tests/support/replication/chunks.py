@@ -21,7 +21,14 @@ from peer.replication import fields
 from peer.replication.chunks import headers
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.ranges import answer_range, on_read_range
-from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, named_extents
+from peer.replication.chunks.rows import (
+    LIVE,
+    QUARANTINED,
+    chunk_key,
+    decode_chunk_row,
+    encode_chunk_row,
+    named_extents,
+)
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Env, Write, answer_later
 from peer.replication.fragments import holder
@@ -220,7 +227,8 @@ class WatchedRows:
         for table, key, row in writes:
             if table in ("chunks", "fragments") and row is not None:
                 state, extent = decode_chunk_row(key, row)
-                assert state != LIVE or self._files.records[extent].state == "synced", (
+                was_quarantined = self._rows.get(table, key) == encode_chunk_row(key, QUARANTINED, extent)
+                assert state != LIVE or was_quarantined or self._files.records[extent].state == "synced", (
                     "CHUNK-1: named before it was synced"
                 )
         self._rows.commit(writes, done, least_format)
