@@ -79,6 +79,8 @@ class DiskScan:
     """The file system holds nothing else. Not checked for a member."""
     rows: Location | None = None
     """Where its database is or would be, if that is outside the directory."""
+    rows_were_used: bool = False
+    """`--rows` holds a database. Not checked for a member."""
     mirrored_rows: bool = False
     """The operator has declared that `--rows` is on mirrored disks, so peers may share it. Not checked for a member."""
 
@@ -250,6 +252,7 @@ def _scan_non_member(scan: DiskScan, path: Path, machine: MachineConfig) -> Disk
         scan,
         has_own_file_system=has_own_file_system(scan.known_location),
         rows=location_of(machine.rows) if machine.rows else None,
+        rows_were_used=machine.rows is not None and any(machine.rows.glob(f"*/{DATABASE}")),
     )
     if not scan.exists and path.is_symlink():
         return replace(

@@ -279,6 +279,7 @@ class Triage:
         check = self._check
         is_new_machine = self._state_file is None and not check.previous.disks and not check.present
         if is_new_machine:
+            self._exclude_if_rows_were_used()
             self.may_bootstrap = not self.excluded  # an excluded path might hold an existing cluster (DISK-3)
             self.mount_warning = self._find_mount_warning()
         self._exclude_if_no_cluster()
@@ -291,6 +292,14 @@ class Triage:
         all_need_operator = self._paths_in_state("waiting") == list(self.excluded)
         if not self.served and all_need_operator:
             self._fatal += self.excluded
+
+    def _exclude_if_rows_were_used(self) -> None:
+        """Databases in `--rows` show that this machine had disks, which may just not be mounted (DISK-3)."""
+        rows, scans = self._machine.rows, self._check.scans.values()
+        is_intended = self._machine.join or any(scan.approved or scan.pending_join for scan in scans)
+        if rows and not is_intended and any(scan.rows_were_used for scan in scans):
+            for path, scan in list(self.served.items()):
+                self._exclude(path, exclusions.rows_were_used(path, scan, rows))
 
     def _find_mount_warning(self) -> str:
         # With `--trial`, the operator accepts directories that are not disks of their own.

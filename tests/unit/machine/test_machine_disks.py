@@ -271,6 +271,22 @@ def test_no_approval_puts_a_database_below_a_bare_mount_point(
     assert served(*paths, rows=fast).disks[0].state == "member"
 
 
+def test_databases_without_their_disks_keep_a_new_cluster_from_being_founded(tmp_path: Path) -> None:
+    """Goal (DISK-3): the disks may only be unmounted."""
+    paths, fast = (tmp_path / "a", tmp_path / "b"), tmp_path / "fast"
+    served(*paths, rows=fast)
+    (paths[0] / "rows/atoll.db").touch()
+    for path in paths:
+        shutil.rmtree(path)
+    with pytest.raises(StartupError, match="holds the databases of earlier disks") as refusal:
+        planned(*paths, rows=fast)
+    assert f"`mkdir -p {paths[0]} && touch {paths[0]}/use-this-disk`" in str(refusal.value)
+    paths[0].mkdir()
+    (paths[0] / "use-this-disk").touch()
+    plan = planned(*paths, rows=fast)
+    assert plan.may_bootstrap and states(plan) == ["new", "new"]
+
+
 def test_bad_rows_are_named(tmp_path: Path) -> None:
     with pytest.raises(Invalid, match=r"--rows .* lies inside"):
         planned(tmp_path / "a", rows=tmp_path / "a" / "fast")
