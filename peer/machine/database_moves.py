@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 from peer.base.system import exists, is_dir
 from peer.base.words import binary_size_text, counted
-from peer.errors import StartupError, invalid_argument
+from peer.errors import AtollError, StartupError, invalid_argument
 from peer.machine import exclusions
 from peer.machine.disk_scan import DiskScan
 from peer.machine.disk_sharing import DiskSharing
@@ -22,6 +23,7 @@ from peer.machine.mounts import Location, location_of
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
+from peer.runtime import older_database
 from peer.storage.datadir import MIN_FREE_BYTES, MIRRORED_FILE
 from peer.storage.relocation import DATABASE, SPARE, folder_bytes, is_movable
 from peer.storage.syscalls import file_system
@@ -75,6 +77,8 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
             plan.warnings.append(f"{stays}: {disks[path].message}")
         elif not exists(rows / DATABASE):
             plan.warnings.append(f"{stays}: it is missing; try again once its peer has run")
+        elif _is_older(path):  # the move would cut the link to the newer one
+            plan.warnings.append(f"{stays}: it is older than the disk; put the newer one back first")
         elif not is_movable(rows):
             plan.warnings.append(
                 f"{stays}: {rows} is your own link or mount, or has other files; move it by hand"
@@ -91,6 +95,12 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
             _refuse(exclusion, f"{path}: ")
     _check_room(plan)
     return plan
+
+
+def _is_older(path: Path) -> bool:
+    with suppress(AtollError, OSError):  # a damaged database is moved as it is
+        return older_database.is_older(path)
+    return False
 
 
 def _check_home(home: Path, scans: Mapping[Path, DiskScan]) -> Location:

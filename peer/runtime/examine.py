@@ -18,7 +18,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -28,15 +28,12 @@ from peer.base.addresses import address_text, covers, host_of, named_url, with_h
 from peer.base.authorities import expires_soon
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError
-from peer.recovery import watermark
 from peer.reports.records import Certificate
 from peer.runtime import older_database, preflight, tls_options
 from peer.runtime.cluster_file import known_peers
 from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir, check_rows_link
-from peer.storage.offline import OfflineRows
-from peer.storage.relocation import DATABASE
 from peer.storage.syscalls import file_system, punch_hole
 from peer.tls.certificates import Certificates, Files
 
@@ -208,16 +205,11 @@ def _directory(data: Path, running: bool) -> Iterator[Finding]:
 
 
 def _database_problem(data: Path, running: bool) -> Finding | None:
-    is_older = older_database.was_asked(data)
-    if not running:
-        try:
-            with closing(OfflineRows(data / "rows" / DATABASE)) as rows:
-                is_older = watermark.is_older(rows, data / "segments")
-        except (AtollError, OSError) as error:
-            remedy = (
-                "mount its disk; if the database is lost, start the peer, which copies it from the others"
-            )
-            return Finding("directory", PROBLEM, str(error), remedy)
+    try:
+        is_older = older_database.was_asked(data) if running else older_database.is_older(data)
+    except (AtollError, OSError) as error:
+        remedy = "mount its disk; if the database is lost, start the peer, which copies it from the others"
+        return Finding("directory", PROBLEM, str(error), remedy)
     message = f"{data}: {older_database.PROBLEM}"
     return Finding("directory", PROBLEM, message, older_database.remedy(data)) if is_older else None
 

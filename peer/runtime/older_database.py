@@ -14,7 +14,7 @@ import asyncio
 import logging
 import secrets
 import shlex
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +30,8 @@ from peer.runtime.cluster_file import address_book, known_cluster
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir, unusable
 from peer.storage.durable import sync_directory
-from peer.storage.relocation import OLDER_NOTE
+from peer.storage.offline import OfflineRows
+from peer.storage.relocation import DATABASE, OLDER_NOTE
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
 
@@ -54,6 +55,12 @@ def remedy(data: Path) -> str:
         " data, this disk rejoins by itself. Otherwise accept the loss of all changes since the copy was made:"
         f" `touch {shlex.quote(str(data / USE_FILE))}`."
     )
+
+
+def is_older(data: Path) -> bool:
+    """Whether the database of a stopped peer is older than its disk. Raises AtollError or OSError if it is unreadable."""
+    with closing(OfflineRows(data / "rows" / DATABASE)) as rows:
+        return watermark.is_older(rows, data / "segments")
 
 
 def was_asked(data: Path) -> bool:
