@@ -357,10 +357,11 @@ class MachineSupervisor:
         if self._ready_peers():
             self._first_ready_s = self._first_ready_s or time.monotonic()
         self._publish_status()
-        if self._running_paths():
+        if not self._may_serve():
+            self._close_ports()  # so that clients go to another machine, rather than wait here
+        if self._running_paths() or self._enrollment.child is not None:
             return None
-        self._close_ports()  # so that clients go to another machine, rather than wait here
-        return None if self._enrollment.child is not None else self._exit_code(last_ended)
+        return self._exit_code(last_ended)
 
     def _check_peers(self) -> Child | None:
         """Handle the peers that have ended, and kill those that hang. Return the last one that has ended."""
@@ -474,9 +475,13 @@ class MachineSupervisor:
         """Return the problems of the disks, but only if no peer here or on another machine can send the alert."""
         # Before they ended, the peers noted on the board whether another machine can send alerts.
         other_machines_alert = bool(self._board.others_alert[0])
-        if other_machines_alert or not all(map(self._has_older_database, self._running_paths())):
+        if other_machines_alert or self._may_serve():
             return []
         return [disk.message for disk in self._disks() if disk.state in DISK_CODES]
+
+    def _may_serve(self) -> bool:
+        """Whether a peer runs that does not wait because of an older database."""
+        return not all(map(self._has_older_database, self._running_paths()))
 
     def _has_older_database(self, path: Path) -> bool:
         child = self._peers.get(path, Task()).child

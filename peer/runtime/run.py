@@ -13,7 +13,7 @@ import gc
 import logging
 import os
 import signal
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -180,7 +180,6 @@ async def _run_until_signal(
     """
     loop = asyncio.get_running_loop()
     returns_s = loop.time()
-    why: AtollError
     while not stop.is_set():
         present = config
         if shared is None:
@@ -189,6 +188,13 @@ async def _run_until_signal(
         try:
             return await _run_once(present, directory, stop, supervisor, shared)
         except advertise.Moved:
+            continue
+        except older_database.Older as older:
+            await _unless(stop, _settle_older_database(present, directory, older, stop, supervisor))
+            if (
+                shared is not None
+            ):  # `serve` may have closed the clients' ports, and starts it again with open ones
+                return
             continue
         except _COMES_BACK as error:
             why = error.with_traceback(None)  # the traceback would keep the former peer's buffers in memory
@@ -199,31 +205,25 @@ async def _run_until_signal(
                     "if `atoll peer` is started again on this directory, it joins again, under a new id"
                 )
             return
-        if isinstance(why, older_database.Older):
-            if (reason := await _wait_for_way_on(present, directory, why, stop, supervisor)) is None:
-                continue
-            why = reason
         await _pause(returns_s - loop.time(), stop)
         returns_s = loop.time() + RETURNS_EVERY_S
         if not await _come_back(present, directory, why, stop):
             return
 
 
-async def _wait_for_way_on(
+async def _settle_older_database(
     config: PeerConfig,
     directory: DataDir,
-    why: older_database.Older,
+    older: older_database.Older,
     stop: asyncio.Event,
     supervisor: Supervisor,
-) -> AtollError | None:
-    """As `older_database.wait`, but return None at `stop`, too."""
+) -> None:
+    """Return once the operator has accepted the database, or the peer has rejoined with a new one."""
     supervisor.set_peer(lambda: [f"{older_database.PROBLEM}. {older_database.remedy(directory.path)}"])
-    keys = identity_files.cluster_keys(config, directory)
-    waiting = asyncio.ensure_future(older_database.wait(config, directory, keys, why))
-    try:
-        return waiting.result() if await _unless(stop, waiting) else None
-    finally:
-        supervisor.set_peer(None)
+    why = await older_database.wait(config, directory, identity_files.cluster_keys(config, directory), older)
+    supervisor.set_peer(None)
+    if why is not None:
+        await _come_back(config, directory, why, stop)
 
 
 async def _pause(delay_s: float, stop: asyncio.Event) -> None:
@@ -285,7 +285,7 @@ def _overrules(why: AtollError) -> bool:
     return isinstance(why, Overruled) or (isinstance(why, LeftOut) and why.overrules)
 
 
-async def _unless(stop: asyncio.Event, work: Awaitable[object]) -> bool:
+async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, object]) -> bool:
     """Run `work` and return True, or raise what it raises. If `stop` is set first, cancel `work` and return False."""
     task = asyncio.ensure_future(work)
     signalled = asyncio.ensure_future(stop.wait())

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -12,6 +14,11 @@ import pytest
 from peer.recovery import watermark
 from tests.support.cluster.wrong_disks import IS_OLDER, Site, copy, site
 from tests.support.waiting import wait_until
+
+
+def is_closed(port: int) -> bool:
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == errno.ECONNREFUSED
 
 
 def ids_of(made: Site) -> set[str]:
@@ -28,8 +35,10 @@ def test_the_stale_half_of_a_mirror_changes_nothing_and_the_current_one_serves_a
         assert export.returncode == 7 and "older than the disk" in export.stderr, export
 
         made.accept_loss()  # meant for something else, as nobody has asked yet
-        made.start()
+        made.start("--rows", str(made.machine.new_disk(9)), "--yes")
         made.wait_for_log(IS_OLDER, 3)
+        assert f"the database of {first} is not moved" in made.log
+        wait_until(lambda: is_closed(made.machine.port), "clients are sent elsewhere")
         assert "Put the newer database back" in made.log and f"`touch {first}/use-this-disk`" in made.log
         made.stop()
         assert made.data_disks() == before

@@ -14,7 +14,7 @@ import pytest
 from tests.support.cluster.wrong_disks import IS_OLDER, STATES, Site, site
 from tests.support.waiting import wait_until
 
-WAITS = (IS_OLDER, "its rows are missing", "it is empty", "is missing", "under the new id", "starts again in")
+WAITS = (IS_OLDER, "its rows are missing", " is empty", "is missing", "under the new id", "starts again in")
 """How the log says that a disk is not in use."""
 IN_CI = {(1, "half", "half", "older")}
 
@@ -71,7 +71,9 @@ def serve_again(made: Site) -> None:
 def test_the_right_disks_bring_every_file_back(
     tmp_path: Path, machines: int, rows: str, disks: str, target: str
 ) -> None:
-    with site(tmp_path, machines, 3 if machines == 1 else 1, backup=True) as made:
+    # Without any of its disks, only a service's state directory tells a machine from a new one.
+    service = rows == disks == "missing"
+    with site(tmp_path, machines, 3 if machines == 1 else 1, backup=True, service=service) as made:
         made.exchange(rows=rows, disks=disks, target=target)
         made.start()
         if let_it_run(made, may_heal=machines > 1):

@@ -74,9 +74,9 @@ class Site:
         address = f"{self.machine.name}:{self.target.address}"
         self.run("backup", "add", "usb", "--to", address, "--encrypt-to", self.target.recipient)
 
-    def start(self) -> None:
+    def start(self, *options: str) -> None:
         self._log_start = len(self.machine.log)
-        self.machine.start()
+        self.machine.start(*options)
 
     def stop(self) -> None:
         if self.machine.running:
@@ -161,12 +161,16 @@ class Site:
 
 
 @contextmanager
-def site(home: Path, machines: int, disks: int, *, backup: bool = False) -> Iterator[Site]:
+def site(
+    home: Path, machines: int, disks: int, *, backup: bool = False, service: bool = False
+) -> Iterator[Site]:
     """A stopped machine with copies from before its last run, in which files were stored and one was deleted."""
     with MachineWorld(home, machines, disks, environment=KEEN, start=False) as world:
         made = Site(world, Target.folder(home / "usb"))
         made.ssd.mkdir()
         made.machine.options += ["--rows", str(made.ssd)]
+        if service:
+            made.machine.environment["STATE_DIRECTORY"] = str(home / "state")
         for machine in world.machines:
             machine.module = "tests.support.backup.brisk"
             machine.start()
