@@ -37,7 +37,7 @@ from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.machine.triage import Triage
 from peer.reports.disk_fault import DiskFault
-from peer.runtime.older_database import was_asked
+from peer.runtime import older_database
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
@@ -75,6 +75,15 @@ class DiskPlan(NamedTuple):
     def message(self) -> str:
         problem = with_hardware(with_path(self.path, self.problem), self.hardware)
         return f"{problem}. {self.remedy}" if self.problem else ""
+
+    def with_older_database(self) -> DiskPlan:
+        return self._replace(
+            state="waiting",
+            problem=older_database.PROBLEM,
+            remedy=older_database.remedy(self.path),
+            hardware="",  # another disk is at fault
+            fault={"older_database": True, "approval": older_database.approval(self.path)},
+        )
 
     @property
     def warning(self) -> str:
@@ -211,7 +220,7 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
             _link_rows(disk, plan.machine.rows)
         _write_record(disk, disk.record)
         # If the peer has asked whether to use an older database, the answer is left for it (OLDER-3).
-        for name in (FAILED_FILE,) if was_asked(path) else (FAILED_FILE, USE_FILE):
+        for name in (FAILED_FILE,) if older_database.was_asked(path) else (FAILED_FILE, USE_FILE):
             if exists(path / name):
                 (path / name).unlink()
                 sync_directory(path)

@@ -490,11 +490,7 @@ class MachineSupervisor:
     def _disks(self) -> list[DiskPlan]:
         """The planned disks, with the problem that only a disk's peer can find."""
         return [
-            disk._replace(
-                state="waiting", problem=older_database.PROBLEM, remedy=older_database.remedy(disk.path)
-            )
-            if self._has_older_database(disk.path)
-            else disk
+            disk.with_older_database() if self._has_older_database(disk.path) else disk
             for disk in self._plan.disks
         ]
 

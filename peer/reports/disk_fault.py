@@ -10,6 +10,8 @@ class DiskFault(TypedDict, total=False):
     """Where the disk belongs, if nothing is mounted there."""
     missing_rows: str
     """Where its database belongs, if only that is missing."""
+    older_database: bool
+    """Its database is an old copy."""
     approval: str
     """The command by which the operator accepts the directory as it is."""
     broken: bool

@@ -37,7 +37,7 @@ from ring.eviction import lost_majorities
 
 log = logging.getLogger("atoll.peer")
 
-PROBLEM = "its database is older than the disk, such as a copy or the stale half of a mirror"
+PROBLEM = "its database is older than the disk"
 RETRY_S = 1.0
 
 
@@ -49,11 +49,15 @@ class Older(rejoin.Forgot):
         self.member, self.mark = member, mark
 
 
+def approval(data: Path) -> str:
+    return f"touch {shlex.quote(str(data / USE_FILE))}"
+
+
 def remedy(data: Path) -> str:
     return (
-        "Put the newer database back, and restart Atoll. If it is lost, start all other machines: if they have the"
-        " data, this disk rejoins by itself. Otherwise accept the loss of all changes since the copy was made:"
-        f" `touch {shlex.quote(str(data / USE_FILE))}`."
+        "It may be a copy, or from the stale half of a mirror: put the newer database back, and restart Atoll. If that"
+        " is lost, start all other machines, and the disk rejoins by itself if they have the data. Otherwise accept the"
+        f" loss of all changes since the copy was made: `{approval(data)}`."
     )
 
 

@@ -45,7 +45,7 @@ class Disks:
         self.served: set[str] = set()
         """The members whose disk a living supervisor lists."""
         self.missing_rows: set[str] = set()
-        """The members of which only the database is missing."""
+        """The members of which only the database is missing, or is an old copy."""
         self.readable: set[str] = set()
         """The members whose disk is out of use, but can still be copied."""
         self.shares: dict[str, str] = {}
@@ -66,6 +66,8 @@ class Disks:
         size = own_report.get("disk_bytes", member.weight if member else 0)
         if _missing_home(disk):
             steps = self._steps_to_regain_rows(reporter, disk)
+        elif (fault := _fault_of(disk)).get("older_database"):
+            steps = _steps_for_older_database(machine, fault["approval"])
         else:
             steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
         # A member that answers although this path is not in use must be running from another path.
@@ -120,7 +122,7 @@ class Disks:
             self.steps[member] = steps
             if _fault_of(disk).get("readable"):
                 self.readable.add(member)
-            if _missing_home(disk):
+            if _missing_home(disk) or _fault_of(disk).get("older_database"):
                 self.missing_rows.add(member)
 
     def is_unusable(self, member: str) -> bool:
@@ -188,6 +190,15 @@ def _fault_of(disk: DiskReport) -> DiskFault:
 def _missing_home(disk: DiskReport) -> str:
     """The directory of `--rows`, if the disk lacks only its database there; otherwise ""."""
     return os.path.dirname(_fault_of(disk).get("missing_rows", ""))
+
+
+def _steps_for_older_database(machine: str, approval: str) -> list[Step]:
+    remark = "with its newest databases, not a copy or the stale half of a mirror"
+    purpose = f"run this on {machine} to accept the loss of what only they had"
+    return [
+        step("restart", machine=machine, purpose=remark),
+        step("run", machine=machine, purpose=purpose, command=approval, otherwise="they are lost"),
+    ]
 
 
 def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -> list[Step]:

@@ -39,7 +39,7 @@ def test_the_stale_half_of_a_mirror_changes_nothing_and_the_current_one_serves_a
         made.wait_for_log(IS_OLDER, 3)
         assert f"the database of {first} is not moved" in made.log
         wait_until(lambda: is_closed(made.machine.port), "clients are sent elsewhere")
-        assert "Put the newer database back" in made.log and f"`touch {first}/use-this-disk`" in made.log
+        assert "put the newer database back" in made.log and f"`touch {first}/use-this-disk`" in made.log
         made.stop()
         assert made.data_disks() == before
 
@@ -136,7 +136,11 @@ def test_disks_that_were_rolled_back_with_their_databases_vouch_for_nobody(tmp_p
         made.machine.wait_ready()
         wait_until(lambda: IS_OLDER in made.world.atoll("status").stdout, "status names the third disk")
         made.wait_for_scrubs()
+        status = " ".join(made.world.atoll("status").stdout.split())
+        assert "with its newest databases" in status and "Mount" not in status, status
         assert "new id" not in made.log and made.machine.json_of("/v1/cluster")["verdict"] != "healthy"
+        subprocess.run(re.findall("`(touch .*?)`", status)[0], shell=True, check=True)
+        made.world.wait_healthy()
 
 
 def test_a_faulty_copy_of_a_disk_costs_no_file_of_the_original(tmp_path: Path) -> None:
