@@ -141,7 +141,7 @@ groups:
   - name: atoll-disks
     rules:
       - alert: AtollDiskFull
-        expr: atoll_peer_flag{flag="full"} > 0
+        expr: atoll_peer_flag{flag="full"} > 0 unless ignoring (flag, path) atoll_database_disk_used_ratio >= 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -155,6 +155,24 @@ groups:
         annotations:
           summary: "The disk of {{ or $labels.peer_name $labels.instance }} will be full within three days"
           description: The estimate uses the rate of the last six hours. Add peers, or free space.
+          runbook: docs/troubleshoot.md#full-disks
+      - alert: AtollDatabaseDiskFull
+        expr: max without (peer_name) (atoll_database_disk_used_ratio) >= 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }}, which holds databases, is full"
+          description: Their peers take no new data. Free space there, or move the databases to a larger disk with --rows.
+          runbook: docs/troubleshoot.md#full-disks
+      - alert: AtollDatabaseDiskFillsUp
+        expr: |
+          max without (peer_name) (atoll_database_disk_used_ratio) > 0.85
+          or max without (peer_name) (predict_linear(atoll_database_disk_used_ratio[6h], 3 * 86400)) > 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }}, which holds databases, is filling up"
+          description: It is over 85 % full, or will be full within three days. Free space there, or give a larger --rows.
           runbook: docs/troubleshoot.md#full-disks
       - alert: AtollCapacityUsed
         expr: atoll_disk_used_bytes / atoll_disk_capacity_bytes > 0.85

@@ -11,6 +11,7 @@ from typing import Final
 
 from peer.alerts.early_warnings import SLACK, early_faults
 from peer.reports.records import Cluster
+from peer.status.capacity.database_disks import database_disks
 from peer.status.members import Snapshot
 from peer.status.node_status import FILLING, NEARLY_FULL, used_part
 from peer.status.summary.facts import UNUSABLE_DISK_CODES
@@ -106,7 +107,7 @@ def _space_faults(fractions: Collection[float], reported: Collection[str], *, is
 
 
 def used_fractions(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
-    """How full each peer is, from 0 to 1, by name.
+    """How full each peer and each database disk is, from 0 to 1, by name.
 
     This is the figure that status shows, which leaves out other files on the disk. If these have nearly filled the file
     system, its own figure is used when that is higher.
@@ -117,4 +118,8 @@ def used_fractions(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
             info = snapshot.info(node["id"])
             of_disk = 1 - info["storage"]["free_bytes"] / size if (size := info.get("disk_bytes")) else 0
             fractions[node["name"]] = max(by_atoll, of_disk) if of_disk >= NEARLY_FULL - SLACK else by_atoll
+    # An older peer that sends alerts cannot see database disks, and would report their faults as resolved (ALERT-9).
+    reports = (snapshot.info(member.id) for member in snapshot.answering)
+    if all("database_disk" in report for report in reports if report.get("alerts")):
+        fractions |= {disk.name: disk.report["used_part"] for disk in database_disks(snapshot)}
     return fractions

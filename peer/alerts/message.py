@@ -12,6 +12,7 @@ from peer.alerts.early_warnings import DISK_WARNINGS, SHORT_DAYS
 from peer.alerts.faults import used_fractions
 from peer.base.words import counted, names, with_verb
 from peer.reports.records import Cluster
+from peer.status.capacity.database_disks import advice_for, database_disks
 from peer.status.health_texts import remedy
 from peer.status.members import Snapshot
 from peer.status.node_status import FILLING, NEARLY_FULL
@@ -67,7 +68,7 @@ def compose_message(
     """
     summary = cluster["summary"]
     filling = {name: used for name, used in used_fractions(cluster, snapshot).items() if used >= FILLING}
-    shortage, shortage_remedy = _describe_shortage(cluster, filling, reminds_of_it="room_short" in still)
+    shortage, shortage_remedy = _describe_shortage(cluster, snapshot, filling, reminds="room_short" in still)
     title, advice = summary["title"], list(summary["advice"])
     if shortage and cluster["verdict"] != "unavailable":  # deleting needs a majority
         advice.append(shortage_remedy)
@@ -114,22 +115,28 @@ def _detail_lines(cluster: Cluster, filling: Mapping[str, float]) -> Iterator[st
 
 
 def _describe_shortage(
-    cluster: Cluster, filling: Mapping[str, float], *, reminds_of_it: bool
+    cluster: Cluster, snapshot: Snapshot, filling: Mapping[str, float], *, reminds: bool
 ) -> tuple[str, str]:
     """Return a phrase about the lack of space, and its remedy; both are "" if there is enough.
 
     The status document has the figures and perhaps a remedy, but no such phrase. `filling` has the used fraction of each
-    peer that is filling up. `reminds_of_it` is true in a reminder of the fault "room_short".
+    disk that is filling up. `reminds` is true in a reminder of the fault "room_short".
     """
     status_remedy = cluster["room"].get("remedy") if "room" in cluster else None
+    own_remedies = {disk.name: advice_for(snapshot, disk)["remedy"] for disk in database_disks(snapshot)}
     if filling:
         nearly_full = [name for name, used in filling.items() if used >= NEARLY_FULL]
         disks_are = with_verb(disks(cluster, nearly_full or filling))
-        advice = status_remedy or remedy("disk_full", disks(cluster, filling))
+        data_disks = disks(cluster, [name for name in filling if name not in own_remedies])
+        advice = (
+            (status_remedy or remedy("disk_full", data_disks)) if data_disks else own_remedies[min(filling)]
+        )
         return f"{disks_are} {'nearly full' if nearly_full else 'filling up'}", advice
     days = cluster["room"].get("full_in_days") if "room" in cluster else None
     # A reported "room_short" stays open until the forecast is well above SHORT_DAYS, and its reminder needs the figure.
-    if days and (reminds_of_it or days < SHORT_DAYS):
+    if days and (reminds or days < SHORT_DAYS):
+        if disk := cluster["room"].get("limited_by"):
+            return f"{disk} will be full in about {counted(days, 'day')}", own_remedies[disk]
         return f"the disks will be full in about {counted(days, 'day')}", status_remedy or SPACE_REMEDY
     return "", ""
 

@@ -19,6 +19,7 @@ from typing import Final, Literal, NamedTuple
 from peer.base.accepting import resolve, unusable_port
 from peer.base.remedies import SERVICE_CONFIG
 from peer.reports.disk_fault import DiskFault
+from peer.reports.report import UnusedDatabase
 
 SLOTS: Final = 64
 BACKLOG: Final = 4096
@@ -82,6 +83,7 @@ class Notice(NamedTuple):
     """`name`, `host_name` and `given` of a `MachineReport`."""
     ports: tuple[int, ...] = ()
     """The peer ports of the members."""
+    unused: tuple[UnusedDatabase, ...] = ()
 
 
 class Board:
@@ -155,7 +157,7 @@ class Board:
             ]
             for *texts, fault in notice.disks[:SLOTS]
         ]
-        parts = [waits, disks, notice.absent[:SLOTS], notice.machine, notice.ports]
+        parts = [waits, disks, notice.absent[:SLOTS], notice.machine, notice.ports, notice.unused[:SLOTS]]
         body = json.dumps(parts, ensure_ascii=False).encode(errors="backslashreplace")
         whole = _HEAD.pack(len(body), zlib.crc32(body)) + body
         self._memory[_NOTICE_AT : _NOTICE_AT + len(whole)] = whole
@@ -166,9 +168,9 @@ class Board:
         if head != self._read[0]:
             body = self._memory[_NOTICE_AT + _HEAD.size : _NOTICE_AT + _HEAD.size + head[0]]
             if body and zlib.crc32(body) == head[1]:
-                waits, disks, absent, machine, ports = json.loads(body)
+                waits, disks, *others = json.loads(body)
                 disks = tuple(DiskNotice(*disk) for disk in disks)
-                self._read = head, Notice(tuple(waits), disks, tuple(absent), tuple(machine), tuple(ports))
+                self._read = head, Notice(tuple(waits), disks, *map(tuple, others))
         return self._read[1]
 
 

@@ -25,6 +25,7 @@ Reading the disks
     mounts            finds the mount point and the file system of a path
     hardware          finds the disks below a file system, with model and serial number
     mount_monitor     notices that an idle disk has failed
+    unused_databases  finds the folders in `--rows` that no peer uses
     roster            the files in which a machine remembers its disks
 
 Planning

@@ -22,6 +22,8 @@ from peer.machine.database_moves import outside
 from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.settings import MachineConfig
+from peer.machine.unused_databases import find_unused
+from peer.reports.report import UnusedDatabase
 
 log = logging.getLogger("atoll.serve")
 
@@ -53,6 +55,7 @@ class Planner:
         self._overdue_jobs: set[Child] = set()
         self._last_scan_s = 0.0
         self._logged_warnings: set[str] = set()
+        self._search: tuple[MachinePlan, Child] | None = None
         self.replan(config, running=(), starting=())
 
     def replan(self, config: MachineConfig, running: Collection[Path], starting: Collection[Path]) -> None:
@@ -100,6 +103,13 @@ class Planner:
         if time.monotonic() > self._last_scan_s + RESCAN_INTERVAL_S:
             self._start_scans(self.plan.machine, unserved)
         return has_changed
+
+    def unused_databases(self) -> tuple[UnusedDatabase, ...]:
+        """Searches in the background, once for each plan. A new plan has just read the disks, so none is woken."""
+        if self._search is None or (self._search[0] is not self.plan and _has_ended(self._search[1])):
+            self._search = self.plan, self._children.job(partial(find_unused, self.plan, self.scans))
+        plan, job = self._search
+        return job.value if job.value and plan is self.plan else ()
 
     def log_new_warnings(self) -> None:
         plan = self.plan

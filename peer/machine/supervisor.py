@@ -464,6 +464,7 @@ class MachineSupervisor:
             absent=absent,
             machine=(name, default_name, is_name_given),
             ports=tuple(peer.peer_port for peer in _peers_in_state(self._plan, "member")),
+            unused=self._planner.unused_databases(),
         )
         if notice != self._notice:
             self._board.post(notice)

@@ -8,6 +8,7 @@ from peer.base.buffers import BufferPool
 from peer.metrics.cluster import FLAGS
 from peer.metrics.families import Families, counter, counters, gauge, gauges, histogram
 from peer.status.local.sources import Sources
+from peer.status.local.space import database_disk
 from peer.status.local.vitals import Vitals
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.monitor import DiskMonitor
@@ -44,6 +45,12 @@ def of_space(sources: Sources) -> Families:
         ("preallocated", "Bytes preallocated for the next chunks.", files["preallocated_bytes"]),
     ):
         yield gauge(f"atoll_disk_{name}_bytes", text, value)
+    yield gauges(
+        "atoll_database_disk_used_ratio",
+        "How full the file system of the database is, if the chunks are on another; 1 while the peer refuses data.",
+        ["path"],
+        {disk["path"]: disk["used_part"]} if (disk := database_disk(sources)) else {},
+    )
 
 
 def _behaviour(vitals: Vitals) -> Families:

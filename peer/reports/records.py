@@ -101,6 +101,22 @@ class Disk(TypedDict):
     """Model and serial number of the disk that is or was in use there, if it has reported them."""
 
 
+class DatabaseDisk(TypedDict):
+    """A file system that holds a peer's database apart from its chunks."""
+
+    file_system: str
+    """An id that is equal for the peers that share it."""
+    path: str
+    movable: bool
+    """Whether `path` is the directory of `--rows`. Otherwise it is the mount point behind your own link or mount."""
+    used_part: Amount
+    """From 0 to 1, with the files of other programs. It is 1 only if the peer finds no room there."""
+    free_bytes: Count
+    """Without the reserve for deletions."""
+    full: bool
+    """Whether the peer refuses new data only for lack of room there."""
+
+
 class NodeFacts(Member, Addresses):
     self: bool
     """Whether it is the one that answers."""
@@ -108,6 +124,7 @@ class NodeFacts(Member, Addresses):
     """The name of its machine."""
     disk: NotRequired[Disk]
     """Absent unless it runs under `atoll serve`, and a peer of its machine has told the one that answers."""
+    database_disk: NotRequired[DatabaseDisk]
     state: State
     whole: bool
     """Whether it counts as a copy: it lives, answers, votes and writes, and is not known to lack anything."""
@@ -552,6 +569,8 @@ class Room(TypedDict):
 
     bytes: Count
     """Large objects of about this size in all would fill the first disk."""
+    limited_by: NotRequired[str]
+    """The disk of some databases, if that fills first. `bytes` is then for objects like the present ones."""
     message: str
     remedy: NotRequired[str]
     """How to get more, once a disk is filling up."""
@@ -657,7 +676,7 @@ class ClusterFacts(Health):
     """How to add a machine, as a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
-    stale_uploads, space_unexplained and databases_outgrow_memory."""
+    stale_uploads, space_unexplained, databases_outgrow_memory and former_database."""
 
 
 class Cluster(ClusterFacts):

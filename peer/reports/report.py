@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
+from peer.reports import records
 from peer.reports.backups import BackupReport, RestoreReport
 from peer.reports.disk_fault import DiskFault
 from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
@@ -167,6 +168,17 @@ class DiskReport(TypedDict):
     hardware: NotRequired[str]
     shares: NotRequired[str]
     fault: NotRequired[DiskFault]
+
+
+class UnusedDatabase(TypedDict):
+    """A folder in the directory of `--rows` that belongs to a disk of this machine on which no peer runs."""
+
+    path: str
+    member: str
+    epoch: tuple[int, int]
+    """Generation and number of its last ring."""
+    diverged: bool
+    """Whether it is known to have been left behind by an override of the ring."""
 
 
 class MachineReport(TypedDict):
@@ -347,6 +359,8 @@ class Report(TypedDict, total=False):
     cache: CacheReport
     rows_apart: tuple[str, str] | None
     """File system and directory of its rows, if they lie on another disk than its chunks, and that is no mirror."""
+    database_disk: records.DatabaseDisk | None
+    """None if its database is with its chunks. Absent before 0.32."""
     full: str
     """What its full disk refuses."""
     takes_deletions: bool
@@ -357,6 +371,7 @@ class Report(TypedDict, total=False):
     """What computes its fragments; "" until it has needed one."""
     start_problem: str
     """Why its program could not start again; "" if nothing is known."""
+    unused_databases: list[UnusedDatabase]
     machine: MachineReport
     disks: list[DiskReport]
     """All disks of its machine; none unless it runs under `atoll serve`."""

@@ -26,7 +26,7 @@ deltas           compresses a report against the previous one
 disks            the disks of machines under `atoll serve`, and their faults
 node_status      sums up one peer's state in a word and a severity
 backups          the state of each backup, with warnings and remedies
-precautions      notes that no backup or alert is set up
+precautions      notes that no backup or alert is set up, or that a former member's database is left
 restores         the status of an unfinished restore
 reasons          the health rules that need only the peers' own reports
 health_texts     the wording of every health code

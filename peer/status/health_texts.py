@@ -589,6 +589,26 @@ def renew_certificate(machine: str, *, by_setup: bool) -> Advice:
     return advice(step("renew", machine=machine, purpose=f"{how}; no restart is needed"))
 
 
+DATABASE_DISK_FILLING = _code(
+    "database_disk_filling",
+    "Free space there, or give a larger --rows.",
+    _minor(45, "{disk} {is} filling up"),
+)
+
+
+def database_disk_short(disk: str, used_part: float, *, is_full: bool) -> Reason:
+    if is_full:
+        return DISK_FULL(f"{disk} is full: it holds databases, whose peers take no new data", subject=disk)
+    return DATABASE_DISK_FILLING(f"{disk} is {100 * used_part:.0f} % full: it holds databases", subject=disk)
+
+
+def move_databases(machine: str, *, is_service: bool) -> Step:
+    how = "run this" if is_service else "restart `atoll serve` with these options"
+    purpose = f"mount a larger SSD at DIR on {machine}, `touch DIR/mirrored` if it is a mirror, and {how}"
+    command = "sudo atoll setup --rows DIR" if is_service else "--rows DIR --yes"
+    return step("run", machine=machine, purpose=purpose, command=command, otherwise="that is not enough")
+
+
 DISK_UNRELIABLE = _code(
     "disk_unreliable",
     "Replace the disk of {peers}. If the new one does the same, check cables and memory.",

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from peer.reports.records import Chunk, Fragment, Node, NodeFacts, Severity, Standing
+    from peer.reports.report import Report
 
 FINE: Final = "fine"
 CAUTION: Final = "mind"
@@ -83,6 +84,12 @@ def has_unusable_disk(node: NodeFacts) -> bool:
     return "disk" in node and node["disk"]["state"] in DISK_CODES
 
 
+def full_database_disk(peer: NodeFacts | Report) -> str:
+    """The path of the disk of the peer's database, if only that disk is full; otherwise ""."""
+    disk = peer.get("database_disk")
+    return disk["path"] if disk and disk["full"] else ""
+
+
 def is_skewed(skew_s: float) -> bool:
     return abs(skew_s) > MAX_SKEW_S
 
@@ -101,6 +108,8 @@ def _worst_condition(node: NodeFacts) -> tuple[str, Severity]:
         return DOWN_WORDS.get(state, "not seen yet"), URGENT
     if state == "suspect":
         return "suspected", CAUTION
+    if full_database_disk(node):
+        return "database disk full", CAUTION
     for flag, word in FLAG_WORDS.items():
         if flag in node.get("flags", ()):
             return word, CAUTION

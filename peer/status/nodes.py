@@ -90,4 +90,6 @@ class _EntryBuilder:
             node["flags"] = sorted({*node["flags"], "full"})
         if disk := snapshot.disks.of_member.get(member.id):
             node["disk"] = disk
+        if used_bytes is not None and (database_disk := snapshot.info(member.id).get("database_disk")):
+            node["database_disk"] = database_disk
         return node

@@ -10,7 +10,7 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice, for_services
 from peer.status import distances, node_status, precautions
-from peer.status.capacity import explain, memory, room, shortage
+from peer.status.capacity import database_disks, explain, memory, room, shortage
 from peer.status.members import Snapshot
 from peer.status.placement.ringview import epoch_of
 from peer.status.reasons import hanging
@@ -112,6 +112,7 @@ class Overview:
         free = room.of_cluster(snapshot.epoch, shortage.free_after_moves(snapshot), unusable)
         if not free:
             return None
+        free = database_disks.limit_room(snapshot, free)
         if free["bytes"] and refused != "none":
             free = {"bytes": 0, "message": "no room for more: too few disks take writes"}
         is_filling = any(
@@ -187,6 +188,6 @@ def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
         facts["alerts"] = alerts
     if facts["verdict"] == "healthy":
         notes += precautions.missing_precaution_notes(snapshot)
-    notes += memory.memory_notes(snapshot)
+    notes += memory.memory_notes(snapshot) + precautions.former_database_notes(snapshot)
     if notes:
         facts["notes"] = notes

@@ -1,7 +1,9 @@
-"""The status of two precautions: notes that no backup or no alert is set up, and a summary of how alerts are delivered.
+"""The status of precautions: notes on a missing backup or alert and on former databases, and how alerts are delivered.
 
 A note is advice. It does not affect the cluster's health.
 """
+
+from shlex import quote
 
 from peer.base.times import iso_time
 from peer.base.words import with_verb
@@ -34,6 +36,30 @@ def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
         )
         notes.append({"code": "no_alert", "message": message})
     return notes
+
+
+def former_database_notes(snapshot: Snapshot) -> list[Reason]:
+    """Name the folders that former members have left in the directory of `--rows`, where nothing is erased any more."""
+    epoch, messages = snapshot.epoch, set()
+    members = {member.id for member in epoch.everybody}
+    for peer in snapshot.answering:
+        sudo = "sudo " if peer.zone in snapshot.setup_machines else ""
+        for database in snapshot.info(peer.id).get("unused_databases", ()):
+            path, (generation, number) = database["path"], database["epoch"]
+            if (
+                database["member"] in members or (generation, number) > epoch.order
+            ):  # this peer's ring may lag
+                continue
+            todo = f"Delete it there: `{sudo}rm -r {quote(path)}`."
+            if database["diverged"] or generation != epoch.generation:
+                todo = (
+                    "Keep it while any file may be missing: after a forced ring, it can hold the only copy."
+                )
+            messages.add(
+                f"{path} on {peer.zone} is the database of a disk that has left the ring, and may still hold small"
+                f" files and names that were deleted since. {todo}"
+            )
+    return [{"code": "former_database", "message": message} for message in sorted(messages)]
 
 
 def alert_summary(snapshot: Snapshot) -> AlertSummary | None:

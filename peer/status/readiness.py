@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from peer.replication.replica import Replica
 from peer.reports.report import Report
+from peer.status.node_status import full_database_disk
 from peer.status.reasons import lacks_master, read_only
 from peer.status.tolerance.reach import cut_from
 from ring.epoch import Epoch
@@ -20,7 +21,7 @@ def unready_reasons(
     if (epoch := replica.epochs.current) is not None:
         reasons += minority_reasons(epoch, is_living, cut_from(own_report))
     if own_report.get("full") and not for_reads:
-        reasons.append("the disk is below its free-space floor")
+        reasons.append(f"{full_database_disk(own_report) or 'the disk'} is below its free-space floor")
     if read_only(own_report) and not for_reads:
         reasons.append("the disk is read-only")
     # Most peers were lost, and an operator has forced a new ring. This peer may lack data that other survivors have.

@@ -17,6 +17,7 @@ from peer.reports.records import Certificate, Reason
 from peer.reports.report import Backlog, Report
 from peer.status import health_texts as texts
 from peer.status.local import damage_log
+from peer.status.node_status import full_database_disk
 
 Reported = tuple[str, Report, Collection[str]]
 """A living peer's name, its report ({} if it did not answer just now), and its flags in gossip."""
@@ -67,6 +68,8 @@ def _database_damaged(peer: _Peer) -> Reason | None:
 
 
 def _disk_full(peer: _Peer) -> Reason | None:
+    if full_database_disk(peer.report):  # `capacity.database_disks` reports that disk
+        return None
     cause = peer.report.get("full")
     return texts.disk_full(peer.name, cause) if cause or "full" in peer.flags else None
 

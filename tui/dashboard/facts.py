@@ -116,13 +116,17 @@ def _code(coding: Coding) -> Text:
 
 
 def _fullest(cluster: Cluster) -> Text:
-    """The fullest peer, by the used part of its room; a dash if that is known of no peer."""
+    """The fullest peer or database disk, by the used part of its room; a dash if that is known of no peer."""
     parts = [(part, peer) for peer in cluster.peers if (part := peer.used_part) is not None]
     if not parts:
         return Text(DASH)
     part, peer = max(parts, key=lambda one: one[0])
-    full = f" {_percent(part)}", colour_of(peer.standing["space"])
-    return Text.assemble(peer.name, full, f", {size_words(free_bytes(peer.node))} free")
+    name, free = peer.name, free_bytes(peer.node)
+    for node in (other.node for other in cluster.peers):
+        if (disk := node.get("database_disk")) and disk["used_part"] > part:
+            part, name, free = disk["used_part"], f"{disk['path']} on {node['zone']}", disk["free_bytes"]
+    full = f" {_percent(part)}", colour_of(space_severity(part))
+    return Text.assemble(clean(name), full, f", {size_words(free)} free")
 
 
 def _partitions(cluster: Cluster) -> Text:

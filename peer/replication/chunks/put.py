@@ -119,7 +119,7 @@ class Put:
                 if self._lease is not None and self._lease.held:
                     self._lease = self._lease.hand_on()  # to the stragglers, until they are cut
         if any(isinstance(error, Full) for _, error in self._failures):
-            raise Full("too many owners of this chunk have a full disk; free space or add a peer")
+            raise Full("too many owners of this chunk have a full disk; `atoll status` says how to make room")
         why = summary_of(self._failures)
         if self._quorum.zones > 1 and len(set(self._took.values())) >= self._quorum.slots:
             raise Unavailable(f"too few machines stored the bytes ({why}); try again")

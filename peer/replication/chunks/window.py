@@ -73,5 +73,5 @@ class Window:
             await self._chunks.refer_all(names, self._attempt, self._back)
         except Corrupt:
             if confirmation.met_full_disk:
-                raise Full("too many peers have a full disk; free space or add a peer") from None
+                raise Full("too many peers have a full disk; `atoll status` says how to make room") from None
             raise Unavailable("too many peers failed before they had synced the bytes; try again") from None

@@ -721,7 +721,7 @@ class FullDisks:
         full = self.among(owners.everyone)
         if not full or owners.majority(promised.difference(full)):
             return None
-        reports = "; ".join(f"{owner}: its disk is full" for owner in full)
+        reports = "; ".join(f"{owner}: the disk of its database is full" for owner in full)
         if not owners.majority(set(owners.everyone).difference(full)):
             return _full(reports)
         return Unavailable(
@@ -733,6 +733,6 @@ class FullDisks:
 def _full(reports: str) -> Full:
     """The error for a write that needs more space than the owners have."""
     return Full(
-        f"too many owners of this key have a full disk ({reports}); free space or add a peer."
+        f"too many owners of this key have a full disk ({reports}); `atoll status` says how to make room."
         " If even deletions fail, free a few MiB outside Atoll, or delete snapshots"
     )

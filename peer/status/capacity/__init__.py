@@ -2,11 +2,12 @@
 
 A member's `weight` is its nominal capacity in bytes. Its *room* is how many bytes it can hold, including those it has now.
 
-room      how much more data fits on each disk and in the cluster
-shortage  advises the operator on full disks
-space     breaks the size of the disks down into files, redundancy, free space and so on
-explain   adds titles and hints to that breakdown
-memory    notes databases that outgrow the memory
-forecast  estimates what a ring change writes, and the space and fault tolerance afterwards
-plans     adds an outlook to the plan of a ring change: how full the peers get, and what may fail
+room            how much more data fits on each disk and in the cluster
+shortage        advises the operator on full data disks
+database_disks  does both for disks that hold only databases
+space           breaks the size of the disks down into files, redundancy, free space and so on
+explain         adds titles and hints to that breakdown
+memory          notes databases that outgrow the memory
+forecast        estimates what a ring change writes, and the space and fault tolerance afterwards
+plans           adds an outlook to the plan of a ring change: how full the peers get, and what may fail
 """

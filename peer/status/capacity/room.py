@@ -15,6 +15,7 @@ from pathlib import Path
 from peer.base.words import names
 from peer.reports.records import Reason, Room
 from peer.reports.report import Report
+from peer.status.node_status import full_database_disk
 from ring.epoch import Epoch
 from ring.expansion import Load
 from ring.members import ACTIVE
@@ -60,7 +61,7 @@ def capacity_of(report: Report) -> int:
 
 
 def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
-    """How many more bytes each member accepts: its `spare_bytes`, limited by its capacity; 0 if it reports a full disk."""
+    """How many more bytes each member accepts: its `spare_bytes`, limited by its capacity; 0 if its data disk is full."""
     # Former members are left out: the last report of a replaced disk may name the file system of its successor.
     spare = spare_bytes({member.id: reports.get(member.id, {}) for member in epoch.members})
     free = {}
@@ -68,7 +69,8 @@ def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
         if member.id in spare:
             report = reports[member.id]
             capacity = report["storage"].get("capacity_bytes", member.weight)
-            below_capacity = 0 if report.get("full") else capacity - report.get("used_bytes", 0)
+            is_full = report.get("full") and not full_database_disk(report)
+            below_capacity = 0 if is_full else capacity - report.get("used_bytes", 0)
             free[member.id] = rounded_coarsely(max(0, min(spare[member.id], below_capacity)))
     return free
 
@@ -83,10 +85,14 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ())
     size = rounded_coarsely(_bytes_that_fit(epoch, free, out))
     machines = _limiting_machines(epoch, free)
     cause = f" with {epoch.table.width} copies, limited by {machines}" if machines else ""
+    if size >= MIB and not cause and not out:
+        cause = _uneven_machines_clause(epoch, free)
+    return described(size, cause)
+
+
+def described(size: int, cause: str) -> Room:
     if size < MIB:
         return {"bytes": 0, "message": f"no room for more{cause or ': a disk is full'}"}
-    if not cause and not out:
-        cause = _uneven_machines_clause(epoch, free)
     return {"bytes": size, "message": f"room for about {_format_size(size)} more{cause}"}
 
 

@@ -91,7 +91,7 @@ def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
 
 def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
     """Make a health reason `disk_full` name the disk instead of the peer, and add advice. Return others unchanged."""
-    if reason["code"] != "disk_full":
+    if reason["code"] != "disk_full" or "node" not in reason:  # a database disk has its name and advice
         return reason
     member = next(member for member in snapshot.epoch.members if member.name == reason["node"])
     if not (disk := snapshot.disks.of_member.get(member.id)):
@@ -251,8 +251,9 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
     )
     possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * info["disk_bytes"])) // sharers
     how = DELETE_SNAPSHOTS if _may_have_snapshots(snapshot, member) else MOVE_OTHER_FILES
-    separate_database_disk, accepts_metadata = info.get("rows_apart"), info.get("takes_rows")
-    if separate_database_disk and not accepts_metadata:  # the full disk is the one with the database
+    # Members before 0.32 show only in this way that the full disk is the one with the database.
+    separate_database_disk = None if "database_disk" in info else info.get("rows_apart")
+    if separate_database_disk and not info.get("takes_rows"):
         _file_system, path = separate_database_disk
         return step("free", machine=member.zone, path=path, purpose=how), possible_room
     if present_room >= TARGET_FILL * possible_room:

@@ -27,7 +27,7 @@ from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.installation import start_problem
 from peer.status.local.interface import interface_of
 from peer.status.local.sources import Sources
-from peer.status.local.space import pool_id, space_report
+from peer.status.local.space import database_disk, pool_id, space_report
 from peer.status.placement.ringview import bitmap
 from peer.status.reasons import is_left_behind
 from peer.status.verdict.service import UPLOAD_POOL
@@ -114,7 +114,7 @@ def about(sources: Sources) -> Report:
         "rows_apart": None
         if database_path is None
         else (pool_id(sources, database_path), str(database_path)),
-        "full": full_disk(why_full, rows.roomy, rows.stranded_bytes, is_exhausted=rows.exhausted),
+        **_fullness(sources, why_full),
         "takes_deletions": not rows.exhausted,
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
@@ -182,6 +182,14 @@ def _certificate(sources: Sources) -> Certificate | None:
     return certificate
 
 
+def _fullness(sources: Sources, why_full: str | None) -> Report:
+    rows, disk = sources.rows, database_disk(sources)
+    full = full_disk(why_full, rows.roomy, rows.stranded_bytes, is_exhausted=rows.exhausted)
+    if disk and disk["full"]:
+        full = full.replace("its disk", f"the disk of its database, {disk['path']},", 1)
+    return {"database_disk": disk, "full": full}
+
+
 def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0, *, is_exhausted: bool = False) -> str:
     """Describe what this peer's full disk refuses; "" if it is not full.
 
@@ -227,7 +235,8 @@ def _machine(sources: Sources) -> Report:
         machine["service"] = True
     if _is_drill():
         machine["drill"] = True
-    return {"machine": machine} if name else {}
+    unused = [database for database in board.notice().unused if os.path.exists(database["path"])]
+    return {"machine": machine, "unused_databases": unused} if name else {}
 
 
 def _is_drill() -> bool:

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
+from functools import cache
 from pathlib import Path
 
 from peer.base.times import DAY_US
 from peer.objects import weights
 from peer.replication.registers.sums import Sums
+from peer.reports.records import DatabaseDisk
 from peer.reports.report import CompactionReport, ContentReport, FileSystemReport, SpaceReport
-from peer.status.capacity.room import file_system
+from peer.status.capacity.room import file_system, rounded_coarsely
 from peer.status.local.sources import Sources
+from peer.storage.relocation import is_movable
 
 STALE_DAYS = 7
 """An unfinished multipart upload counts as stale after this many days."""
@@ -61,6 +64,34 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
     if found := unexplained(of_chunks, explained, sources.running.compaction(), is_alone=is_alone):
         report["unexplained"] = {"bytes": found[0], "path": str(directory.segments_path), "cause": found[1]}
     return report
+
+
+def database_disk(sources: Sources) -> DatabaseDisk | None:
+    """None if the database shares its free space with the chunks, or if that cannot be measured."""
+    directory, folder, roomy = sources.directory, sources.directory.rows_path.parent, sources.rows.roomy
+    if (pool := pool_id(sources, folder)) == pool_id(sources, directory.segments_path):
+        return None
+    try:
+        disk, (path, movable) = _measure(folder), _database_home(folder)
+    except OSError:
+        return None
+    used_part = 1 - disk["free"] / max(1, disk["size"] - disk["for_root"])
+    return {
+        "file_system": pool,
+        "path": str(path),
+        "movable": movable,
+        "used_part": min(round(used_part, 3), 0.999) if roomy else 1.0,
+        "free_bytes": rounded_coarsely(max(0, disk["free"] - directory.ballast.size)) if roomy else 0,
+        "full": not roomy and not sources.files.full,
+    }
+
+
+@cache
+def _database_home(folder: Path) -> tuple[Path, bool]:
+    real = folder.resolve()
+    if folder.is_symlink() and is_movable(folder):
+        return real.parent, True
+    return next(filter(os.path.ismount, (real, *real.parents))), False
 
 
 def unexplained(

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from peer.base.uncoded import DISK_ROWS_MISSING
 from peer.base.words import names
 from peer.status.health_texts import CODES, DATABASE_MISSING, DISK_HANGING, Headline
-from peer.status.summary.facts import UNUSABLE_DISK_CODES, disk_name, is_by_machine
+from peer.status.node_status import full_database_disk
+from peer.status.summary.facts import UNUSABLE_DISK_CODES, disk_name, is_by_machine, unwritable_peers
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Reason
@@ -80,6 +81,12 @@ def disks(cluster: ClusterFacts, peers: Collection[str]) -> list[str]:
     """Name these peers as "PATH on MACHINE" if they run under `atoll serve`."""
     known = {node["name"]: disk_name(node) for node in cluster["nodes"] if "disk" in node}
     return list(dict.fromkeys(known.get(peer, peer) for peer in peers))
+
+
+def unwritable_disks(cluster: ClusterFacts) -> list[str]:
+    nodes = cluster["nodes"]
+    full = {node["name"]: f"{path} on {node['zone']}" for node in nodes if (path := full_database_disk(node))}
+    return disks(cluster, [full.get(peer, peer) for peer in unwritable_peers(cluster)])
 
 
 def machine_names(cluster: ClusterFacts, peers: Collection[str]) -> list[str]:

@@ -15,7 +15,7 @@ from peer.base.words import counted, names, with_verb
 from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MIRROR_COMPARING
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
-from peer.status.summary.causes import disks, machine_names, one_of, places, subject_of
+from peer.status.summary.causes import disks, machine_names, one_of, places, subject_of, unwritable_disks
 from peer.status.summary.facts import Refused, codes_of
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ def _hanging_disks(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
 
 def _disks_take(cluster: ClusterFacts, what: str) -> str:
     """As in "/mnt/disk2 on nas-1 takes no writes", for the disks that are full or read-only."""
-    return f"{with_verb(disks(cluster, facts.unwritable_peers(cluster)), 'takes', 'take')} {what}"
+    return f"{with_verb(unwritable_disks(cluster), 'takes', 'take')} {what}"
 
 
 # --- Is anything lost?
@@ -285,7 +285,7 @@ def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
     if hangs:
         are_leaving = all(warning["node"] in cluster.get("leaving", ()) for warning in hangs)
         return f"{_hanging_disks(cluster, hangs)} {'has left' if are_leaving else 'answers again'}"
-    unwritable = disks(cluster, facts.unwritable_peers(cluster))
+    unwritable = unwritable_disks(cluster)
     if unwritable and not (cluster.get("leaving") or cluster.get("joining")):
         return f"{with_verb(unwritable)} writable again, or replaced"
     return ""

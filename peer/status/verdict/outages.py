@@ -7,6 +7,7 @@ import os
 from shlex import join
 
 from peer.reports.advice import Step, step, with_alternative
+from peer.status.capacity.database_disks import database_disks
 from peer.status.disks import FORMER_DISK_REMARK
 from peer.status.distances import are_far
 from peer.status.members import Snapshot
@@ -113,7 +114,10 @@ class Outage:
         if not disk or not any(words in disk["problem"] for words in _NO_ROOM):
             return []
         how = "a few MiB outside Atoll, or delete snapshots; it then starts by itself within a minute"
-        return [step("free", machine=self._machine, path=disk["path"], purpose=how)]
+        # The peer cannot report, but its siblings know if the disk that they share for their databases is full.
+        shared = (other for other in database_disks(self._snapshot) if other.machine == self._machine)
+        path = next((other.report["path"] for other in shared if other.report["full"]), disk["path"])
+        return [step("free", machine=self._machine, path=path, purpose=how)]
 
     def _steps_to_await_start(self) -> list[Step]:
         name, machine = self._snapshot.describe([self._first.id]), self._machine

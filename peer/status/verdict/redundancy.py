@@ -21,6 +21,7 @@ from peer.reports import records
 from peer.reports.report import WorkerReport
 from peer.status.health_texts import rough_duration
 from peer.status.members import Snapshot
+from peer.status.node_status import full_database_disk
 from peer.status.reasons import read_only
 from peer.status.tolerance.coding import Coded
 from peer.status.verdict import work
@@ -355,7 +356,7 @@ class Redundancy:
         if read_only(info):
             return f"the disk of {name} takes no writes"
         if info.get("full"):
-            return f"the disk of {name} is full"
+            return f"the {'database ' if full_database_disk(info) else ''}disk of {name} is full"
         if any(worker.get("state") == "paused" for worker in self._workers(member, {*CATCHING_UP, *MOVING})):
             return f"repair is paused on {name}"
         return ""

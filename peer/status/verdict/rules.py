@@ -13,6 +13,7 @@ from peer.base.addresses import address_text
 from peer.reports.records import Reason
 from peer.status import health_texts as texts
 from peer.status import restores
+from peer.status.capacity import database_disks
 from peer.status.members import Snapshot
 from peer.status.reasons import reasons_of
 from peer.status.tolerance import links
@@ -263,6 +264,7 @@ STORAGE_RULES: Final[Sequence[Rule]] = (
     lambda cluster: moves(cluster.snapshot),
     lambda cluster: unhealed(cluster.snapshot),
     lambda cluster: reasons_of(cluster.snapshot.reports),
+    lambda cluster: database_disks.faults(cluster.snapshot, full=True),
 )
 """A part of REASON_RULES. It is separate because `with_losses` amends its results if objects are lost."""
 REASON_RULES: Final[Sequence[Rule]] = (
@@ -279,6 +281,7 @@ WARNING_RULES: Final[Sequence[Rule]] = (
     lambda cluster: restores.running_restore(cluster.snapshot),
     _disks_out_of_use,
     _peer_warnings,
+    lambda cluster: database_disks.faults(cluster.snapshot, full=False),
     lambda cluster: wrong_clocks(cluster.snapshot),
     lambda cluster: links.lossy_links(cluster.snapshot),
     lambda cluster: _missing_key(cluster, as_reasons=False),

@@ -62,8 +62,9 @@ LATER = (
     "atoll_tls_",
     "atoll_coding_",
     "atoll_backup_",
+    "atoll_database_disk_",
 )
-"""Families whose samples appear only with a condition, the first answer with a status, a certificate, a code or a backup."""
+"""Families whose samples appear only with a condition, an answer with a status, a certificate, a code, a backup or `--rows`."""
 
 
 @pytest.fixture(scope="module")
@@ -283,6 +284,11 @@ def certificate(peer: str, left_days: float, lifetime_days: float | None) -> dic
     }
 
 
+def database_disk(used: str) -> dict[str, str]:
+    return {f'atoll_database_disk_used_ratio{{path="/ssd",peer_name="{peer}"}}': used for peer in "ab"}
+
+
+FULL = {'atoll_peer_flag{flag="full",peer_name="a"}': STEADY}
 RECODING = DEGRADED | conditions("reason", "fragments_moving", "chunks_moving")
 STORIES: list[tuple[dict[str, str], list[str]]] = [
     (RECODING | WAITING | {CODED: "0+9x40"}, []),
@@ -292,6 +298,11 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
         ["AtollDegraded", "AtollNoFailureTolerated"],
     ),
     (DEGRADED | conditions("reason", "chunks_moving"), ["AtollDegraded", "AtollNoFailureTolerated"]),
+    (database_disk("0.5+0x40"), []),
+    (database_disk("0.5+0.001x40"), ["AtollDatabaseDiskFillsUp"]),
+    (database_disk("0.9+0x40"), ["AtollDatabaseDiskFillsUp"]),
+    (database_disk(STEADY) | FULL, ["AtollDatabaseDiskFull", "AtollDatabaseDiskFillsUp"]),
+    (database_disk("0.5+0x40") | FULL, ["AtollDiskFull"]),
     (puts(100, 1), []),
     (puts(0, 0), []),
     (puts(50, 50), ["AtollStoredAsCopies"]),

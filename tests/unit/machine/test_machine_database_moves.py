@@ -40,6 +40,15 @@ def moved(home="ssd"):
     return "".join(name for name in "ab" if Path(name, "rows").resolve().parent.name == home)
 
 
+def test_a_database_that_stays_in_the_former_directory_is_named(capsys):
+    assert serve("--yes") == 0
+    for folder in ("ssd/dead.0123abcd", "second"):
+        os.mkdir(folder)
+    assert serve("--yes", "--trial", rows="second") == 0
+    (warning,) = [line for line in capsys.readouterr().err.splitlines() if "stays behind" in line]
+    assert "ssd/dead.0123abcd" in warning
+
+
 def test_only_the_flag_agrees_and_a_second_directory_empties_the_first(monkeypatch, capsys):
     monkeypatch.setenv("ATOLL_YES", "1")
     assert (serve(), moved()) == (0, "")

@@ -81,7 +81,7 @@ def test_with_one_owner_full_and_one_down_writes_fail_and_the_value_stays_readab
                     error = await error_of(work)
                     assert type(error) is Unavailable and error.state_changed is False, error
             assert accepts.hits == 0
-            assert "its disk is full" in str(error) and c.id in str(error)
+            assert "the disk of its database is full" in str(error) and c.id in str(error)
         for peer in (a, b):
             assert await read_head(peer) == b"old"
 

@@ -198,7 +198,8 @@ def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
         yield Finding("space", WARNING, message, todo or "add a disk or a peer, or delete what is not needed")
     if known and not full:
         most = max(100 * (used_part(node) or 0) for node in known)
-        yield Finding("space", OK, f"no peer is more than {most:.0f} % full")
+        noun = "data disk" if any("database_disk" in node for node in known) else "peer"
+        yield Finding("space", OK, f"no {noun} is more than {most:.0f} % full")
 
 
 def coding(cluster: Cluster) -> Iterator[Finding]:

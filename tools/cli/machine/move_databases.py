@@ -15,7 +15,7 @@ from peer.machine.network_identity import find_identity
 from peer.machine.settings import MachineConfig
 from peer.runtime import summary
 from peer.storage.datadir import DataDir
-from peer.storage.relocation import new_folder, relocate
+from peer.storage.relocation import is_own_folder, new_folder, relocate
 from tools.clikit.common_options import current
 from tools.clikit.progress import Transfers
 from tools.clikit.session import can_ask, note
@@ -49,6 +49,7 @@ def offer_move(machine: MachineConfig) -> None:
 def move_all(plan: MovePlan) -> list[str]:
     """Return a message for each move that failed. One bad disk does not stop the others (DISK-5)."""
     failures = []
+    former_homes = {(move.disk / "rows").resolve().parent for move in plan.moves}
     note(f"moving {plan.description}")
     with Transfers("moved", "database", counted=True) as screen:
         screen.expect(len(plan.moves), plan.size_bytes)
@@ -62,6 +63,8 @@ def move_all(plan: MovePlan) -> list[str]:
                     " fix the cause, and run the command again"
                 )
         screen.summary(len(failures))
+    for folder in filter(is_own_folder, (folder for home in former_homes for folder in home.glob("*.*"))):
+        note(f"warning: the database {folder} stays behind. If no disk uses it, it may keep deleted files")
     return failures
 
 
