@@ -230,6 +230,15 @@ def test_only_a_mount_by_the_operator_counts_as_new() -> None:
     assert not MountStamp("boot", "8:1", 40, 41).is_remount_of(before), "a container that was started again"
 
 
+def test_accepting_a_disk_keeps_the_database_that_it_has(tmp_path: Path) -> None:
+    path, fast = tmp_path / "a", tmp_path / "fast"
+    served(path, rows=fast)
+    folder = (path / "rows").readlink()
+    (path / "use-this-disk").touch()
+    served(path, rows=fast)
+    assert (path / "rows").readlink() == folder
+
+
 def test_rows_lie_on_the_fast_disk_and_are_waited_for(tmp_path: Path) -> None:
     paths, fast = (tmp_path / "a", tmp_path / "b"), tmp_path / "fast"
     served(*paths, rows=fast)

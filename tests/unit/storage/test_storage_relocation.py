@@ -1,10 +1,11 @@
-"""Moving the folder of a database. test_power_cuts.py covers the syncs."""
+"""Moving the folder of a database. test_power_cuts.py repeats the power cuts on real file systems."""
 
 from __future__ import annotations
 
 import errno
 import os
 import shutil
+from contextlib import suppress
 from itertools import count
 from unittest.mock import Mock
 
@@ -14,6 +15,7 @@ from peer.errors import StartupError
 from peer.runtime import summary
 from peer.storage import monitor, relocation, sqlite_erasing
 from peer.storage.datadir import DataDir
+from tests.support.storage.durability import Durability
 from tests.support.storage.moves import FILES, Killed, files_in, interrupted, move, reset, start_and_check
 
 
@@ -53,6 +55,63 @@ def test_the_cleanup_of_a_copy_can_be_interrupted_too(places):
         if not interrupted(lambda: relocation.discard_spare(disk), step, Killed()):
             break
         start_and_check(*places)
+
+
+@pytest.mark.parametrize("is_second", [False, True])
+@pytest.mark.parametrize("error", [None, KeyboardInterrupt])
+def test_a_power_cut_at_any_step_loses_and_leaks_nothing(places, is_second, error):
+    """RELOCATE-1, RELOCATE-2. With an error, the move ends before the exchange, and deletes its copy."""
+    disk, ssd, other = places
+    if is_second:
+        move(disk, other)
+    durability = Durability(*places)
+    with durability.recording(), suppress(KeyboardInterrupt):
+        relocation.relocate(disk, relocation.new_folder(ssd, "nas"), Mock(), Mock(side_effect=error))
+    assert len(durability.trees_now()) == 1, "a part of the move is not durable at its end"
+    for _ in durability.power_cuts():
+        start_and_check(*places)
+
+
+def test_a_copy_is_read_back_from_the_disk_and_not_from_the_cache(places, monkeypatch):
+    """The kernel drops only those pages of a file that are synced."""
+    disk, ssd, _ = places
+    (disk / "rows/summary").write_bytes(b"less than a buffer")
+    synced, dropped = {}, []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.update({os.fstat(fd).st_ino: os.fstat(fd).st_size}))
+    monkeypatch.setattr(os, "posix_fadvise", lambda fd, *_: dropped.append(synced.get(os.fstat(fd).st_ino)))
+    move(disk, ssd)
+    assert dropped == [len(content) for _, content in sorted(files_in(disk / "rows").items())]
+
+
+@pytest.mark.parametrize(
+    ("name", "file"), [("databases", "atoll.db"), ("my.database", "notes"), ("mounted.database", "atoll.db")]
+)
+def test_an_operators_folder_behind_the_spare_is_not_deleted(places, monkeypatch, name, file):
+    disk, _, other = places
+    monkeypatch.setattr(os.path, "ismount", lambda path: path.name == "mounted.database")
+    (other / name).mkdir()
+    (other / name / file).write_bytes(b"mine")
+    (disk / relocation.SPARE).symlink_to(other / name)
+    (disk / "rows" / relocation.MOVING).touch()
+    relocation.discard_spare(disk)
+    assert files_in(other / name) == {file: b"mine"}
+
+
+def test_a_spare_that_leads_to_the_database_in_use_is_only_unlinked(places):
+    disk, ssd, _ = places
+    move(disk, ssd)
+    (disk / relocation.SPARE).symlink_to((disk / "rows").resolve())
+    (disk / "rows" / relocation.MOVING).touch()
+    start_and_check(*places)
+
+
+def test_a_database_with_a_link_among_its_files_stays(places):
+    disk, ssd, other = places
+    (disk / "rows/atoll.db-wal").rename(other / "log")
+    (disk / "rows/atoll.db-wal").symlink_to(other / "log")
+    with pytest.raises(OSError, match="not a regular file"):
+        move(disk, ssd)
+    assert files_in(disk / "rows") == FILES and not os.listdir(ssd)
 
 
 def test_a_copy_that_reads_back_wrong_is_dropped(places, monkeypatch):

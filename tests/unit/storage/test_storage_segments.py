@@ -474,6 +474,76 @@ def test_seal_open_lets_a_small_deletion_in_the_open_segment_be_punched() -> Non
     assert appended(machine, 100).segment != stays.segment
 
 
+def test_a_segment_is_not_sealed_while_a_record_in_it_is_not_synced() -> None:
+    """SEG-5"""
+    machine = Segments(LIMITS)
+    machine.space(1 << 30)
+    appended(machine, 100)
+    assert (extent := machine.allocate(100))
+    machine.written(extent)
+    machine.seal_open()
+    assert not machine.operations()
+
+
+RECORDS = [Extent(1, offset, 100) for offset in range(0, 3 * 4096, 4096)]
+
+
+def restarted(*named: Extent, adopting: bool = False) -> Segments:
+    """A start finds segment 1, which has RECORDS, and the newer, empty segment 2."""
+    machine = Segments(LIMITS)
+    machine.found(1, RECORDS[-1].end, adopting=adopting)
+    machine.found(2, 0)
+    for extent in named:
+        machine.found_named(extent)
+    return machine
+
+
+def test_a_punch_spares_the_records_in_between_and_those_being_read() -> None:
+    """SEG-6, SEG-7"""
+    first, _, last = RECORDS
+    machine = restarted(*RECORDS)
+    machine.unnamed(first)
+    machine.unnamed(last)
+    assert not machine.pin(first)
+    assert machine.operations(flush=True) == [Punch(1, ((0, 4096), (8192, 4096)), (first, last))]
+    machine = restarted(*RECORDS)
+    assert machine.pin(first)
+    machine.unnamed(first)
+    assert not machine.operations(flush=True)
+
+
+def test_a_segment_is_removed_only_if_nothing_in_it_can_be_needed() -> None:
+    """SEG-8. The newest segment stays, although it is empty."""
+    assert restarted().operations() == [Remove(1)]
+    counting, read = restarted(), restarted()
+    counting.count_later(2, 4096)
+    read.pin(RECORDS[0])
+    for machine in (restarted(RECORDS[0]), restarted(adopting=True), counting, read):
+        assert not machine.operations()
+
+
+def test_a_stray_is_taken_once_and_only_where_no_row_can_still_come() -> None:
+    """SEG-10. A record of this start may have got its row since scrub looked."""
+    assert not restarted(adopting=True).stray(RECORDS[0])
+    machine = restarted()
+    machine.pin(RECORDS[1])
+    assert [machine.stray(extent) for extent in (RECORDS[0], RECORDS[0], RECORDS[1])] == [True, False, False]
+    machine = Segments(LIMITS)
+    machine.space(1 << 30)
+    new = appended(machine, 100)
+    machine.seal_open()
+    machine.sealed(new.segment)
+    assert not machine.stray(new)
+
+
+def test_an_id_that_uncounted_rows_may_name_is_not_used_again() -> None:
+    """SEG-9"""
+    machine = restarted()
+    machine.count_later(9, 0)
+    machine.space(1 << 30)
+    assert appended(machine, 100).segment == 10
+
+
 def test_rows_without_bytes_are_reported() -> None:
     """For a row beyond its segment's end or of a missing segment, `found_named` returns the reason. The missing segment's id
     is not used again."""

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import nullcontext
+from itertools import islice
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from peer.base.buffers import BufferPool
-from peer.errors import Full
+from peer.errors import AtollError, Full, Unavailable
 from peer.replication.healing.adoption import RECORDS_A_STEP, Adoption
 
 RECORDS = [(bytes([number]) * 32, SimpleNamespace(record_bytes=10)) for number in range(RECORDS_A_STEP + 10)]
@@ -16,10 +19,11 @@ REFUSED = RECORDS[5][0]
 
 
 class Disk:
-    """One segment with all records."""
+    """One segment with all records. So many reads fail first."""
 
-    def __init__(self) -> None:
+    def __init__(self, failures: int) -> None:
         self.done: list[int] = []
+        self.failures = failures
 
     def segments(self) -> list[int]:
         return [1]
@@ -28,7 +32,8 @@ class Disk:
         return iter(RECORDS)
 
     def some(self, records: Any, most: int, told: Any) -> None:
-        told([one for _, one in zip(range(most), records, strict=False)])
+        self.failures -= 1
+        told(Unavailable("the read failed") if self.failures >= 0 else list(islice(records, most)))
 
     def adopt(self, extent: object) -> None: ...
 
@@ -58,12 +63,13 @@ class Store:
         told(new)
 
 
-def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_written() -> None:
-    """Goal (ADOPT-1): a segment counts as adopted only once every chunk in it has a row, also if the disk was full for a
-    while."""
+@pytest.mark.parametrize("failed_reads", [0, 1])
+def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_written(failed_reads: int) -> None:
+    """Goal (ADOPT-1): a segment counts as adopted only once every chunk in it has a row, also if the disk was full or
+    unreadable for a while."""
 
     async def scenario() -> None:
-        disk, store = Disk(), Store()
+        disk, store = Disk(failed_reads), Store()
         rows = SimpleNamespace(
             cache=SimpleNamespace(cold=False), commit=lambda writes, told: told(None), together=nullcontext
         )
@@ -76,10 +82,10 @@ def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_writt
         for _ in range(10):
             try:
                 await adoption.step()
-            except Full:
+            except AtollError:
                 refusals += 1
                 assert disk.done == [] and not ended
-        assert refusals == 1 and disk.done == [1] and ended == [True]
+        assert refusals == 1 + failed_reads and disk.done == [1] and ended == [True]
         assert store.names == {name for name, _ in RECORDS} and pool.stats.lent == 0
 
     asyncio.run(scenario())
