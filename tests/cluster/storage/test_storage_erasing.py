@@ -10,8 +10,10 @@ import sqlite3
 import subprocess
 import tempfile
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from hypothesis import example, given, settings
@@ -87,6 +89,24 @@ def test_commits_do_not_bring_erased_bytes_back(tmp_path: Path, monkeypatch: pyt
         assert in_files(tmp_path) == live.keys()
 
     run(tmp_path, body, options=NEVER)
+
+
+def test_no_pass_writes_while_a_part_of_the_log_is_not_copied(tmp_path: Path) -> None:
+    """Goal (ERASE-2): another program reads an earlier state."""
+
+    async def body(rows: SqliteRows) -> None:
+        assert await committed(rows, [("side", 1, body_of(1))]) is None
+        with (
+            closing(sqlite3.connect(tmp_path / "atoll.db")) as reader,
+            patch.object(sqlite_erasing.Eraser, "step", return_value=True) as step,
+            patch.object(sqlite_erasing.Eraser, "postpone") as postpone,
+        ):
+            reader.executescript("begin; select count(*) from side")
+            assert await committed(rows, [("side", 1, None)]) is None
+            await until(lambda: postpone.called)
+            assert not step.called
+
+    run(tmp_path, body, options=replace(SOON, readers_wait_s=0.0))
 
 
 def test_a_busy_writer_erases_in_time(tmp_path: Path) -> None:

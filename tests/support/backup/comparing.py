@@ -23,6 +23,11 @@ class ComparedWorld(CopierWorld):
     def __init__(self, store: Store | None = None) -> None:
         super().__init__(store=store)
         self.options = DEFAULT
+        self.held = False
+        self.require_writable = AsyncMock()
+        self.cover = Cover(LAST_US)
+        """At first all removals are covered."""
+        self.witnesses: list[str] = []
         self.synced: list[str] = []
         self.listed: Counter[str] = Counter()
         """Both are of the last comparison."""
@@ -63,8 +68,6 @@ class ComparedWorld(CopierWorld):
     async def compare(
         self, why: str = "daily", *, cautious_us: int | None = None, is_folder: bool = False
     ) -> Comparison:
-        """All removals are covered."""
-
         async def no_buckets() -> AsyncIterator[Any]:
             for bucket in ():
                 yield bucket
@@ -78,8 +81,8 @@ class ComparedWorld(CopierWorld):
         target: Any = SimpleNamespace(
             store=self.store,
             copier=self.copier,
-            held=False,
-            require_writable=AsyncMock(),
+            held=self.held,
+            require_writable=self.require_writable,
             read_marks=lambda: Marks.read(self.store),
             area=lambda _: self,
             catalog=SimpleNamespace(areas=[], buckets=no_buckets, wants=bool),
@@ -88,8 +91,8 @@ class ComparedWorld(CopierWorld):
         backlog = SimpleNamespace(
             orders=list, oldest_order=tuple, oldest_failure=tuple, hold=bool, add=self._add_job
         )
-        leader = AsyncMock(backlog=backlog, witnesses=list, is_repairing=False)
-        leader.cover.return_value = Cover(LAST_US)
+        leader = AsyncMock(backlog=backlog, witnesses=self.witnesses.copy, is_repairing=False)
+        leader.cover.return_value = self.cover
         self.synced.clear()
         self.listed.clear()
         comparison = Comparison(replica, self.options, target, leader, ComparisonPlan(why))

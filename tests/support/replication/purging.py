@@ -11,6 +11,16 @@ from tests.support.replication.world import Peer, SimPeers
 AGE_S = 2.0
 
 
+def purge_of(peer: Peer, age_s: float = AGE_S, early_s: float = AGE_S) -> Purge:
+    """It answers other peers, but takes no step by itself."""
+    replica = peer.replica
+    digests = replica.register_dataset.digests
+    purge = Purge(peer.env, peer.rows, replica, replica.acceptor, digests, age_s=age_s, early_s=early_s)
+    replica.serve(messages.PurgePromise, purge.on_promise)
+    replica.serve(messages.Purge, purge.on_purge)
+    return purge
+
+
 def purging(
     world: SimPeers,
     *peers: Peer,
@@ -21,18 +31,7 @@ def purging(
     workers = {}
     for peer in peers:
         replica = peer.replica
-        digests = replica.register_dataset.digests
-        purge = Purge(
-            peer.env,
-            peer.rows,
-            replica,
-            replica.acceptor,
-            digests,
-            age_s=age_s,
-            early_s=early_s,
-        )
-        replica.serve(messages.PurgePromise, purge.on_promise)
-        replica.serve(messages.Purge, purge.on_purge)
+        purge = purge_of(peer, age_s, early_s)
         running = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
         running.add(purge)
         epoch = lambda r=replica: r.epochs.current  # noqa: E731

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
 from peer.backup.leader.comparison import Comparison, ComparisonPlan
+from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, marks
 from peer.backup.target.folders import Horizon
 from peer.backup.target.marks import Cover, KeepMark, Marks
 from peer.backup.target.names import Content, Record, parse_name
 from peer.base.times import DAY_US
+from peer.errors import Conflict
 from tests.support.backup.comparing import ComparedWorld
 
 KEY = b"a"
@@ -88,6 +91,26 @@ def test_a_comparison_renews_the_inventory_before_it_prunes() -> None:
         changes = [change.name for change in world.memory.log]
         first_pruned = next(at for at, name in enumerate(changes) if parse_name(name))
         assert any(name.startswith(inventory.INVENTORIES) for name in changes[:first_pruned])
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("doubt", [None, "held", "another writer", "uncovered", "witness"])
+def test_an_expired_content_is_pruned_only_without_a_doubt(doubt: str | None) -> None:
+    async def main() -> None:
+        world = await replaced_once()
+        await world.compare()
+        world.now_us += 2 * DAY_US
+        world.held = doubt == "held"
+        if doubt == "another writer":
+            world.require_writable.side_effect = Conflict("taken over", code="OtherWriter")
+        if doubt == "uncovered":
+            world.cover = Cover()
+        if doubt == "witness":
+            world.witnesses = world.names(Record)
+        with suppress(Conflict), patch.object(InventoryWriter, "is_due_before", AsyncMock(return_value=False)):
+            await world.compare()
+        assert len(world.names(Content)) == (2 if doubt else 1)
 
     asyncio.run(main())
 

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from peer.backup.target.names import Content, parse_name
 from peer.base.times import iso_time
 from peer.client.model import parse_time
 from tests.support.restore.world import RestoreSim, commands_in_memory
@@ -196,6 +197,27 @@ def test_nothing_is_destroyed_before_a_yes(step, question):
     before = story.cluster.objects()
     ran = story.restore("docs", *story.at, "--delete", agrees=False)
     assert (ran.code, ran.asked, story.cluster.objects()) == (6, [question], before)
+
+
+def test_a_later_object_is_not_deleted_if_its_copy_is_damaged():
+    story = Story(X, NOW, A, B)
+    files = story.disks["/a"].store.files
+    del files[next(name for name in files if "w/a" in name and isinstance(parse_name(name), Content))]
+    story.restore("docs", *story.at, "--delete")
+    assert story.keys == ["w/a", "x"]
+
+
+def test_no_object_is_deleted_that_only_its_shortened_name_puts_below_the_prefix():
+    inside, outside = (f"{'w' * 300}{folder}/file" for folder in "ab")
+    story = Story(("put", inside), NOW, ("put", f"{inside}2"), ("put", outside))
+    story.restore(f"docs/{inside.removesuffix('file')}", *story.at, "--delete")
+    assert story.keys == [inside, outside]
+
+
+def test_an_object_that_existed_at_that_time_is_not_deleted():
+    story = Story(X, NOW, A)
+    story.restore("docs", *story.at, "--delete")
+    assert story.keys == ["x"]
 
 
 @pytest.mark.parametrize(

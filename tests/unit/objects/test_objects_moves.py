@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.errors import NotFound
+from peer.errors import Invalid, NotFound
 from tests.support.objects.encrypted import LONG, SHORT, Encrypted, simulate
 from tests.support.objects.world import Body
 from tests.support.replication.world import error_of
@@ -47,5 +47,14 @@ def test_a_repeated_move_leaves_a_source_that_was_replaced_meanwhile(content: by
         moved = await repeat(it)
         assert not moved.removed and await it.get(b"from") == content
         assert moved.head == (await it.c.find("bucket", b"to")).head
+
+    simulate(scenario, switched_on=False)
+
+
+def test_a_move_onto_itself_is_refused() -> None:
+    async def scenario(it: Encrypted) -> None:
+        await it.put(b"from", SHORT)
+        source = await it.a.find("bucket", b"from")
+        assert isinstance(await error_of(it.a.copies.move(source, "bucket", b"from")), Invalid)
 
     simulate(scenario, switched_on=False)

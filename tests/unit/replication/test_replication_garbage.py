@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
@@ -12,11 +13,11 @@ from peer.replication.ballot import BallotClock
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.garbage.attempts import OPEN, OVER, UNKNOWN, Attempts, place_of
 from peer.replication.keys import OBJECT, Space
-from peer.replication.messages import CHUNKS
+from peer.replication.messages import CHUNKS, REFERENCES
 from ring.changes import joint_of, removed
 from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, owners_first, simulate_stores
-from tests.support.replication.collected import PASS_S, Collected, collected
-from tests.support.replication.world import KEY, POWER, SPACE, SimPeers, ballot_at, error_of, ring_of, rot
+from tests.support.replication.collected import ITSELF, PASS_S, Collected, collected
+from tests.support.replication.world import KEY, POWER, SPACE, SimPeers, ballot_at, change_ring, error_of, ring_of, rot
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -478,5 +479,72 @@ def test_references_to_a_head_without_a_gate_are_neither_copied_nor_dropped() ->
             pass
         assert await one.attempts.wanted([(lost, attempt)]) == [False]
         assert await one.attempts.are_dead([(lost, attempt)]) == [None]
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("need", ["open", "head", "history"])
+def test_a_doubted_reference_stays_if_its_attempt_is_open_or_named(need: str) -> None:
+    """Goal (GARBAGE-1): a put has ended without knowing its outcome, or the walk has asked an outdated owner."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        peers = collected(a, b, c, walks=False, naming=replace(ITSELF, elsewhere=lambda *_: [OTHER]))
+        with ExitStack() as attempts:
+            attempt = attempts.enter_context(a.peer.replica.attempts.one())
+            name = await peers[0].put(SMALL, attempt)
+            if need != "open":
+                await peers[0].name(attempt, KEY if need == "head" else OTHER)
+                attempts.close()
+            peers[0].garbage.failed(attempt, KEY, name, 0)
+            peers[0].garbage.check_reference(chunk_key(name, POWER) + attempt, KEY)
+            await until(lambda: not peers[0].garbage.queue())
+            assert a.references(name) == [attempt]
+
+    simulate_stores(scenario)
+
+
+def test_an_accept_in_flight_cannot_bring_back_an_attempt_that_was_found_dead() -> None:
+    """Goal (STATE-2): only one owner has accepted the head, and that owner is away."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        with a.peer.replica.attempts.one() as attempt:
+            await c.peer.plant(attempt, world.ballot())
+        world.isolate(c.peer)
+        await asyncio.sleep(1)
+        assert await Collected(a, walks=False).attempts.are_dead([(KEY, attempt)]) == [True]
+        world.join_up()
+        world.isolate(a.peer)
+        assert await c.peer.get() is None
+
+    simulate_stores(scenario)
+
+
+def test_a_chunk_stays_if_the_ring_changes_while_its_owners_are_asked() -> None:
+    """Goal (GARBAGE-2): new owners may have references."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        orphans = collected(a, b, c, walks=False)[0].garbage.orphans
+        name = name_of(SMALL)
+        key = chunk_key(name, POWER)
+        a.chunks.store.damage.adopt(name, extent := await a.append(SMALL), lambda _: a.files.named(extent))
+        await until(lambda: a.holds(name))
+        orphans.add(key, 0.0)
+        with world.late(3.0, REFERENCES, to=c.peer):
+            step = asyncio.create_task(orphans.step())
+            await asyncio.sleep(1)
+            await change_ring(a.peer)
+            assert await step == (1, 0) and a.holds(name)
+
+    simulate_stores(scenario)
+
+
+def test_a_majority_does_not_suffice_to_delete_a_fragment() -> None:
+    """Goal (FRAG-10): every living member that was asked must answer."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        orphans, epoch = Collected(a, walks=False).garbage.fragment_orphans, a.peer.replica.epoch
+        asked = tuple(peer.id for peer in world.peers)
+        assert orphans._suffice(epoch, bytes(36), (asked,), set(asked))
+        assert not orphans._suffice(epoch, bytes(36), (asked,), set(asked[:2]))
 
     simulate_stores(scenario)

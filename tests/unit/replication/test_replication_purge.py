@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -17,14 +19,15 @@ from peer.replication.garbage import purge as module
 from peer.replication.healing.merging import Merging
 from peer.replication.healing.transition import Transition
 from peer.replication.keys import Space, partition_in
-from peer.replication.messages import ACCEPT, CONFLICT, NO_GATE, OK, PREPARE, PURGE
+from peer.replication.messages import ACCEPT, CONFLICT, NO_GATE, OK, PREPARE, PURGE, CopyDigests
 from peer.replication.registers.coordinator import Keep, _Change
 from peer.replication.registers.floors import Floors
+from peer.replication.value import wrap
 from ring.changes import drained
 from ring.epoch import Epoch
 from tests.support.replication.owner import Owner
-from tests.support.replication.purging import purging, rows_of
-from tests.support.replication.world import KEY, SPACE, Peer, SimPeers, ballot_at, error_of, simulate
+from tests.support.replication.purging import purge_of, purging, rows_of
+from tests.support.replication.world import KEY, OP_ID, SPACE, Peer, SimPeers, ballot_at, change_ring, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.control import answering
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS
@@ -399,3 +402,71 @@ def test_a_leap_of_the_clock_moves_no_floor_into_the_future() -> None:
         assert counter_of(a.replica.acceptor.floors.floor_of(partition_in(KEY))) < a.env.wall_us() - 86_400e6
 
     simulate(scenario)
+
+
+async def one_pass(world: SimPeers, purges: dict[str, module.Purge]) -> None:
+    """Have the first owner of KEY make a pass."""
+    purge = purges[world.owners(KEY)[0].id]
+    purge.start()
+    while await purge.step():
+        pass
+
+
+def test_a_pass_purges_only_the_tombstones_from_before_the_last_one() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        young = SPACE.row_key(b"young")
+        await a.put(None)
+        await asyncio.sleep(1)
+        purges = {peer.id: purge_of(peer) for peer in world.peers}
+        await asyncio.sleep(1)
+        await a.put(None, young)
+        await asyncio.sleep(1)
+        await one_pass(world, purges)
+        assert list(a.disk.tables["rows"]) == [young]
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("obstacle", ["missed deletion", "joint epoch", "new epoch", "unknown time"])
+def test_a_pass_purges_nothing_while_an_older_value_could_come_back(obstacle: str) -> None:
+    """Goal (FLOOR-2): all owners answer."""
+
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        first, _, last = world.owners(KEY)
+        await first.put(b"first")
+        await until(lambda: world.holding(b"first") == 3)
+        with world.lost(to=last) if obstacle == "missed deletion" else nullcontext():
+            await first.put(None)
+            await asyncio.sleep(5)
+        purges = {peer.id: purge_of(peer) for peer in peers}
+        ask, epoch = purges[first.id]._ask, first.replica.epoch
+
+        async def ask_and_change_ring(owners, message, *more):
+            replies = await ask(owners, message, *more)
+            if isinstance(message, CopyDigests):
+                await change_ring(first)
+            return replies
+
+        if obstacle == "new epoch":
+            purges[first.id]._ask = ask_and_change_ring
+        for peer in peers if obstacle == "joint epoch" else ():
+            await peer.replica.epochs.install(replace(epoch, number=2, kind="joint", previous=epoch.table))
+        first.env.clocks.known = obstacle != "unknown time"
+        await one_pass(world, purges)
+        assert rows_of(*peers) == 3
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_a_value_that_has_replaced_a_tombstone_is_not_purged(is_durable: bool) -> None:
+    async def scenario(world: SimPeers, a: Peer) -> None:
+        await a.put(None)
+        tombstone = a.stored().ballot
+        accept = a.ask(ACCEPT, KEY, world.ballot(1_000_000), wrap(b"new", b"", OP_ID), None, NO_GATE)
+        if is_durable:
+            await accept
+        await durable(a.env, partial(a.replica.acceptor.purge, partition_in(KEY), tombstone, [(KEY, tombstone)]))
+        assert a.holds() == b"new"
+
+    simulate(scenario, peers=1)

@@ -125,6 +125,19 @@ def test_a_damaged_reference_comes_back_from_another_owner() -> None:
     simulate_stores(scenario)
 
 
+def test_the_only_owner_keeps_a_damaged_reference_and_its_chunk() -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
+        one = Collected(a, walks=False)
+        with a.peer.replica.attempts.one() as attempt:
+            name = await named(one, SMALL, attempt)
+        rot(a.peer.disk, "refs", chunk_key(name, POWER) + attempt)
+        scrub = scrubbing(one)
+        await until(lambda: scrub.detail["passes"], 100)
+        assert scrub.detail["bad_references"] and a.references(name) == [attempt]
+
+    simulate_stores(scenario, peers=1)
+
+
 @pytest.mark.parametrize("cause", ["full disk", "silent owners"])
 def test_a_reference_that_scrub_cannot_repair_is_restored_by_the_next_comparison(cause: str) -> None:
     """Goal (P7): if a damaged reference cannot be repaired at once, it no longer counts as a copy. So the next comparison

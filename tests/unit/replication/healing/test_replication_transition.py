@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -10,9 +12,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.replication.copying.reconcile import CopyFailed
+from peer.replication.env import read_rows
+from peer.replication.healing import transition as module
 from peer.replication.healing.transition import RETRY_S, SHUN_S, Transition
 from peer.replication.keys import TABLES, ranges_of
-from tests.support.replication.world import Peer, SimPeers, member, ring_of, simulate
+from ring.changes import joint_of
+from ring.members import LEAVING
+from tests.support.replication.world import Peer, SimPeers, grown, member, ring_of, simulate
+from tests.support.waiting import until
 
 
 def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> None:
@@ -78,3 +85,63 @@ def test_the_search_for_leftovers_seeks_only_in_partitions_that_are_not_owned(st
     assert held == not_owned & {partition for partition, _ in stored}
     assert set(starts) <= {start for partition in not_owned for start, _ in ranges_of(partition)}
     assert len(starts) <= len(stored) + len(TABLES)
+
+
+@pytest.mark.parametrize("reads_until_owner", [0, 1, 2, None])
+def test_leftovers_are_deleted_only_while_their_partition_is_not_owned(monkeypatch, reads_until_owner) -> None:
+    """Goal: the peer becomes an owner again just after it has read which leftovers it has."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"value")
+        await until(lambda: a.holds())
+        epochs, base, reads = a.replica.epochs, a.replica.epoch, count(1)
+
+        async def read_and_change_ring(*arguments):
+            rows = await read_rows(*arguments)
+            if next(reads) == reads_until_owner:
+                await epochs.install(replace(base, number=3))
+            return rows
+
+        if reads_until_owner != 0:
+            await epochs.install(replace(base, number=2, table=ring_of(b.member, c.member).table))
+        monkeypatch.setattr(module, "read_rows", read_and_change_ring)
+        await Transition(a.replica, a.rows, lambda gone: 0).step()
+        assert a.holds() == (None if reads_until_owner is None else b"value")
+
+    simulate(scenario)
+
+
+def test_the_old_owners_stay_until_a_new_one_has_merged_from_a_majority_of_them() -> None:
+    """Goal (JOINT-2): they delete their registers in the final epoch."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        base = ring_of(a.member, b.member, c.member)
+        joint = joint_of(base, grown(base, d.member))
+        await asyncio.gather(*(peer.start(joint) for peer in world.peers))
+        first, *_, new = [Transition(peer.replica, peer.rows, lambda gone: 0) for peer in world.peers]
+        first._plan(joint)
+        await first._finish()
+        assert a.replica.epoch.kind == "joint"
+        assert len(new._sources(joint, new.pending[0])) == 2
+
+    simulate(scenario, 4, founded=False)
+
+
+@pytest.mark.parametrize("obstacle", ["another member fetches", "most owners are dead"])
+def test_leaving_members_stay_while_they_may_have_the_only_copy(obstacle: str) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, *leaving: Peer) -> None:
+        members = (a.member, b.member, c.member, *(replace(peer.member, state=LEAVING) for peer in leaving))
+        epoch = replace(ring_of(*members[:3]), members=members)
+        await asyncio.gather(*(peer.start(epoch) for peer in world.peers))
+        fetches = obstacle == "another member fetches"
+        first, *_ = [
+            Transition(peer.replica, peer.rows, lambda gone, peer=peer: int(fetches and peer is b))
+            for peer in world.peers
+        ]
+        for peer in () if fetches else leaving:
+            world.isolate(peer)
+            world.network.doubted.add((a.id, peer.id))
+        await first.step()
+        assert a.replica.epoch.members == members
+
+    simulate(scenario, 5, founded=False)
