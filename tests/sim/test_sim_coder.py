@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -14,6 +16,7 @@ from peer.replication.chunks.rows import BOTH
 from peer.replication.chunks.unsynced import MAX_WAIT_S
 from peer.replication.fragments.names import COPY
 from peer.replication.healing.coder import misplaced, worker
+from peer.replication.healing.coder.forms import form_of
 from peer.replication.messages import ADD_FRAGMENT_REFS, CODED, LOCATE
 from ring.changes import drained, removed
 from ring.epoch import Epoch
@@ -260,6 +263,37 @@ def test_seats_that_move_and_return_lose_nothing_to_answers_of_the_epoch_between
         assert before <= c.held(), "FRAG-4"
 
     guarded_by("coder_any_epoch", scenario)
+
+
+def test_a_copy_is_deleted_only_for_answers_of_this_epoch_about_all_its_references() -> None:
+    """Goal: FRAG-4. A copy that has lost its references stays for its readers."""
+
+    async def scenario(c: Coding) -> None:
+        await c.put_as(b"second", name := await c.put())
+        await asyncio.sleep(1)
+        await c.pause()
+        await c.set_code("2+1")
+        owner = c.owners(name)[0]
+        coder, chunks = c.coder(owner), c.store(owner).chunks
+        form = form_of(c.replica(owner), chunks)
+        parcel = coder._parcel(chunks.store.key_of(name), CHUNK_BYTES)
+
+        async def confirm(*indexes: set[int]) -> None:
+            said = SimpleNamespace(tag=form.tag, indexes=indexes, lacking=[set(), set()], failures={})
+            with patch.object(type(form), "confirm", AsyncMock(return_value=said)):
+                await coder._confirm(form, [parcel])
+
+        await confirm({0, 1, 2}, {0, 1})
+        assert not await coder._clear(form, [parcel])
+        await confirm({0, 1, 2}, {0, 1, 2})
+        await rotate(c)
+        assert not await coder._clear(form, [parcel])
+        chunks.store.drop([parcel.key + attempt for attempt in parcel.backs], Mock())
+        await c.until(lambda: not chunks.store.referenced(parcel.key))
+        assert not await coder._clear(form_of(c.replica(owner), chunks), [parcel])
+        assert c.forms(owner, name) == {COPY}
+
+    coding(scenario)
 
 
 def test_nothing_is_deleted_while_one_holder_is_silent() -> None:

@@ -23,7 +23,6 @@ class ComparedWorld(CopierWorld):
     def __init__(self, store: Store | None = None) -> None:
         super().__init__(store=store)
         self.options = DEFAULT
-        self.held = False
         self.require_writable = AsyncMock()
         self.cover = Cover(LAST_US)
         """At first all removals are covered."""
@@ -81,7 +80,7 @@ class ComparedWorld(CopierWorld):
         target: Any = SimpleNamespace(
             store=self.store,
             copier=self.copier,
-            held=self.held,
+            held=False,
             require_writable=self.require_writable,
             read_marks=lambda: Marks.read(self.store),
             area=lambda _: self,

@@ -11,6 +11,7 @@ import pytest
 
 from peer.backup.leader.comparison import Comparison, ComparisonPlan
 from peer.backup.leader.inventory_writer import InventoryWriter
+from peer.backup.leader.pruner import Pruner
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, marks
 from peer.backup.target.folders import Horizon
@@ -63,6 +64,15 @@ def test_a_folders_clock_counts_no_further_than_the_cautious_time() -> None:
     asyncio.run(main())
 
 
+def test_a_clock_that_is_ahead_of_the_targets_does_not_move_the_horizon() -> None:
+    async def main() -> None:
+        await (world := PruningSim()).found()
+        pruning = await (await Marks.read(world.store)).begin_pruning(world.store, world.now_us + DAY_US, 0)
+        assert pruning.horizon.named_us == world.now_us - DAY_US
+
+    asyncio.run(main())
+
+
 def test_a_content_without_a_record_stays_while_the_cluster_does_not_know_the_time() -> None:
     async def main() -> None:
         await (world := PruningSim()).found()
@@ -96,19 +106,26 @@ def test_a_comparison_renews_the_inventory_before_it_prunes() -> None:
 
 
 @pytest.mark.parametrize("doubt", [None, "held", "another writer", "uncovered", "witness"])
-def test_an_expired_content_is_pruned_only_without_a_doubt(doubt: str | None) -> None:
+def test_an_expired_content_is_pruned_only_without_a_doubt(monkeypatch, doubt: str | None) -> None:
+    async def hold(pruner: Pruner, *_) -> None:
+        pruner._instance.held = True
+
     async def main() -> None:
         world = await replaced_once()
         await world.compare()
         world.now_us += 2 * DAY_US
-        world.held = doubt == "held"
+        if doubt == "held":  # the hold begins during the comparison
+            monkeypatch.setattr(Pruner, "note_uncovered", hold)
         if doubt == "another writer":
             world.require_writable.side_effect = Conflict("taken over", code="OtherWriter")
         if doubt == "uncovered":
             world.cover = Cover()
         if doubt == "witness":
             world.witnesses = world.names(Record)
-        with suppress(Conflict), patch.object(InventoryWriter, "is_due_before", AsyncMock(return_value=False)):
+        with (
+            suppress(Conflict),
+            patch.object(InventoryWriter, "is_due_before", AsyncMock(return_value=False)),
+        ):
             await world.compare()
         assert len(world.names(Content)) == (2 if doubt else 1)
 

@@ -203,6 +203,13 @@ def test_a_copy_that_was_set_aside_stays_if_it_is_the_last(drive):
     assert (drive.do("DELETE a~"), drive.sizes()) == (204, [("a~", 1)])
 
 
+def test_a_copy_that_was_set_aside_stays_if_it_has_tags_that_the_original_lacks(drive):
+    drive.run(drive.store("a", b"x"))
+    assert drive.do("MOVE a a~") == 201
+    drive.run(drive.objects.retag("box", b"a~", {"only": "here"}))
+    assert (drive.do("DELETE a~"), drive.sizes()) == (204, [("a", 1), ("a~", 1)])
+
+
 def test_which_moves_set_a_file_aside():
     for move in (b".rc .rc~", b"a.kdbx a.old.kdbx", b"a.py a.py___jb_old___", b"a .a.sb-12345678-abcdef/a"):
         assert saving.sets_aside(*move.split()), move

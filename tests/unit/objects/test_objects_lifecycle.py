@@ -186,6 +186,7 @@ def test_a_delete_marker_expires_only_if_no_older_version_is_left() -> None:
     ):
         assert old(lifecycle, [marker], from_us) == [0] and lifecycle.may_be_expired(b"k", marker, from_us)
         assert old(lifecycle, [marker, head(NOON - 1)], from_us) == []
+        assert old(lifecycle, [head(NOON + 1), marker], from_us) == []
     assert old(rules(expire={"days": 1}), [marker], 20_002 * DAY - 1) == []
     assert old(rules(expire_old={"days": 1}), [marker], 30_000 * DAY) == []
     assert old(rules(expire_markers=True), [head(NOON)], 30_000 * DAY) == []

@@ -370,6 +370,18 @@ def test_a_dead_completion_can_be_aborted_after_a_minute_despite_clock_skew() ->
     simulate(scenario)
 
 
+def test_upkeep_keeps_the_upload_of_a_dead_completion_that_made_no_object() -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        await _claims_and_dies(it)
+        await asyncio.sleep(61)
+        await it.b.multipart.tidy(await it.b.buckets.find(BUCKET), KEY, upload_in(it.upload))
+        await it.complete(by=it.c)
+        assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
 def test_an_upload_whose_abort_was_interrupted_can_be_completed() -> None:
     """Goal (COMPLETE-2): a gateway dies during a completion. An abort through a second gateway cancels that completion, then
     dies before it removes the upload. Later completions succeed under a new operation id, and the first one can no longer

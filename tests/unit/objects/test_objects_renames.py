@@ -387,6 +387,21 @@ def test_null_versions_at_both_names_outlive_a_rename_while_versioning_is_suspen
     simulate(scenario, NEVER)
 
 
+def test_a_later_null_version_in_the_history_of_the_old_name_stays() -> None:
+    """Goal (RENAME-2): it has the version id of the source."""
+
+    async def scenario(it: Renaming) -> None:
+        await it.store(b"a", "file")
+        await it.stopped(2, die)
+        await it.store(b"a", "new")
+        await it.b.buckets.set_versioning("bucket", ENABLED)
+        await it.store(b"a", "newest")
+        await it.later()
+        assert await it.held() == ["a=newest", "(a=new)", "b=file"]
+
+    simulate(scenario, NEVER)
+
+
 def test_a_null_version_from_before_versioning_leaves_its_name() -> None:
     async def scenario(it: Renaming) -> None:
         await it.store(b"a", "file")

@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from itertools import permutations
+from unittest.mock import Mock
 
 import pytest
 
 from peer.errors import AtollError, Conflict, Corrupt, Full, NotFound, Unavailable
+from peer.objects.commit import Commit, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Unsettled
 from peer.objects.references import NAMING
 from peer.objects.store import DeleteMarker
-from peer.objects.versions.history import column_of, decoded
+from peer.objects.versions.history import _judge_replaced, column_of, copy_of, decoded
 from peer.replication.env import durable
 from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.registers.acceptor import FULL_FOR_S
@@ -328,6 +330,50 @@ def test_a_change_of_tags_applies_only_to_the_named_version() -> None:
         assert (await it.c.find("bucket", KEY, version=three)).head.tags is None
         with pytest.raises(NotFound):
             await it.a.retag("bucket", KEY, {}, two)
+
+    simulate(scenario)
+
+
+def test_the_chunks_of_a_version_that_history_keeps_are_not_reported_as_garbage() -> None:
+    """Goal: it is replaced, gets tags, becomes current again, and is replaced again."""
+
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        garbage = it.a._writes.garbage = Mock()
+        one, two = await it.put(it.a, LARGE), await it.put(it.a, b"two")
+        await it.a.retag("bucket", KEY, {"of": "one"}, one)
+        await it.a.delete("bucket", KEY, version=two)
+        await it.put(it.a, b"three")
+        assert not garbage.replaced.called
+        await it.a.delete("bucket", KEY, version=one)
+        assert garbage.replaced.called
+
+    simulate(scenario)
+
+
+def test_a_head_is_told_from_its_own_copy_and_from_a_later_put() -> None:
+    """Goal: the cleanup after a commit spares the former, and a rename's last tries spare the latter."""
+
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        await it.put(it.a, LARGE)
+        head, garbage = (await it.a.find("bucket", KEY)).head, Mock()
+        assert not isinstance(_judge_replaced(head, Mock(payload=copy_of(head))), Assign)
+        commit = Commit(it.a._replica, Mock(), garbage, Mock(), KEY, HeadChange(head, None, None))
+        await commit._finish(Mock(), Mock(payload=head.encode(), replaced=head.encode()), head, None)
+        assert not garbage.replaced.called
+        await it.put(it.b, LARGE)
+        with pytest.raises(Conflict):
+            await it.a.delete("bucket", KEY, Conditions(attempt=head.attempt))
+
+    simulate(scenario, NEVER)
+
+
+def test_a_bucket_whose_versions_are_all_in_history_is_not_deleted() -> None:
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        one = await it.put(it.a, b"one")
+        await it.a.delete("bucket", KEY)
+        await it.retired()
+        assert (await error_of(it.a.buckets.delete("bucket"))).code == "BucketNotEmpty"
+        assert await it.get(it.b, one) == b"one"
 
     simulate(scenario)
 

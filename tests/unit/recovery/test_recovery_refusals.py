@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.errors import StartupError
 from peer.recovery.disks import Disk
 from peer.recovery.override import plan, write, write_ring
-from peer.errors import StartupError
 from peer.replication import meta
 from peer.storage.datadir import DataDir
 from tests.support.replication.world import member, ring_of

@@ -17,7 +17,17 @@ from peer.replication.messages import CHUNKS, REFERENCES
 from ring.changes import joint_of, removed
 from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, owners_first, simulate_stores
 from tests.support.replication.collected import ITSELF, PASS_S, Collected, collected
-from tests.support.replication.world import KEY, POWER, SPACE, SimPeers, ballot_at, change_ring, error_of, ring_of, rot
+from tests.support.replication.world import (
+    KEY,
+    POWER,
+    SPACE,
+    SimPeers,
+    ballot_at,
+    change_ring,
+    error_of,
+    ring_of,
+    rot,
+)
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -499,6 +509,15 @@ def test_a_doubted_reference_stays_if_its_attempt_is_open_or_named(need: str) ->
             peers[0].garbage.check_reference(chunk_key(name, POWER) + attempt, KEY)
             await until(lambda: not peers[0].garbage.queue())
             assert a.references(name) == [attempt]
+
+    simulate_stores(scenario)
+
+
+def test_an_attempt_is_not_over_because_gossip_believes_its_coordinator_dead() -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        world.network.doubted.add((b.peer.id, a.peer.id))
+        with a.peer.replica.attempts.one() as attempt:
+            assert await Collected(b, walks=False).attempts.are_dead([(KEY, attempt)]) == [None]
 
     simulate_stores(scenario)
 

@@ -27,7 +27,17 @@ from ring.changes import drained
 from ring.epoch import Epoch
 from tests.support.replication.owner import Owner
 from tests.support.replication.purging import purge_of, purging, rows_of
-from tests.support.replication.world import KEY, OP_ID, SPACE, Peer, SimPeers, ballot_at, change_ring, error_of, simulate
+from tests.support.replication.world import (
+    KEY,
+    OP_ID,
+    SPACE,
+    Peer,
+    SimPeers,
+    ballot_at,
+    change_ring,
+    error_of,
+    simulate,
+)
 from tests.support.waiting import until
 from tools.lab.sim.control import answering
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS
@@ -466,7 +476,9 @@ def test_a_value_that_has_replaced_a_tombstone_is_not_purged(is_durable: bool) -
         accept = a.ask(ACCEPT, KEY, world.ballot(1_000_000), wrap(b"new", b"", OP_ID), None, NO_GATE)
         if is_durable:
             await accept
-        await durable(a.env, partial(a.replica.acceptor.purge, partition_in(KEY), tombstone, [(KEY, tombstone)]))
+        await durable(
+            a.env, partial(a.replica.acceptor.purge, partition_in(KEY), tombstone, [(KEY, tombstone)])
+        )
         assert a.holds() == b"new"
 
     simulate(scenario, peers=1)

@@ -68,6 +68,13 @@ def test_a_power_cut_never_separates_a_database_from_its_log(directory, monkeypa
         assert (database_in(rows), database_in(lost)) == (NEW, OLD)
 
 
+def test_it_is_durable_in_its_new_place(directory) -> None:
+    durability = Durability(directory.rows_path.parent)
+    with durability.recording():
+        rejoin._put_aside(directory.rows_path, directory.lost_path)
+    assert all(directory.lost_path / "rows/atoll.db" in tree for tree in durability.trees_now())
+
+
 def test_it_is_deleted_only_when_the_ring_is_final_without_its_id(directory) -> None:
     me = replace(member(9), id=rejoin._begin(directory, keep=False).id)
     rejoin._put_aside(directory.rows_path, directory.lost_path)

@@ -9,6 +9,7 @@ from peer.base.buffers import Buffer
 from peer.replication import meta
 from peer.replication.env import durable
 from peer.replication.healing.adoption import is_adopting
+from peer.runtime.segment_check import _other_disk
 from peer.storage.records import payload_name
 from tests.support.storage.real_store import owner_in
 
@@ -40,5 +41,17 @@ def test_an_interrupted_adoption_goes_on_although_some_chunks_have_rows(tmp_path
             assert not is_adopting(owner.rows)
             await durable(owner.env, partial(owner.rows.commit, [meta.write(b"adopting", b"1")]))
             assert is_adopting(owner.rows)
+
+    asyncio.run(scenario())
+
+
+def test_segments_that_the_database_does_not_know_are_taken_for_another_disk(tmp_path):
+    """Their records are then adopted."""
+
+    async def scenario():
+        async with owner_in(tmp_path) as owner:
+            await owner.receive(NAMED)
+            assert not _other_disk(owner.rows, tmp_path / "segments")
+            assert _other_disk(owner.rows, tmp_path)
 
     asyncio.run(scenario())

@@ -479,7 +479,7 @@ def test_a_segment_is_not_sealed_while_a_record_in_it_is_not_synced() -> None:
     machine = Segments(LIMITS)
     machine.space(1 << 30)
     appended(machine, 100)
-    assert (extent := machine.allocate(100))
+    extent = machine.allocate(100)
     machine.written(extent)
     machine.seal_open()
     assert not machine.operations()

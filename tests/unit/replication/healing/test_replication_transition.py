@@ -88,7 +88,9 @@ def test_the_search_for_leftovers_seeks_only_in_partitions_that_are_not_owned(st
 
 
 @pytest.mark.parametrize("reads_until_owner", [0, 1, 2, None])
-def test_leftovers_are_deleted_only_while_their_partition_is_not_owned(monkeypatch, reads_until_owner) -> None:
+def test_leftovers_are_deleted_only_while_their_partition_is_not_owned(
+    monkeypatch, reads_until_owner
+) -> None:
     """Goal: the peer becomes an owner again just after it has read which leftovers it has."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
