@@ -14,7 +14,8 @@ from tests import ROOT
 from tests.support.power.guards import Guard, guards, run, without
 from tests.support.sources import assert_none
 
-NOT_IN_CI = re.compile(r"mark\.(slow|outside|soak|figures|skip)|(?i:root)|on_each_file_system")
+NOT_IN_CI = re.compile(r"(?<!marks=)pytest\.mark\.(slow|outside|soak|figures|skip)|(?i:needs?.root)")
+"""A mark on a single case does not count: the slow test runs only the other cases."""
 
 
 @cache
