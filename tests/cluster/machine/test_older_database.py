@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from peer.recovery import watermark
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import content
 from tests.support.cluster.wrong_disks import IS_OLDER, Site, copy, site
 from tests.support.waiting import wait_until
 
@@ -161,3 +163,21 @@ def test_a_faulty_copy_of_a_disk_costs_no_file_of_the_original(tmp_path: Path) -
         made.start()
         made.world.wait_healthy()
         assert not made.wrong_files()
+
+
+def test_a_disk_without_a_watermark_is_recognised_by_its_segments(tmp_path: Path) -> None:
+    """As at the first start after an upgrade. The file was uploaded again while the segments were not mounted."""
+    with MachineWorld(tmp_path) as world:
+        (machine,), body, path = world.machines, content(1, 300_000), "/v1/buckets/kept/objects/a"
+        segments = machine.disks[0] / "segments"
+        assert world.atoll("mb", "kept").returncode == 0 and machine.call("PUT", path, body).status == 200
+        assert machine.stop() == 0
+        (segments / watermark.FILE).unlink()
+        segments.rename(tmp_path / "away")
+        assert machine.start().wait_ready().call("PUT", path, body).status == 200
+        assert machine.stop() == 0
+        shutil.rmtree(segments)
+        (tmp_path / "away").rename(segments)
+        machine.start()
+        world.wait_healthy()
+        assert machine.call("GET", path).body == body
