@@ -87,6 +87,7 @@ class BackupInstance:
         options: Options,
         backup: Backup,
         store: Store,
+        read_identity: Callable[[], Awaitable[str]],
         is_paused: Callable[[], bool],
         on_transferred: Callable[[int], None],
         since_us: int = 0,
@@ -101,6 +102,7 @@ class BackupInstance:
         self._on_transferred = on_transferred
         self.backup = backup
         self.store = store
+        self.read_identity = read_identity
         self.settings_digest, self.scope = settings_digest_of(backup), scope_of(backup)
         self.copier = Copier(
             replica.env,
@@ -240,6 +242,9 @@ class BackupInstance:
     async def read_marks(self) -> Marks:
         """Read the target's control files. Raise if they name another backup or another writer."""
         marks, epoch = await Marks.read(self.store), self._replica.epoch
+        if marks.writer is None:
+            message = "the target lacks some of the backup's control files, and may be an incomplete copy"
+            raise TargetError(message, "missing", code="NoBackupThere")
         marks.require_writer(self.backup.id, epoch.cluster_id, epoch.generation)
         return marks
 

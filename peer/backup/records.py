@@ -46,6 +46,7 @@ _LEDGER: Final = b"p~"
 
 # Keys in `Progress.more`, which its properties explain.
 LISTING_KEY: Final = "listing"
+IDENTITY: Final = "identity"
 WAS_COMPLETE, WITNESSES, FAILING, REPAIRING = "was_complete_us", "witnesses", "failing", "mending"
 
 # Keys in `Restored.more`.
@@ -154,6 +155,11 @@ class Progress(NamedTuple):
         return list((self.more or {}).get(WITNESSES, ()))
 
     @property
+    def identity(self) -> str:
+        """The identity of the target for which the claim was made (EXCHANGE-1). Versions before 0.32.0 store none."""
+        return str((self.more or {}).get(IDENTITY, ""))
+
+    @property
     def listing(self) -> list[int]:
         """[seconds, folders, keys] of the last comparison's listing of all areas."""
         return list((self.more or {}).get(LISTING_KEY, (0, 0, 0)))
@@ -168,7 +174,7 @@ class Progress(NamedTuple):
         """Whether the target was found to have lost files since the last claim."""
         return bool((self.more or {}).get(REPAIRING))
 
-    def more_with(self, was_complete_us: int, **others: list[Any] | bool) -> dict[str, Any] | None:
+    def more_with(self, was_complete_us: int, **others: list[Any] | bool | str) -> dict[str, Any] | None:
         """Return `more` with these entries replaced. An empty value removes its entry, and an empty result is None."""
         updates = {WAS_COMPLETE: was_complete_us, **others}
         more = {name: value for name, value in (self.more or {}).items() if name not in updates}

@@ -35,6 +35,7 @@ from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is
 from peer.backup.restore.monitor import RestoreMonitor
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
+from peer.backup.target.identity import folder_identity, store_identity
 from peer.backup.target.store import Address, Credentials, Store, certificate_expiry_s
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
@@ -82,6 +83,8 @@ class _LocalState:
     """When this peer learned of the backup."""
     complete_us: int = 0
     """The latest claim, from the stored progress or from the leader's poll."""
+    was_polled: bool = False
+    """Whether a leader has polled this peer yet."""
     instance: BackupInstance | None = None
     leader: Leader | None = None
     """Set while this peer leads."""
@@ -121,9 +124,10 @@ class Backups:
         on_data_disk: Callable[[Path], bool] = lambda _: False,
         spool: Path | None = None,
         is_stuck: Callable[[str], bool] = lambda _: False,
+        identify_file: Callable[[Path], str] = lambda file: str(file.stat().st_ctime_ns),
     ) -> None:
         """No other peer may use `spool`. `is_stuck(member)` says whether a member cannot store the newest epoch of the ring.
-        The others then refuse its requests, so it cannot lead."""
+        The others then refuse its requests, so it cannot lead. `identify_file` tells a file from its copies."""
         if spool is not None:
             listings.delete_leftovers(spool)
         self._spool = spool
@@ -134,6 +138,7 @@ class Backups:
         self._sealer = sealer
         self._open_store = open_store
         self._on_data_disk = on_data_disk
+        self._identify_file = identify_file
         self._options = options
         self.table = BackupTable(replica)
         self.known: dict[str, Backup] = {}
@@ -251,6 +256,8 @@ class Backups:
             complete_us=local.complete_us,
             was_complete_us=withdrawn_claim_us,
             claimed_us=0,  # the last claim that is also stored at the target, which only the leader knows
+            unseen=not (leader.has_seen_target if leader else local.was_polled),
+            repairing=leader.claims.is_repairing if leader else progress.is_repairing,
             left_out=list(progress.left_out),
             problem=failure.message,
             cause=failure.cause,
@@ -320,7 +327,7 @@ class Backups:
             self._refresh_needed.set()
         for local in self._local.values():
             if local.scope == message.scope:
-                local.complete_us = message.complete_us
+                local.complete_us, local.was_polled = message.complete_us, True
         cursor = Cursor(message.journal, message.number)
         if cursor.journal != self.journal.id and not message.accepts_saved:
             cursor = (
@@ -469,6 +476,11 @@ class Backups:
         if local.instance is None:
             credentials = unseal(self._sealer, backup).credentials
             store = self._open_store(Address.parse(backup.address), credentials, backup.local)
+            read_identity = (
+                partial(folder_identity, FolderStore(backup.address), self._identify_file)
+                if backup.machine
+                else partial(store_identity, store)
+            )
             local.instance = BackupInstance(
                 self._replica,
                 self._objects,
@@ -476,6 +488,7 @@ class Backups:
                 self._options,
                 backup,
                 store,
+                read_identity,
                 is_paused=self._is_paused,
                 on_transferred=lambda size: self.worker.did(items=0, size=size),
                 since_us=local.since_us,

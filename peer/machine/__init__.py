@@ -24,6 +24,7 @@ Reading the disks
     disk_scan         reads what one directory holds
     mounts            finds the mount point and the file system of a path
     hardware          finds the disks below a file system, with model and serial number
+    file_identity     tells a file from its copies
     mount_monitor     notices that an idle disk has failed
     unused_databases  finds the folders in `--rows` that no peer uses
     roster            the files in which a machine remembers its disks

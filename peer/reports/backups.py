@@ -92,6 +92,10 @@ class BackupReport(TypedDict):
     """The claim that was withdrawn because the target was gone, until there is a new one or a loss is found; or 0."""
     claimed_us: int
     """The last claim that this peer, as the leader, has written to the target; or 0."""
+    unseen: NotRequired[bool]
+    """Whether the claim is only a stored one: no leader has looked at the target since, as far as this peer knows."""
+    repairing: NotRequired[bool]
+    """Whether the target has lost files since the last claim, or may have, because it was exchanged."""
     left_out: list[str]
     problem: str
     """Why the claim does not advance, in words; "" if nothing fails."""

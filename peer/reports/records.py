@@ -364,8 +364,9 @@ class Health(TypedDict):
     notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), that no
     further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, a disk without a member that
     needs an operator (disk_failed, disk_not_mounted, disk_waiting), or a backup that does (backup_failing,
-    backup_late, backup_held, backup_damaged, backup_same_disk, backup_filling, backup_certificate), a disk on
-    which damage recurs (disk_unreliable), or a restore that runs (restoring)."""
+    backup_late, backup_held, backup_damaged, backup_same_disk, backup_filling, backup_certificate), a backup
+    that may lack files (backup_copying), a disk on which damage recurs (disk_unreliable), or a restore that runs
+    (restoring)."""
     tolerates: Count
     """Peers that may fail now without any partition losing its majority, or k of its holders. 0 also if
     `coding.survives_disks` is null."""

@@ -37,6 +37,7 @@ from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
 from peer.http.sharing import Seat, SharedPort
 from peer.jobs.workers import Worker
+from peer.machine.file_identity import identity_of
 from peer.machine.mounts import has_rows_on_ssd, is_alone, shared_pool, shares_disk
 from peer.metrics.page import Metrics
 from peer.moves.service import Mover
@@ -480,6 +481,7 @@ class Assembly:
             self.accounts.sealer,
             open_store,
             on_data_disk=on_data_disk,
+            identify_file=identity_of,
             spool=config.data,
             is_stuck=self.network.is_stuck,
         )

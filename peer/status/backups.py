@@ -344,7 +344,7 @@ class BackupHealth:
     def state(self) -> BackupState:
         if self._faults:
             return next(iter(self._faults))
-        if not self.report["complete_us"] or self.behind_s > LATE_S:
+        if not self.report["complete_us"] or self.behind_s > LATE_S or self.report.get("unseen"):
             return "copying"
         return "partial" if self.report["left_out"] else "complete"
 
@@ -369,8 +369,12 @@ class BackupHealth:
         return warnings + self._early_warnings()
 
     def _early_warnings(self) -> list[Reason]:
-        """Warnings about what will stop the backup unless someone acts."""
+        """Warnings about what will stop the backup unless someone acts, and about files that it may lack for a while."""
         descriptions = {}
+        if self.state == "copying" and self.report.get("repairing"):
+            descriptions["backup_copying"] = (
+                "may lack files: it compares its target, and copies what is missing"
+            )
         if self.used_part >= FILLING and self._cause != "full":
             descriptions["backup_filling"] = (
                 f"is running out of room: its disk is {100 * self.used_part:.0f} % full"
@@ -445,6 +449,8 @@ class BackupHealth:
         match state:
             case "complete":
                 return "changes are copied as they happen", f"complete {ago}"
+            case "copying" if self.report["complete_us"] and self.report.get("unseen"):
+                return "it has yet to look at its target", "copying: it has yet to look at its target"
             case "copying" if self.report["complete_us"]:
                 search = (
                     f"new changes are copied while it searches for missed ones{self._describe_progress()}"

@@ -546,6 +546,9 @@ _code(
     "See in `atoll backup status` what it waits for. Raise its --limit, or speed up the link.",
     _serious(220),
 )
+_code(
+    "backup_copying", "Keep any former disk of the backup until `atoll backup status NAME --wait` succeeds."
+)
 _code("backup_same_disk", "Add a backup on another disk, then remove this one.")
 
 # --- faults that do little harm yet

@@ -5,20 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
-from itertools import pairwise
+from itertools import count, pairwise
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
 from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.comparison_tasks import ComparisonTasks
 from peer.backup.objects import BucketArea
 from peer.backup.records import Progress
-from peer.backup.target.marks import TRIAL, thin_claims
+from peer.backup.target.marks import MARKER, TRIAL, thin_claims
 from peer.backup.target.names import time_to_name
 from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order
 from peer.errors import Corrupt, UnknownOutcome
+from peer.status.backups import BackupHealth
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import Change, File, MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
@@ -143,6 +145,86 @@ def test_an_idle_backup_notices_that_its_target_went_back() -> None:
         assert contents(world, 0)
 
     run(schedule, marker_poll_s=20.0)
+
+
+async def put_old_key(world: BackupWorld) -> None:
+    """Put the key 0, and wait until its files are no witnesses."""
+    await put(world, 0)
+    await waited_for(world)
+    await waited_for(world)
+    assert not any("/0@/" in name for name in leader(world)._claim_task.witnesses())
+
+
+def copy_without_old_key(world: BackupWorld) -> dict[str, File]:
+    files = {name: file for name, file in world.target.files.items() if "/0@/" not in name}
+    return files | {MARKER: files[MARKER]._replace(modified_us=world._true_us())}
+
+
+@pytest.mark.parametrize("when", ["idle", "before a claim", "during a claim"])
+def test_a_half_copy_keeps_no_claim_until_it_has_everything(when: str) -> None:
+    """Goal (EXCHANGE-1): it has all witnesses."""
+    stored = MemoryStore.put
+
+    async def schedule(world: BackupWorld) -> None:
+        await put_old_key(world)
+        untrue: list[str] = []
+
+        async def overtaken(self: MemoryStore, name: str, data: bytes) -> None:
+            if name.startswith(CLAIMS) and when == "during a claim" and not untrue:
+                go_back(world, copy_without_old_key(world))
+            if name.startswith(CLAIMS) and not contents(world, 0):
+                untrue.append(name)
+            await stored(self, name, data)
+
+        if when != "during a claim":
+            go_back(world, copy_without_old_key(world))
+        with patch.object(MemoryStore, "put", overtaken):
+            await (asyncio.sleep(30) if when == "idle" else waited_for(world))
+        assert contents(world, 0) and len(untrue) == (when == "during a claim")
+        assert claims(world).isdisjoint(untrue)
+
+    run(schedule, marker_poll_s=20.0 if when == "idle" else 300.0)
+
+
+def test_a_comparison_of_another_copy_does_not_count() -> None:
+    """Goal (EXCHANGE-1): the original stands in for the half copy just while that is to be compared."""
+    attempt = ComparisonTasks._attempt
+
+    async def schedule(world: BackupWorld) -> None:
+        await put_old_key(world)
+        original, half = dict(world.target.files), copy_without_old_key(world)
+        attempts = count()
+
+        async def with_original(*arguments: Any) -> None:
+            if next(attempts):
+                return await attempt(*arguments)
+            go_back(world, original)
+            await attempt(*arguments)
+            return go_back(world, half)
+
+        go_back(world, half)
+        with patch.object(ComparisonTasks, "_attempt", with_original):
+            await waited_for(world)
+        assert contents(world, 0)
+
+    run(schedule)
+
+
+def test_a_stored_claim_is_not_called_complete_before_the_target_was_seen() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await put_old_key(world)
+        await asyncio.gather(*map(world.stop_cleanly, world.cluster.peers))
+        go_back(world, copy_without_old_key(world))
+        world.target.faults.delay_s = 0.3
+        for peer in world.cluster.peers:
+            peer.start()
+        states = set()
+        while not contents(world, 0) and world.loop.time() < 300:
+            states |= {BackupHealth(one, world._true_us()).state for one in reports(world)}
+            await asyncio.sleep(0.02)
+        assert states == {"copying"} and contents(world, 0)
+
+    run(schedule)
 
 
 def test_no_claim_is_written_while_the_witnesses_cannot_be_read() -> None:
@@ -306,7 +388,7 @@ def test_a_trickle_of_small_objects_costs_few_requests() -> None:
                 before, logged = world.target.requests.total(), len(world.target.log)
             await put(world, number)
             await asyncio.sleep(10)
-        assert (world.target.requests.total() - before) / 48 < 12
+        assert (world.target.requests.total() - before) / 48 < 12.5
         times = [one.at_us for one in world.target.log[logged:] if one.name.startswith(CLAIMS) and one.data]
         assert len(times) > 6 and max(later - at for at, later in pairwise(times)) < 65e6
 

@@ -32,7 +32,7 @@ retries             repeats the leader's failed work
 rounds              reads the journals
 changes             turns journal entries into the keys to copy
 backlog             queues those keys, and distributes them among the peers
-target_monitor      writes claims to the target, and detects a missing or rolled-back target
+target_monitor      writes claims to the target, and detects a missing, exchanged or rolled-back target
 tripwire            detects that a version before 0.30.0 has led since the stored claim
 interruptions       records at the target when the backup was interrupted or behind
 register            stores the progress in the cluster, for the next leader

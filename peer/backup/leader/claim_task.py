@@ -107,7 +107,7 @@ class ClaimTask:
     async def write_claim(self, round: events.Round) -> None:
         cover = self.coverage.cover
         if not await self.monitor.write_claim(round.time_us, self.changes.left_out, cover):
-            return  # the target was rolled back, and the monitor has reported that
+            return  # the target was exchanged or rolled back, and the monitor has reported that
         if cover.covered_us < round.time_us:
             # Have another claim written even if nothing changes, so that the covered time can catch up.
             self.claims.schedule.require_eventually(round.number + 1)
@@ -161,5 +161,9 @@ class ClaimTask:
         that the target has lost files since the last claim, and is stored as "mending"."""
         witnesses, failing = self.monitor.witnesses.names(), self.failures.to_stored()
         return self.register.progress.more_with(
-            was_complete_us, witnesses=witnesses, failing=failing, mending=is_repairing
+            was_complete_us,
+            witnesses=witnesses,
+            failing=failing,
+            mending=is_repairing,
+            identity=self.monitor.identity,
         )

@@ -132,6 +132,10 @@ class Leader:
         return self._comparison_tasks.running.keys()
 
     @property
+    def has_seen_target(self) -> bool:
+        return self._monitor.has_seen_target
+
+    @property
     def pruning_refused(self) -> str:
         """Explains to the user why some old files at the target were not deleted, or is empty."""
         tasks = self._comparison_tasks

@@ -90,7 +90,7 @@ class TargetGone(Struct):
 
 
 class TargetRolledBack(Struct):
-    """The target lacks a file that it had recently, so it has probably reverted to an earlier state (WITNESS-1)."""
+    """The target may lack any file: it has lost a recent one (WITNESS-1), or was exchanged for a copy (EXCHANGE-1)."""
 
 
 class FileLost(Struct):

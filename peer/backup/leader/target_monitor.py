@@ -1,7 +1,11 @@
-"""Detects that a backup's target has disappeared or was rolled back, and writes claims only if it has not.
+"""Detects that a backup's target has disappeared, was exchanged or was rolled back, and writes claims only if it has not.
 
 A rollback would make a claim false, so the leader checks its witnesses (WITNESS-1). It also writes serials, which reveal the
 reverse: a cluster that is older than its backup (LINEAGE-1).
+
+EXCHANGE-1  A claim holds only for the target that was compared. A copy that broke off may have the marker and all witnesses,
+    and lack any other file. So the target's identity is stored with the claim, and checked before each comparison and with
+    the witnesses. If it differs, or the claim has none, the leader withdraws the claim and compares everything.
 """
 
 from __future__ import annotations
@@ -51,6 +55,10 @@ class TargetMonitor:
         self._target = target
         self._dispatch = dispatch
         self.witnesses = WitnessSet(stored.witnesses)
+        self.identity = stored.identity
+        self._inherits_claim = bool(stored.complete_us)
+        self.has_seen_target = False
+        self._identity_read_s = -math.inf
         self._unchecked_tripwire = tripwire.folder_in(stored)
         self._last_check_s = -math.inf
         self._first_unchecked_s = math.inf
@@ -80,18 +88,18 @@ class TargetMonitor:
     async def write_claim(
         self, time_us: int, left_out: Sequence[str], cover: marks.Cover | None = None
     ) -> bool:
-        """Write a claim between two checks of the witnesses. Return False if the target was rolled back.
+        """Write a claim between two checks of the witnesses. Return False if the target was exchanged or rolled back.
 
         `left_out` and `cover` are further contents of the claim's file, which then replaces the earlier witnesses."""
-        target = self._target
+        target, identity = self._target, self.identity
         await target.require_writable(max_age_s=self._options.guard_s)
         if not await self.check_witnesses():
             return False
         earlier_witnesses = self.witnesses.names()
         await self._write_serial(time_us)
         claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
-        if not await self.check_witnesses():
-            # Rolled back just now, and the claim may have arrived after that.
+        if not await self.check_witnesses() or self.identity != identity:
+            # That happened just now, and the claim may have arrived after that.
             with suppress(AtollError):
                 await target.store.delete(claim_file)
             return False
@@ -106,6 +114,7 @@ class TargetMonitor:
         await self._check_ownership(
             options.guard_s if failure_cause in _TARGET_GONE_CAUSES else options.marker_poll_s
         )
+        await self._poll_identity()
         await self._check_tripwire()
         # The next claim will check new witnesses anyway, so they are checked here only if it is overdue.
         due_s = min(
@@ -120,6 +129,47 @@ class TargetMonitor:
         if self.is_serial_due and self._has_written_serial:
             await self._check_ownership(options.guard_s)
             await self._write_serial()
+
+    async def _poll_identity(self) -> None:
+        """A folder is checked in every round, because the kernel answers from its cache. S3 stores charge for requests."""
+        options, now_s = self._options, self._env.now()
+        interval_s = options.round_s / 2 if self._target.backup.machine else options.marker_poll_s
+        if not self.has_seen_target:
+            await self.check_identity()
+        elif now_s - self._identity_read_s >= interval_s and await self._read_identity() not in (
+            "",
+            self.identity,
+        ):
+            await (
+                self.check_identity()
+            )  # absence is left to `_check_ownership`, so that a remount costs no comparison
+
+    async def _read_identity(self) -> str:
+        """Return "" if it cannot be read."""
+        self._identity_read_s = self._env.now()
+        with suppress(AtollError):
+            return await self._target.read_identity()
+        return ""
+
+    async def check_identity(self) -> bool:
+        """Return whether the target is still the same. If not, report that (EXCHANGE-1)."""
+        identity = await self._read_identity()
+        if not identity or identity != self.identity:
+            await self._check_ownership(
+                max_age_s=0
+            )  # the disk may be unplugged, or be that of another backup
+            identity = await self._target.read_identity()
+        is_first = not self.identity and not self._inherits_claim  # everything is yet to be compared
+        is_same = identity == self.identity or is_first
+        self.identity, self.has_seen_target = identity, True
+        if not is_same:
+            self.witnesses.forget(self.witnesses.names())
+            log.warning(
+                "backup %s: its target is not known to be the one that was compared, and may be an incomplete copy",
+                self._target.backup.name,
+            )
+            await self._dispatch(events.TargetRolledBack())
+        return is_same
 
     async def _check_tripwire(self) -> None:
         """Withdraw the stored claim if an older version has led since (LINEAGE-5)."""
@@ -138,7 +188,9 @@ class TargetMonitor:
             raise
 
     async def check_witnesses(self) -> bool:
-        """Return whether all witnesses exist. If not, report a rollback."""
+        """Return whether the target is the same, and has all witnesses. If not, report that."""
+        if not await self.check_identity():
+            return False
         names, missing = self.witnesses.names(), list[str]()
         first_unchecked_s, self._first_unchecked_s = self._first_unchecked_s, math.inf
 

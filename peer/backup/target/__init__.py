@@ -22,6 +22,7 @@ listing_database     the temporary database that holds such a long listing
 recordings           keeps a listing of many keys in a temporary file
 records              encodes the metadata of a version; reads and verifies metadata and contents
 marks                control files: the backup's id, its writer, its retention, and up to when it is complete
+identity             tells a target from its copies
 serials              numbered files that show how far a cluster has written the backup
 snapshots            digests that show whether and how the backup has changed since a restore
 interruptions        the time spans for which the backup may lack states

@@ -499,6 +499,7 @@ class FolderStore:
 
         def step(cleanup: ExitStack) -> T:
             self._open_below_root(cleanup, [CONTROL_FOLDER])
+            cleanup.close()  # an open folder would make `umount` fail
             return function(Path(self._path))
 
         async with self._operation("read", "") as operation:

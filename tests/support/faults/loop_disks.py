@@ -17,6 +17,7 @@ from tests.support.waiting import wait_until
 DISK_BYTES = 1 << 30
 MKFS = {"ext4": ("-m", "0"), "xfs": (), "btrfs": ()}
 """The file systems that Atoll supports, and their options for mkfs."""
+_OTHER_MKFS = {"ntfs": ("--force", "--quick")}
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 THAWS_S = 300
 """A frozen disk thaws after so long, whatever became of the test."""
@@ -67,7 +68,7 @@ class Shelf:
             file.truncate(size)
         self._images.append(image)
         try:
-            _run(f"mkfs.{file_system}", "-q", *MKFS[file_system], str(image))
+            _run(f"mkfs.{file_system}", "-q", *(MKFS | _OTHER_MKFS)[file_system], str(image))
             self.mount(image, point)
         except (OSError, AssertionError) as why:
             pytest.skip(f"cannot make a disk here: {why}; mkfs.{file_system} comes with: make test-deps")

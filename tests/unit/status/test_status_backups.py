@@ -33,6 +33,8 @@ IN_GAP = {"complete_us": NOW - 960 * S, "comparing": GAP}
         ({"complete_us": 0, "created_us": NOW - 90_000 * S}, "late", ["late"]),
         ({"complete_us": 0, "created_us": NOW - 90_000 * S, "compared_us": NOW - S}, "copying", []),
         ({"complete_us": NOW - 901 * S}, "late", ["late"]),
+        ({"complete_us": 0, "repairing": True}, "copying", ["copying"]),
+        ({"unseen": True}, "copying", []),
         ({"comparing": GAP}, "complete", []),
         (IN_GAP, "copying", []),
         (IN_GAP | {"left_out": ["secret"]}, "copying", []),

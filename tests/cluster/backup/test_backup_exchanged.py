@@ -1,0 +1,225 @@
+"""A target that was exchanged for a copy is compared before any claim, and the same disk is not (EXCHANGE-1)."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.backup import drills
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.loop_disks import Shelf
+from tests.support.released.earlier import BEFORE_IDENTITY_OF_TARGETS, earlier_code, replace_code
+from tests.support.s3.comparison import Account
+from tests.support.waiting import wait_until
+
+slow = pytest.mark.slow
+DISK_BYTES = 320 << 20
+
+
+class Site:
+    """One peer with 41 objects, and their backup in the folder `disk`."""
+
+    def __init__(self, world: ClusterWorld, target: drills.Target, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.world, self.target, self.disk = world, target, Path(target.address)
+        self.atoll = Atoll(target.home, monkeypatch)
+        self.atoll.use_real(world, 0)
+        self.objects: dict[str, bytes] = {}
+        with world.client() as client:
+            client.create_bucket("docs", shards=1)
+        self.run(*target.add)
+        self.put(41)
+        self.run("backup", "status", "--wait")
+        self.assert_complete()  # this second claim leaves no object among the witnesses
+
+    def run(self, *words: str) -> str:
+        ran = self.atoll(*words)
+        assert ran.code == 0, ran
+        return ran.out
+
+    def put(self, count: int) -> None:
+        with self.world.client() as client:
+            for key in (secrets.token_hex(4) for _ in range(count)):
+                self.objects[key] = os.urandom(1000)
+                client.put("docs", key, self.objects[key])
+
+    def assert_complete(self, *at: str) -> None:
+        self.run("backup", "status", "--wait")
+        folder = self.target.home / secrets.token_hex(4)
+        self.run("backup", "get", *self.target.restore[2:], *at, "-r", "docs/", str(folder))
+        assert {file.name: file.read_bytes() for file in folder.rglob("*") if file.is_file()} == self.objects
+
+    def backup(self) -> dict[str, str]:
+        return self.world.json_of("/v1/backups")["backups"][0]
+
+    def exchange(self, other: Path) -> None:
+        """Swap the folder with another."""
+        aside = self.disk.rename(self.disk.with_name("aside"))
+        other.rename(self.disk)
+        aside.rename(other)
+
+    def half_copy(self) -> Path:
+        copy = self.disk.with_name("copy")
+        subprocess.run(["cp", "-a", self.disk, copy], check=True)
+        break_off(copy)
+        return copy
+
+
+def break_off(copy: Path) -> None:
+    """Leave 28 objects of 41: one is cut short, and twelve are missing."""
+    cut, *missing = sorted((copy / "docs").iterdir())[28:]
+    os.truncate(next(cut.glob("*_content_*")), 100)
+    for folder in missing:
+        shutil.rmtree(folder)
+
+
+@contextmanager
+def backed_up(target: drills.Target, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    with drills.site(target.home / "site") as world:
+        yield Site(world, target, monkeypatch)
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    with backed_up(drills.Target.folder(tmp_path), monkeypatch) as site:
+        yield site
+
+
+@pytest.mark.parametrize("end", ["stop", pytest.param("kill", marks=slow)])
+def test_a_half_copy_is_filled_up_after_a_start(site: Site, end: str) -> None:
+    before = site.backup()["copied_up_to"]
+    getattr(site.world, end)(0)
+    site.exchange(site.half_copy())
+    site.world.restart(0)
+    wait_until(lambda: site.backup()["state"] == "complete", "the backup is complete")
+    assert len(list((site.disk / "docs").iterdir())) == 41
+    site.assert_complete("--at", before)  # the files have their former times
+
+
+@slow
+def test_an_exchange_and_its_reversal_are_noticed_while_the_peer_runs(site: Site) -> None:
+    site.exchange(other := site.half_copy())
+    wait_until(lambda: len(list((site.disk / "docs").iterdir())) == 41, "the idle backup fills the copy")
+    site.put(3)
+    site.assert_complete()
+    site.exchange(other)
+    site.assert_complete()
+    site.run("backup", "check", "offsite", "--all")
+
+
+@slow
+def test_status_warns_until_the_copy_has_everything(site: Site) -> None:
+    site.run("backup", "add", "offsite", "--limit", "1kB")
+    site.exchange(site.half_copy())
+    wait_until(lambda: "backup_copying" in site.atoll("status").out, "status warns")
+    assert "All is well" not in site.atoll("status").out and site.atoll("backup", "status").code == 10
+    site.run("backup", "add", "offsite", "--limit", "none")
+    site.assert_complete()
+    assert "backup_copying" not in site.atoll("status").out
+
+
+@slow
+@pytest.mark.parametrize("missing", ["backup.json", "writers", "serials", "complete", "inventory", "salts"])
+def test_a_copy_may_lack_control_files(site: Site, missing: str) -> None:
+    other = site.half_copy()
+    (other / ".atoll" / missing).rename(other.with_name("not copied"))
+    site.exchange(other)
+    site.put(1)
+    if missing in ("backup.json", "writers"):
+        wait_until(lambda: "is another one" in site.backup()["message"], "status asks for the right disk")
+    else:
+        site.assert_complete()
+    site.exchange(other)
+    site.assert_complete()
+
+
+@slow
+def test_a_bucket_that_was_copied_half_is_filled_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with drills.site(tmp_path / "store") as store:
+        s3 = drills.s3_of(store, attempts=1)
+        s3.create_bucket(Bucket="copy")
+        target = drills.Target.existing(tmp_path, Account(store.place(0).s3_url, *store.credentials), "copy")
+        with backed_up(target, monkeypatch) as site:
+            marker = {"Bucket": "copy", "Key": ".atoll/backup.json"}
+            s3.put_object(**marker, Body=s3.get_object(**marker)["Body"].read())
+            for file in s3.list_objects_v2(Bucket="copy", Prefix="docs/")["Contents"][2 * 28 :]:
+                s3.delete_object(Bucket="copy", Key=file["Key"])
+            site.assert_complete()
+            compared = site.backup()["compared"]
+            replace_code(site.world, 0, None)
+            site.assert_complete()
+            assert site.backup()["compared"] == compared
+
+
+@slow
+def test_what_an_earlier_version_has_overlooked_is_copied(site: Site, tmp_path: Path) -> None:
+    """Goal: after a downgrade, the stored identity is that of the former disk, or no longer vouches for it."""
+    earlier = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY_OF_TARGETS)
+    replace_code(site.world, 0, earlier)
+    site.exchange(other := site.half_copy())
+    site.run("backup", "status", "--wait")
+    assert len(list((site.disk / "docs").iterdir())) < 41
+    replace_code(site.world, 0, None)
+    site.assert_complete()
+
+    replace_code(site.world, 0, earlier)
+    site.exchange(other)
+    site.put(3)
+    site.run("backup", "status", "--wait")
+    assert site.world.stop(0) == 0
+    site.exchange(other)
+    site.world.code = None
+    site.world.restart(0)
+    site.assert_complete()
+
+
+@slow
+def test_the_upgrade_compares_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    earlier = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY_OF_TARGETS)
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
+        site = Site(world, drills.Target.folder(tmp_path), monkeypatch)
+        site.exchange(site.half_copy())
+        replace_code(world, 0, None)
+        site.assert_complete()
+        compared = site.backup()["compared"]
+        replace_code(world, 0, None)
+        site.assert_complete()
+        assert site.backup()["compared"] == compared
+
+
+@pytest.mark.outside
+@pytest.mark.parametrize("file_system", ["ext4", "xfs", "btrfs", "ntfs"])
+def test_only_another_disk_is_compared(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_system: str
+) -> None:
+    """Goal: the same disk under another device number is not, but its clone is, although no file shows that."""
+    target = drills.Target.folder(tmp_path)
+    with Shelf(tmp_path) as shelf:
+        shelf.new(Path(target.address), DISK_BYTES, file_system)
+        with backed_up(target, monkeypatch) as site:
+            compared = site.backup()["compared"]
+            assert site.world.stop(0) == 0
+            image = shelf.unmount(site.disk)
+            (other := tmp_path / "other").mkdir()
+            shelf.new(other, DISK_BYTES)  # it takes the loop device
+            shelf.mount(image, site.disk)
+            site.world.restart(0)
+            site.assert_complete()
+            shelf.remount(site.disk)
+            site.assert_complete()
+            assert site.backup()["compared"] == compared
+
+            assert site.world.stop(0) == 0
+            clone = tmp_path / "clone.img"
+            subprocess.run(["cp", "--sparse=always", shelf.unmount(site.disk), clone], check=True)
+            shelf.mount(clone, site.disk)
+            break_off(site.disk)
+            site.world.restart(0)
+            site.assert_complete()
