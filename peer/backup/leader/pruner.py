@@ -141,6 +141,11 @@ class Pruner:
         await prune_interruptions(self._instance.store, marks.pruned_us)
         if pruning.refused:
             self.refusal = f"the target refused to delete {pruning.refused:,} old files"
+        elif not marks.keeps:  # as in an incomplete copy of the target
+            command = f"atoll backup add {self._instance.backup.name} --keep {self._instance.backup.keep_s}s"
+            self.refusal = (
+                f"the target has lost its keep period, so no old file is deleted until you run `{command}`"
+            )
 
     async def _delete_old_claims(self, marks: Marks) -> None:
         """Delete most of the old files that state up to when the backup was complete."""

@@ -141,6 +141,30 @@ def test_a_copy_may_lack_control_files(site: Site, missing: str) -> None:
 
 
 @slow
+def test_a_copy_without_its_keep_period_says_how_to_resume_pruning(site: Site) -> None:
+    shutil.rmtree((other := site.half_copy()) / ".atoll/keep")
+    site.exchange(other)
+    site.assert_complete()
+    site.run(*site.backup()["pruning_refused"].split("`")[1].split()[1:])
+    site.run("backup", "check", "offsite")
+    assert not site.backup()["pruning_refused"]
+
+
+@slow
+def test_a_copy_that_lacks_a_deleted_file_is_damaged_until_the_former_disk_is_back(site: Site) -> None:
+    with site.world.client() as client:
+        client.delete("docs", key := max(site.objects))
+        del site.objects[key]
+    site.assert_complete()
+    site.run("backup", "check", "offsite")  # the inventory now has it
+    site.exchange(other := site.half_copy())
+    assert site.atoll("backup", "status", "--wait").code == 10 and site.backup()["state"] == "damaged"
+    site.exchange(other)
+    site.run("backup", "check", "offsite", "--all")
+    site.assert_complete()
+
+
+@slow
 def test_a_bucket_that_was_copied_half_is_filled_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with drills.site(tmp_path / "store") as store:
         s3 = drills.s3_of(store, attempts=1)
