@@ -475,10 +475,11 @@ class Backups:
         local = self._local[backup.name]
         if local.instance is None:
             credentials = unseal(self._sealer, backup).credentials
-            store = self._open_store(Address.parse(backup.address), credentials, backup.local)
+            address = Address.parse(backup.address)
+            store = self._open_store(address, credentials, backup.local)
             read_identity = (
-                partial(folder_identity, FolderStore(backup.address), self._identify_file)
-                if backup.machine
+                partial(folder_identity, FolderStore(address.folder), self._identify_file)
+                if address.folder
                 else partial(store_identity, store)
             )
             local.instance = BackupInstance(
