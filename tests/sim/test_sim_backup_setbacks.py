@@ -14,7 +14,7 @@ import pytest
 from peer.backup.leader.backlog import Backlog
 from peer.backup.leader.comparison_tasks import ComparisonTasks
 from peer.backup.objects import BucketArea
-from peer.backup.records import Progress
+from peer.backup.records import IDENTITY, Progress
 from peer.backup.target.marks import MARKER, TRIAL, thin_claims
 from peer.backup.target.names import time_to_name
 from peer.backup.target.store import Entry, TargetError
@@ -210,9 +210,12 @@ def test_a_comparison_of_another_copy_does_not_count() -> None:
     run(schedule)
 
 
-def test_a_stored_claim_is_not_called_complete_before_the_target_was_seen() -> None:
+@pytest.mark.parametrize("claimed_by", [pytest.param("this version", marks=slow), "an earlier version"])
+def test_a_stored_claim_is_not_called_complete_before_the_target_was_seen(claimed_by: str) -> None:
     async def schedule(world: BackupWorld) -> None:
         await put_old_key(world)
+        if claimed_by == "an earlier version":
+            await ask(world, lambda _: leader(world)._comparison_tasks.remember({IDENTITY: []}))
         await asyncio.gather(*map(world.stop_cleanly, world.cluster.peers))
         go_back(world, copy_without_old_key(world))
         world.target.faults.delay_s = 0.3
