@@ -160,7 +160,7 @@ def copy_without_old_key(world: BackupWorld) -> dict[str, File]:
     return files | {MARKER: files[MARKER]._replace(modified_us=world._true_us())}
 
 
-@pytest.mark.parametrize("when", ["idle", "before a claim", "during a claim"])
+@pytest.mark.parametrize("when", ["idle", pytest.param("before a claim", marks=slow), "during a claim"])
 def test_a_half_copy_keeps_no_claim_until_it_has_everything(when: str) -> None:
     """Goal (EXCHANGE-1): it has all witnesses."""
     stored = MemoryStore.put

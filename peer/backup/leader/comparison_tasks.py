@@ -168,9 +168,8 @@ class ComparisonTasks:
         self.claim_task.wake.set()
 
     async def _attempt(self, comparison: Comparison, first_round: int) -> None:
-        await (
-            self.claim_task.monitor.check_identity()
-        )  # the result will count only for this copy of the target
+        # The result will count only for this copy of the target.
+        await self.claim_task.monitor.check_identity()
         has_target_been_away = bool(self.claims.was_complete_us)
         if has_target_been_away:
             # It may have come back as an older copy. If a witness is missing, this reports the rollback to `claims`.

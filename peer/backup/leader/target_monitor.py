@@ -136,13 +136,11 @@ class TargetMonitor:
         interval_s = options.round_s / 2 if self._target.backup.machine else options.marker_poll_s
         if not self.has_seen_target:
             await self.check_identity()
-        elif now_s - self._identity_read_s >= interval_s and await self._read_identity() not in (
-            "",
-            self.identity,
-        ):
-            await (
-                self.check_identity()
-            )  # absence is left to `_check_ownership`, so that a remount costs no comparison
+        elif now_s - self._identity_read_s >= interval_s:
+            identity = await self._read_identity()
+            # Absence is left to `_check_ownership`, so that a quick remount costs no comparison.
+            if identity and identity != self.identity:
+                await self.check_identity()
 
     async def _read_identity(self) -> str:
         """Return "" if it cannot be read."""

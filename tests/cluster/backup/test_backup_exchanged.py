@@ -94,7 +94,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
 
 @pytest.mark.parametrize("end", ["stop", pytest.param("kill", marks=slow)])
 def test_a_half_copy_is_filled_up_after_a_start(site: Site, end: str) -> None:
-    before = site.backup()["copied_up_to"]
+    before = site.world.json_of("/v1/backups?at_target=true")["backups"][0]["copied_up_to"]
     getattr(site.world, end)(0)
     site.exchange(site.half_copy())
     site.world.restart(0)
