@@ -153,9 +153,7 @@ class TargetMonitor:
         """Return whether the target is still the same. If not, report that (EXCHANGE-1)."""
         identity = await self._read_identity()
         if not identity or identity != self.identity:
-            await self._check_ownership(
-                max_age_s=0
-            )  # the disk may be unplugged, or be that of another backup
+            await self._check_ownership(max_age_s=0)  # the disk may be unplugged, or hold another backup
             identity = await self._target.read_identity()
         is_first = not self.identity and not self._inherits_claim  # everything is yet to be compared
         is_same = identity == self.identity or is_first
