@@ -11,7 +11,7 @@ Rows:
     sqlite_readers      reads, on the event loop and in threads
     sqlite_shrinking    gives free pages back to the file system
     sqlite_erasing      erases what the files still hold of deleted small objects
-    sqlite_padding      extends the log ahead of its commits, so that each needs one flush
+    sqlite_padding      extends and reads the log ahead of its commits, so that each needs one flush and no seek
     rowcache            notices reads that wait for the disk, and has threads wait in place of the loop
     sqlite_connections  the connections beneath both; schema and SQL
 

@@ -39,7 +39,7 @@ from peer.storage.rowcache import PageCache
 from peer.storage.rows import Done, Write
 from peer.storage.sqlite_connections import SqliteOptions
 from peer.storage.sqlite_erasing import Eraser
-from peer.storage.sqlite_padding import LogPadding
+from peer.storage.sqlite_padding import LogPadding, LogReadahead
 from peer.storage.sqlite_readers import DAMAGE, KEY_TYPE, Readers, code_of
 from peer.storage.sqlite_shrinking import Shrinker
 from peer.storage.syscalls import NO_ROOM_ERRNOS, file_system
@@ -124,6 +124,7 @@ class SqliteRows:
         self._space.reusable_bytes = self._writer.unused_bytes
         self._shrinker = Shrinker(self._writer, self._options)
         self._padding = LogPadding(connections.written_files(path)[0], self._options.wal_soft_bytes)
+        self._readahead = LogReadahead(connections.written_files(path)[0])
         self.cache = PageCache(loop, self._writer.file, self._monitor.may_sleep)
         self._readers = Readers(path, self._options, self._damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
@@ -260,6 +261,7 @@ class SqliteRows:
         self._eraser.note_if_pending()
         self._writer.close()
         self._eraser.close()
+        self._readahead.close()
 
     def _enqueue(self, batch: _Batch, size: int) -> None:
         """Add a batch to the queue. The caller holds the lock. Raises Unavailable if the store is closing or `dead`."""
@@ -352,6 +354,8 @@ class SqliteRows:
         that worked. Then have the batches' `done` called with the result, unless the store is `dead`."""
         if self._monitor.rhythm.is_slow and not self._scarce:
             self._padding.extend()
+        if self._monitor.rhythm.is_slow:
+            self._readahead.read(may_restart=not self._writer.wal_bytes)
         idle = self._checkpointer.idle
         error = self._attempt(group)
         if isinstance(error, Full) and self._space.release():

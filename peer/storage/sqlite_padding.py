@@ -1,4 +1,4 @@
-"""Extends the write-ahead log with zeros, ahead of its commits.
+"""Prepares the write-ahead log for its next commits: extends it with zeros, and brings it into the kernel's cache.
 
 A commit that makes the file grow also commits the file system's journal: two flushes and three seeks in place of one each.
 The log grows for thousands of commits after each start.
@@ -22,6 +22,8 @@ FRAME_BYTES = 24 + PAGE_BYTES
 STEPS = 32
 OVERWRITING = ("ext4", "XFS")
 """File systems that write in place. Others would gain nothing."""
+WINDOW_BYTES = 256 << 10
+_SALTS_BYTES, _SALTS_IN_HEADER, _SALTS_IN_FRAME = 8, 16, 8
 
 
 class LogPadding:
@@ -49,3 +51,39 @@ class LogPadding:
                 os.write(fd, bytes(more))
             finally:
                 os.close(fd)
+
+
+class LogReadahead:
+    """A frame covers only parts of pages, so the kernel reads each page that is not cached before it changes it. One large
+    read saves these seeks. By the WAL file format, the log's frames repeat its header's salts, which a restart changes."""
+
+    def __init__(self, log: Path) -> None:
+        self._file = os.open(log, os.O_RDONLY | os.O_CLOEXEC)  # SQLite holds no locks on this file
+        self._salts, self._end = b"", LOG_HEADER_BYTES
+
+    def read(self, *, may_restart: bool) -> None:
+        """Call it just before a commit, which wakes the disk anyway. A failure only costs speed."""
+        with suppress(OSError):
+            end = self._end
+            self._find_end()
+            if self._end == end:  # the last commit went elsewhere, or there was none
+                salts = os.pread(self._file, _SALTS_BYTES, _SALTS_IN_HEADER)
+                if salts != self._salts:
+                    self._salts, self._end = salts, LOG_HEADER_BYTES
+                    self._find_end()
+            if may_restart:
+                os.pread(self._file, 2 * WINDOW_BYTES, 0)
+
+    def _find_end(self) -> None:
+        """Skip the new frames, and read at least one window beyond them."""
+        while True:
+            start = self._end
+            # Reads end at a window's boundary, so that most of them find everything cached.
+            data = os.pread(self._file, 2 * WINDOW_BYTES - start % WINDOW_BYTES, start)
+            while self._salts and data.startswith(self._salts, self._end - start + _SALTS_IN_FRAME):
+                self._end += FRAME_BYTES
+            if self._end // WINDOW_BYTES == start // WINDOW_BYTES:
+                return
+
+    def close(self) -> None:
+        os.close(self._file)

@@ -1,4 +1,4 @@
-"""How many pages of a real database a listing or a walk reads when none is cached."""
+"""How many pages of a real database a listing, a walk or a commit reads when none is cached."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import os
 import re
 import time
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,7 +24,10 @@ from peer.replication.value import encode_row, wrap
 from peer.storage import rowcache
 from peer.storage import sqlite_connections as connections
 from peer.storage.monitor import bytes_read
+from peer.storage.sqlite import SqliteRows
 from tests.support.effort import few, only
+from tests.support.storage.spindles import spindles
+from tests.support.waiting import until
 
 KEYS = few(30_000, 10_000_000)
 SPACE = Space(OBJECT, b"ten mill", 64, 12)
@@ -162,3 +166,32 @@ def test_the_file_is_read_through_if_a_walk_misses_and_it_fits(
         before = bytes_read()
         os.pread(file.fileno(), 4096, 15 << 20)
         assert (bytes_read() == before) == whole
+
+
+async def commit(rows: SqliteRows, sizes: Iterable[int]) -> None:
+    for size in sizes:
+        done = asyncio.get_running_loop().create_future()
+        rows.commit([("rows", os.urandom(8), bytes(size))], done.set_result)
+        assert await done is None
+
+
+@pytest.mark.outside
+@pytest.mark.parametrize("file_system", ["ext4", "xfs", "btrfs"])
+def test_commits_to_a_log_that_is_not_cached_need_few_seeks(
+    tmp_path: Path, file_system: str, record_property: Callable[[str, object], None]
+) -> None:
+    async def run() -> float:
+        loop = asyncio.get_running_loop()
+        with closing(SqliteRows(disk.path / "db", loop)) as rows:
+            await commit(rows, [1 << 20] * 65)
+            await until(lambda: rows.stats["checkpoints"])
+            with (disk.path / "db-wal").open("rb") as log:
+                os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            before = disk.work
+            await commit(rows, [4000] * 200)
+            seeks, busy_s = disk.work.seeks - before.seeks, disk.work.busy_s - before.busy_s
+            record_property("figures", f"a commit: {seeks / 200:.2f} seeks, {busy_s / 200 * 1e3:.1f} ms")
+            return seeks / 200
+
+    with spindles(tmp_path / "spindles", [tmp_path / "disk"], file_system) as (disk,):
+        assert asyncio.run(run()) < 0.2

@@ -1,14 +1,17 @@
-"""Shared flushes (RHYTHM-1 to RHYTHM-3), and the padding of the log."""
+"""Shared flushes (RHYTHM-1 to RHYTHM-3), and how the log is padded and read ahead."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -21,9 +24,10 @@ from peer.storage.records import Extent
 from peer.storage.rhythm import SAMPLES, Kind, Rhythm
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer
+from peer.storage.sqlite_padding import FRAME_BYTES, LOG_HEADER_BYTES, WINDOW_BYTES
 from peer.storage.syscalls import FileSystem
 from tests.support.storage.real_store import ROOMY
-from tests.support.waiting import DEADLINE_S, wait_until
+from tests.support.waiting import DEADLINE_S, until, wait_until
 
 HARD_DISK_S, SSD_S = 0.01, 0.001
 
@@ -170,3 +174,56 @@ def test_padding_does_not_complete_a_torn_commit(
     sqlite_padding.LogPadding(tmp_path / "db-wal", 1 << 20).extend()
     with closing(Writer(tmp_path / "db", SqliteOptions())) as recovered:
         assert recovered.sequence == (1 if cut_bytes else 2)
+
+
+SHORT_LOG = SqliteOptions(synchronous="OFF", wal_soft_bytes=2 << 20)
+
+
+def log_end(path: Path) -> int:
+    """Where the log's frames end, by their salts."""
+    log, end = path.read_bytes(), LOG_HEADER_BYTES
+    while log[end + 8 : end + 16] == log[16:24]:
+        end += FRAME_BYTES
+    return end
+
+
+@pytest.mark.parametrize("flush_s", [HARD_DISK_S, SSD_S])
+def test_on_a_hard_disk_each_commit_writes_where_the_log_has_just_been_read(
+    tmp_path: Path, flush_s: float
+) -> None:
+    def pread(fd: int, size: int, offset: int) -> bytes:
+        if log.exists() and os.path.samestat(os.fstat(fd), log.stat()):
+            reads.append(range(offset, offset + size))
+        return real_pread(fd, size, offset)
+
+    def write(writer: Writer, *arguments: Any) -> int:
+        before = log_end(log)
+        written = real_write(writer, *arguments)
+        after = log_end(log)
+        commits.append((range(before if after > before else 0, after), reads.copy()))
+        reads.clear()
+        return written
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        with closing(SqliteRows(tmp_path / "db", loop, options=SHORT_LOG, monitor=disk_of(flush_s))) as rows:
+            for size in [20_000] * 30 + [3 * WINDOW_BYTES] + [50_000] * 80:
+                done = loop.create_future()
+                rows.commit([("rows", os.urandom(8), bytes(size))], done.set_result)
+                assert await done is None
+                await until(lambda: rows.stats["wal_bytes"] <= SHORT_LOG.wal_soft_bytes)
+
+    log, reads, commits = tmp_path / "db-wal", [], []
+    real_pread, real_write = os.pread, Writer.write
+    with patch.object(os, "pread", pread), patch.object(Writer, "write", write):
+        asyncio.run(run())
+    assert sum(written.start == 0 for written, _ in commits) >= 2, "the log has restarted"
+    assert not reads, "an idle disk is not read"
+    if flush_s == SSD_S:
+        assert not any(read for _, read in commits)
+        return
+    for written, read in commits:
+        assert len(written) > WINDOW_BYTES or any(written[0] in one and written[-1] in one for one in read)
+    ends = {one.stop for _, read in commits for one in read}
+    assert len(ends) < len(commits) / 5, "most reads find everything cached"
+    assert sum(len(read) for _, read in commits) < 1.5 * len(commits)
