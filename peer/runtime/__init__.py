@@ -35,7 +35,7 @@ dispatch        decodes messages from other peers
 bulkservice     receives chunks from other peers, and sends them
 housekeeping    watches the free space, and returns unused memory to the system
 watermark_keeper  notes on the disk how far the database has come
-compaction      empties the segments that earlier versions preallocated on btrfs
+compaction      empties the segments on btrfs that keep the space of deleted records
 twin            lets one of a machine's two disks go on when the other fails
 resignation     ends a peer whose disk is read-only or hangs, if it is not needed
 advertise       changes the advertised address when that of the machine has changed

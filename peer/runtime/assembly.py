@@ -310,8 +310,17 @@ class Assembly:
             replica.throttle,
             self.healing.garbage.check,
             self.healing.scrub.start,
+            self._bytes_beside_segments,
+            lambda: is_alone(self._directory.segments_home),
         )
         self.running.compaction = lambda: self.compaction.report
+
+    def _bytes_beside_segments(self) -> int:
+        directory = self._directory
+        if shared_pool(directory.rows_path.parent) != shared_pool(directory.segments_path):
+            return 0
+        # The database counts twice, because btrfs also keeps extents that are partly overwritten.
+        return 2 * self.rows.file_bytes + (directory.ballast.size if directory.ballast.held else 0)
 
     def _on_epoch(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)

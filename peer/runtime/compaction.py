@@ -1,11 +1,10 @@
-"""Empties the segments that Atoll up to 0.28 preallocated on btrfs, where punching a part of one frees nothing.
+"""Empties the segments on btrfs whose large extents keep the space of deleted records (`peer.storage.segmentdir`).
 
-A step moves one record of such a *coarse* segment (`peer.storage.segmentdir`) to the open segment. When the last one is
-punched, btrfs frees the extents.
+A step moves one record to the open segment. When the last one is punched, btrfs frees the extents.
 
 COMPACT-1  The copy is synced, then the row commits if it still names the original, then the original is punched
     (`Damage.rewrite`). A crash leaves a record without a row, and a chunk that is deleted meanwhile stays deleted.
-COMPACT-2  It ends: copies go to segments that are not coarse, and a start reads each coarse one at most once.
+COMPACT-2  It ends: copies go to segments that have nothing to free, and a start reads each segment at most once.
 COMPACT-3  A segment is begun only if its records fit above the floor, and no snapshot would keep its space.
 """
 
@@ -24,33 +23,57 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env
 from peer.reports.report import CompactionReport
 from peer.runtime.realenv import DiskThreads
-from peer.storage.chunkfiles import ChunkFiles
+from peer.storage.chunkfiles import ChunkFiles, Usage
 from peer.storage.records import Extent
 
 log = logging.getLogger(__name__)
 
 EXTENT_BYTES = 256 << 20
 """The largest extent that btrfs preallocates. A segment that was cut off keeps the rest of its last one."""
-FULL_ENOUGH = 0.9
+MIN_GAIN = 0.1
+"""The part of a segment's space that emptying it must free."""
+OVERHEAD, OVERHEAD_BYTES = 0.03, 16 << 20
+"""What btrfs may need for itself: a part of the data, and a constant."""
 TAKE_S = 10.0
 
 
-def wasteful(coarse: Mapping[int, tuple[int, int]]) -> list[int]:
-    """The segments that are worth emptying, given the live bytes and the size of each. Those that need the least room
-    come first."""
-    return sorted(
-        (
-            segment
-            for segment, (live, size) in coarse.items()
-            if live < FULL_ENOUGH * -(-size // EXTENT_BYTES) * EXTENT_BYTES
-        ),
-        key=lambda segment: coarse[segment][0],
-    )
+def missing_bytes(usage: Mapping[int, Usage], used: int) -> int:
+    """How many of the `used` bytes of a file system the records do not explain."""
+    records = sum(segment.size - segment.punched for segment in usage.values())
+    return max(0, used - round(records * (1 + OVERHEAD)) - OVERHEAD_BYTES)
+
+
+def _suspected_bytes(segment: Usage, is_alone: bool, is_requested: bool) -> int:
+    """What the segment may keep although no punch has seen it. Missing space is evidence only on a disk of its own."""
+    if not segment.is_marked:
+        return segment.freed + -segment.size % EXTENT_BYTES
+    return segment.freed if is_requested or (is_alone and segment.is_earlier) else 0
+
+
+def wasteful(
+    usage: Mapping[int, Usage], missing: int, *, is_alone: bool, is_requested: bool
+) -> dict[int, int]:
+    """The estimated gain of each segment that is worth emptying. Those that need the least room come first.
+
+    Only `missing` bytes can be gained. They are attributed to what punches have seen, and the rest to what is suspected.
+    """
+    gains = dict.fromkeys(usage, 0)
+    seen = {at: segment.punched - segment.freed for at, segment in usage.items()}
+    suspected = {at: _suspected_bytes(segment, is_alone, is_requested) for at, segment in usage.items()}
+    for claims in (seen, suspected):
+        claimed = sum(claims.values())
+        granted = min(missing, claimed)
+        missing -= granted
+        for at, size in claims.items():
+            gains[at] += size * granted // max(1, claimed)
+    worthwhile = (at for at, gain in gains.items() if gain > MIN_GAIN * (gain + usage[at].live))
+    return {at: gains[at] for at in sorted(worthwhile, key=lambda at: usage[at].live)}
 
 
 class Compaction(Worker):
     """`unreferenced` gets the key of each moved record without references: garbage collection skips one that is moving.
-    `scrub` is called if a segment has live records that cannot be read."""
+    `scrub` is called if a segment has live records that cannot be read. `other_bytes` is what the peer's other files take
+    on the file system of the segments, and `is_alone` whether that holds nothing else."""
 
     name = "compaction"
 
@@ -64,10 +87,13 @@ class Compaction(Worker):
         throttle: Throttle,
         unreferenced: Callable[[bytes], None],
         scrub: Callable[[], None],
+        other_bytes: Callable[[], int],
+        is_alone: Callable[[], bool],
     ) -> None:
         super().__init__(env)
         self._files, self._disk, self._store, self._pool = files, disk, store, pool
         self._throttle, self._unreferenced, self._scrub = throttle, unreferenced, scrub
+        self._other_bytes, self._is_alone = other_bytes, is_alone
         self._position: tuple[int, int] | None = None  # segment and offset
         self._scanned: set[int] = set()
         self._waiting = 0
@@ -97,8 +123,8 @@ class Compaction(Worker):
             self._disk.some(records, 1, lease.share().until(lambda _, found: read.set_result(found)))
             found = await read
             if isinstance(found, AtollError) or not found:
-                live_bytes, _ = self._files.coarse().get(segment, (0, 0))  # an empty one is removed
-                if live_bytes:  # the scan skips damaged records
+                usage = self._files.usage().get(segment)  # an empty one is removed
+                if usage and usage.live:  # the scan skips damaged records
                     log.warning(
                         "segment %d is left to a scrub: %s", segment, found or "it has damaged records"
                     )
@@ -117,19 +143,25 @@ class Compaction(Worker):
 
     def _choose(self) -> bool:
         """Begin the next segment if COMPACT-3 allows that, and update `report`. Blocks."""
-        coarse = self._files.coarse()
-        waiting = [segment for segment in wasteful(coarse) if segment not in self._scanned]
-        self._waiting = len(waiting)
-        self._bytes_after = self.bytes + sum(coarse[segment][0] for segment in waiting)
-        if not waiting:
-            self.report = None
+        if not (before := self._files.usage()):
             return False
-        live_bytes = coarse[waiting[0]][0]
+        used = self._files.used_bytes() - self._other_bytes()
+        usage = self._files.usage()
+        # Records that came or went during the measurement must not count as missing space.
+        missing = min(missing_bytes(before, used), missing_bytes(usage, used))
+        gains = wasteful(usage, missing, is_alone=self._is_alone(), is_requested=self._requested)
+        waiting = [segment for segment in gains if segment not in self._scanned]
+        self._waiting = len(waiting)
+        self._bytes_after = self.bytes + sum(usage[segment].live for segment in waiting)
+        if not waiting:
+            self.report, self._requested = None, False
+            return False
+        live_bytes = usage[waiting[0]].live
         is_shared = self._files.is_shared(waiting[0])
         lacks_room = not self._files.has_room_for(live_bytes)
         room = "room" if live_bytes < self._files.stats["free_bytes"] else "full"
         self.report = {
-            "punched": sum(coarse[segment][1] - coarse[segment][0] for segment in waiting),
+            "punched": sum(gains[segment] for segment in waiting),
             "obstacle": "snapshots" if is_shared else room if lacks_room else "",
         }
         self._position = None if is_shared or lacks_room else (waiting[0], 0)

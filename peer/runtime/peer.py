@@ -311,7 +311,7 @@ class Peer:
         with as_system():  # their tasks inherit it
             for worker in parts.system_workers:
                 workers.add(worker)
-        if parts.files.found_coarse:
+        if parts.files.may_be_coarse:
             workers.add(parts.compaction)
         workers.add(parts.backups.worker)
         parts.backups.begin()

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
 from peer.base import system
 from peer.base.buffers import HEADER_BYTES, Buffer
@@ -40,7 +41,7 @@ from peer.storage.records import (
     verified_name,
 )
 from peer.storage.segmentdir import SegmentDir
-from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments
+from peer.storage.segments import Create, Limits, Operation, Phase, Punch, Remove, Seal, Segments
 from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, is_hole
 
 log = logging.getLogger(__name__)
@@ -74,6 +75,17 @@ class OpenReport:
     segments: int
     named: int
     lost: int
+
+
+class Usage(NamedTuple):
+    """The bytes of one segment on btrfs."""
+
+    size: int
+    live: int
+    punched: int
+    freed: int  # of `punched`, those that are not known to take space
+    is_marked: bool  # it was not preallocated
+    is_earlier: bool  # an earlier start has written it
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +134,9 @@ class ChunkFiles:
         self._batching = False
         self._dying_since_s: float | None = None  # since when the open segment holds dying extents
         self._failed_punches: deque[tuple[float, Punch]] = deque()  # each with the time of its failure
-        self._coarse: set[int] = set()
+        self._freed: Counter[int] = Counter()  # `Usage.freed`, by segment
+        self._is_marked: dict[int, bool] = {}  # of the segments that the start found
+        self._has_uncommitted_punches = True
         self._punched_by_minute: Counter[int] = Counter()  # bytes, of the last two minutes
         self._closing = False
         self._counts = dict.fromkeys(_COUNTERS, 0)
@@ -152,7 +166,8 @@ class ChunkFiles:
         try:
             self._files.probe()
             found = self._files.recover()
-            self._coarse = {segment for segment, _ in found if self._files.is_coarse(segment)}
+            for segment, _ in found if self.may_be_coarse else ():
+                self._freed[segment], self._is_marked[segment] = self._files.examine(segment)
         except OSError as error:
             raise StartupError(
                 f"cannot open the segments in {self._files.path}: {error}; check the disk, and that this user may read"
@@ -629,16 +644,30 @@ class ChunkFiles:
         return self._files.scan(segment, buffer, start)
 
     @property
-    def found_coarse(self) -> bool:
-        """Whether the start found a segment of which punching a part may free nothing (`segmentdir`)."""
-        return bool(self._coarse)
+    def may_be_coarse(self) -> bool:
+        """Whether punching a part of a segment may free nothing (`segmentdir`)."""
+        return self._files.may_be_coarse
 
-    def coarse(self) -> dict[int, tuple[int, int]]:
-        """The live bytes and the size of each such segment. There are none until all are counted and adopted."""
+    def usage(self) -> dict[int, Usage]:
+        """By segment; empty until all are counted and adopted. One that is being written or punched counts as full."""
+        usage = {}
         with self._lock:
-            homes = [self._machine.all[segment] for segment in self._coarse & self._machine.all.keys()]
-            is_known = not self._machine.counting and all(home.adopted for home in homes)
-            return {home.id: (home.live_bytes, home.end) for home in homes if is_known}
+            if self._machine.counting or not all(home.adopted for home in self._machine.all.values()):
+                return {}
+            for at, home in self._machine.all.items():
+                is_settled = home.phase is Phase.SEALED and not home.punching
+                punched = home.end - home.live_bytes - home.dying_bytes if is_settled else 0
+                freed, is_marked = min(punched, max(0, self._freed[at])), self._is_marked.get(at, True)
+                usage[at] = Usage(home.end, home.live_bytes, punched, freed, is_marked, home.earlier)
+        return usage
+
+    def used_bytes(self) -> int:
+        """Of the whole file system, without what punches have freed; 0 if that cannot be found out. Blocks, but wakes no
+        idle disk."""
+        commit, self._has_uncommitted_punches = self._has_uncommitted_punches, False
+        with suppress(OSError):
+            return self._files.used_bytes(commit=commit)
+        return 0
 
     def is_shared(self, segment: int) -> bool:
         """Whether a snapshot would keep the segment's space. False if that cannot be found out."""
@@ -787,7 +816,8 @@ class ChunkFiles:
                 case Punch():
                     return self._punch(operation)
                 case Remove(segment):
-                    gone = self._files.remove(segment)
+                    if gone := self._files.remove(segment):
+                        del self._freed[segment]
                     return lambda: machine.removed(segment) if gone else machine.remove_refused(segment)
         except OSError as error:
             if self._monitor.refused(error):
@@ -810,7 +840,7 @@ class ChunkFiles:
         """Punch extents. Return the function that reports the result to the state machine. Raises OSError if the disk
         is read-only. After any other OSError the returned function keeps the punch for `_requeue_punches`."""
         try:
-            self._files.punch(punch.segment, punch.ranges)
+            kept = self._files.punch(punch.segment, punch.ranges)
         except OSError as error:
             if self._monitor.refused(error):
                 raise
@@ -818,6 +848,8 @@ class ChunkFiles:
             return lambda: self._failed_punches.append((time.monotonic(), punch))
         size, minute = sum(size for _, size in punch.ranges), int(time.monotonic() // 60)
         self._counts["punched_bytes"] += size
+        self._freed[punch.segment] += size - kept
+        self._has_uncommitted_punches = True
         earlier = self._punched_by_minute
         self._punched_by_minute = Counter({minute - 1: earlier[minute - 1], minute: earlier[minute] + size})
         return lambda: self._machine.punched(punch)

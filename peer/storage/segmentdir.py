@@ -4,8 +4,8 @@
 `NNNNNNNN.seg`. A rename lost in a crash does no harm: the next start seals again.
 
 On a copy-on-write file system an open segment is sparse instead. btrfs frees an extent only when all of it is punched.
-Preallocation makes extents of up to 256 MiB there, whereas in a sparse file each record gets its own. No unprivileged
-call tells the two apart, so a sparse segment on btrfs has the extended attribute SPARSE_MARK. One without it is *coarse*.
+In a sparse file each record gets its own extent, but preallocation, a copy or a defragmentation makes large ones. After a
+punch, no unprivileged call shows what such an extent keeps. So each punch looks first, and counts it in KEPT_BYTES.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from peer.storage.syscalls import (
     COPY_ON_WRITE,
     NO_ROOM_ERRNOS,
     UNSUPPORTED_ERRNOS,
+    bytes_in_cut_extents,
     commit_btrfs,
     data_end,
     fallocate,
@@ -42,6 +43,8 @@ from peer.storage.syscalls import (
 log = logging.getLogger(__name__)
 
 SPARSE_MARK = "user.atoll.sparse"
+"""An extended attribute of segments that were not preallocated. Versions 0.29 to 0.31 rewrite those that lack it."""
+KEPT_BYTES = "user.atoll.kept"
 
 
 class SegmentDir:
@@ -104,6 +107,7 @@ class SegmentDir:
 
     @property
     def may_be_coarse(self) -> bool:
+        """Whether punching a part of a segment may free nothing."""
         return self._file_system == "btrfs"
 
     def _takes_direct(self, probe: Path) -> bool:
@@ -145,6 +149,16 @@ class SegmentDir:
         """Bytes that an unprivileged process may still allocate on this file system."""
         status = os.statvfs(self.path)
         return status.f_bavail * status.f_frsize
+
+    def used_bytes(self, *, commit: bool) -> int:
+        """Of the whole file system. btrfs shows the effect of punches only after a `commit`."""
+        if commit:
+            fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            with suppress(OSError):
+                commit_btrfs(fd)
+            os.close(fd)
+        status = os.statvfs(self.path)
+        return (status.f_blocks - status.f_bfree) * status.f_frsize
 
     # --- operations ---
 
@@ -202,27 +216,33 @@ class SegmentDir:
             return self._sealed_path(segment).stat().st_blocks * 512
         return 0
 
-    def is_coarse(self, segment: int) -> bool:
-        """Whether punching a part of the segment may free nothing."""
-        if not self.may_be_coarse:
-            return False
+    def examine(self, segment: int) -> tuple[int, bool]:
+        """How many bytes of a segment on btrfs seem to take no space, and whether it has SPARSE_MARK. Reads only its
+        inode."""
         with self.readable(segment) as fd:
-            return SPARSE_MARK not in os.listxattr(fd)
+            status = os.fstat(fd)
+            return status.st_size - status.st_blocks * 512 - _kept_bytes(fd), SPARSE_MARK in os.listxattr(fd)
 
     def is_shared(self, segment: int) -> bool:
         """Whether a snapshot would keep the segment's space."""
         with self.readable(segment) as fd:
             return is_shared(fd)
 
-    def punch(self, segment: int, ranges: Sequence[tuple[int, int]]) -> None:
-        """Return the ranges (offset, bytes) to the file system. Does nothing if the file is missing."""
+    def punch(self, segment: int, ranges: Sequence[tuple[int, int]]) -> int:
+        """Return the ranges (offset, bytes) to the file system. The result is how many of these bytes btrfs keeps. Does
+        nothing if the file is missing."""
         try:
             fd = self._open(segment, os.O_RDWR)
         except FileNotFoundError:
-            return
+            return 0
         try:
+            kept = sum(bytes_in_cut_extents(fd, *hole) for hole in ranges) if self.may_be_coarse else 0
             for offset, size in ranges:
                 punch_hole(fd, offset, size)
+            if kept:
+                with suppress(OSError):  # a full disk must still delete
+                    os.setxattr(fd, KEPT_BYTES, (_kept_bytes(fd) + kept).to_bytes(8, "big"))
+            return kept
         finally:
             os.close(fd)
 
@@ -340,6 +360,10 @@ class SegmentDir:
             return os.open(self._open_path(segment), flags | os.O_CLOEXEC)
         except FileNotFoundError:  # sealed, and so renamed, between the two attempts
             return os.open(self._sealed_path(segment), flags | os.O_CLOEXEC)
+
+
+def _kept_bytes(fd: int) -> int:
+    return int.from_bytes(os.getxattr(fd, KEPT_BYTES), "big") if KEPT_BYTES in os.listxattr(fd) else 0
 
 
 def _preallocate(fd: int, size: int) -> None:

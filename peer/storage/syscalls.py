@@ -27,9 +27,9 @@ FALLOC_FL_PUNCH_HOLE = 0x02
 COPY_ON_WRITE = ("btrfs", "ZFS")
 _BTRFS_IOC_START_SYNC, _BTRFS_IOC_WAIT_SYNC = 0x80089418, 0x40089416
 _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
-_FS_IOC_FIEMAP, _FIEMAP_EXTENT_SHARED = 0xC020660B, 0x2000
-_FIEMAP = struct.Struct("=QQIII4x40xI12x")
-"""struct fiemap with one extent, of which only the flags are read."""
+_FS_IOC_FIEMAP, _FIEMAP_FLAG_SYNC, _FIEMAP_EXTENT_SHARED = 0xC020660B, 0x1, 0x2000
+_FIEMAP = struct.Struct("=QQIII4xQ8xQ16xI12x")
+"""struct fiemap with one extent, of which the offset in the file, the length and the flags are read."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _fallocate = _libc.fallocate64 if hasattr(_libc, "fallocate64") else _libc.fallocate
@@ -77,11 +77,29 @@ def commit_btrfs(fd: int) -> None:
     fcntl.ioctl(fd, _BTRFS_IOC_WAIT_SYNC, fcntl.ioctl(fd, _BTRFS_IOC_START_SYNC, bytes(8)))
 
 
+def _first_extent(fd: int, offset: int, size: int) -> tuple[range, int]:
+    """The bytes and the flags of the first extent that reaches into this range; no bytes if there is none."""
+    request = _FIEMAP.pack(offset, size, _FIEMAP_FLAG_SYNC, 0, 1, 0, 0, 0)
+    *_, start, length, flags = _FIEMAP.unpack(fcntl.ioctl(fd, _FS_IOC_FIEMAP, request))
+    return range(start, start + length), flags
+
+
 def is_shared(fd: int) -> bool:
     """Whether a snapshot or a reflink also has the file's first extent. Raises OSError."""
-    request = _FIEMAP.pack(0, os.fstat(fd).st_size or 1, 0, 0, 1, 0)
-    *_, flags = _FIEMAP.unpack(fcntl.ioctl(fd, _FS_IOC_FIEMAP, request))
+    _, flags = _first_extent(fd, 0, os.fstat(fd).st_size or 1)
     return bool(flags & _FIEMAP_EXTENT_SHARED)
+
+
+def bytes_in_cut_extents(fd: int, offset: int, size: int) -> int:
+    """How many bytes of the range lie in extents that reach beyond it; 0 if that cannot be found out."""
+    end = offset + size
+    try:
+        # Ask for single bytes: in a longer range, FIEMAP merges extents that are adjacent on the disk.
+        edges = {_first_extent(fd, at, 1)[0] for at in (offset, end - 1)}
+    except OSError:
+        return 0
+    cut = (edge for edge in edges if edge and (edge.start < offset or edge.stop > end))
+    return sum(min(edge.stop, end) - max(edge.start, offset) for edge in cut)
 
 
 def is_blank(fd: int) -> bool:

@@ -61,7 +61,8 @@ UNEXPLAINED = {
     " files in Atoll; status then says how to go on.",
     "snapshots": "Atoll can free them when no snapshot has {path}: delete those snapshots, and take none meanwhile.",
     "": "Look for snapshots and other files on the file system of {path}."
-    " `atoll repair start scrub` frees what a crash left.",
+    " `atoll repair start scrub` frees what a crash left. On btrfs, `atoll repair start compaction` frees what a copy"
+    " or a defragmentation left.",
 }
 """What to do, by `UnexplainedReport.cause`."""
 NOTABLE_FOR_ROOT = 0.04

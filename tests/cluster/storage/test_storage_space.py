@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -15,13 +16,14 @@ from pathlib import Path
 
 import pytest
 
+from peer.runtime.compaction import Compaction
 from peer.storage.segmentdir import SPARSE_MARK
 from tests import ROOT
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.faults.loop_disks import MKFS, loop_disk, used_bytes
-from tests.support.released.earlier import BEFORE_SPARSE, earlier_code, replace_code
+from tests.support.released.earlier import BEFORE_KEPT, BEFORE_SPARSE, earlier_code, replace_code
 from tests.support.storage.spindles import spindles
 from tests.support.waiting import wait_until
 from tools.dev.rot import fill_disk
@@ -298,8 +300,6 @@ def test_lost_space_comes_back_despite_crashes_and_deletions(tmp_path: Path) -> 
         peer.check()
         wait_until(lambda: peer.lost_bytes(empty_bytes) < 10 * MIB, "the space is back")
         wait_until(lambda: not peer.note(), "status says nothing")
-        world.restart(0)
-        assert not compaction(peer)
         replace_code(world, 0, earlier)  # the way back stays open
         peer.check()
 
@@ -398,6 +398,116 @@ def test_without_room_above_the_floor_the_remedy_of_status_frees_the_space(tmp_p
         subprocess.run(command, shell=True, check=True)
         peer.world.restart(0)
         wait_until(lambda: peer.lost_bytes(empty_bytes + taken) < 10 * MIB, "the space is back")
+        peer.check()
+
+
+# --- a btrfs that was copied or defragmented
+
+COPIES = {
+    "cp": "cp -a --reflink=never",
+    "rsync": "rsync -a",
+    "rsync with xattrs": "rsync -aX",
+    "sparse rsync": "rsync -aS",
+}
+
+
+def copy_disk(peer: OnePeer, how: str) -> None:
+    """Copy the peer's directory to another file system and back, and start the peer again."""
+    peer.world.stop(0)
+    away = peer.disk.parent / "away"
+    for source, target in ((peer.disk / "atoll", away), (away, peer.disk / "atoll")):
+        subprocess.run([*COPIES[how].split(), f"{source}/.", target], check=True)
+        shutil.rmtree(source)
+    peer.world.restart(0)
+
+
+def defragment(peer: OnePeer) -> None:
+    subprocess.run(["btrfs", "-q", "filesystem", "defragment", "-r", peer.disk], check=True)
+
+
+def share_disk(peer: OnePeer) -> None:
+    with (peer.disk / "somebody-elses").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, 200 * MIB)
+
+
+def moves_after_a_start(peer: OnePeer) -> int:
+    peer.world.restart(0)
+    peer.table()
+    time.sleep(2 * Compaction.every_s)  # an idle worker does not show that it has looked
+    return compaction(peer)["done"]
+
+
+@pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "shared"])
+@pytest.mark.parametrize("how", ["cp", "rsync", "rsync with xattrs", "stopped", "running"])
+def test_deleting_frees_space_after_a_copy_or_a_defragmentation(
+    tmp_path: Path, how: str, is_alone: bool
+) -> None:
+    with one_peer(tmp_path, "btrfs") as peer:
+        if not is_alone:
+            share_disk(peer)
+        empty_bytes = used_bytes(peer.disk)
+        peer.put_many(3 * MIB, 240 * MIB)
+        peer.put_many(100_000, 10 * MIB)
+        if how == "running":
+            defragment(peer)
+        elif how == "stopped":
+            peer.world.stop(0)
+            defragment(peer)
+            peer.world.restart(0)
+        else:
+            copy_disk(peer, how)
+        peer.delete_nine_tenths()
+        if how != "running":  # what the punches have shown must outlast a start
+            peer.world.restart(0)
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 24 * MIB, "the space is back")
+        assert not peer.note()
+        peer.check()
+
+
+@pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "shared"])
+def test_space_comes_back_that_no_punch_has_counted(tmp_path: Path, is_alone: bool) -> None:
+    """Goal: as after deletions under 0.31. Beside other files, only the operator can know that space is missing."""
+    with one_peer(tmp_path, "btrfs") as peer:
+        if not is_alone:
+            share_disk(peer)
+        empty_bytes = used_bytes(peer.disk)
+        peer.put_many(3 * MIB, 240 * MIB)
+        copy_disk(peer, "cp")
+        replace_code(peer.world, 0, earlier_code(tmp_path / "old", BEFORE_KEPT))
+        peer.delete_nine_tenths()
+        assert peer.lost_bytes(empty_bytes) > 150 * MIB
+        replace_code(peer.world, 0, None)
+        if not is_alone:
+            assert peer.world.atoll("repair", "start", "compaction").returncode == 0
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 24 * MIB, "the space is back")
+        assert moves_after_a_start(peer) == 0
+        peer.check()
+
+
+@pytest.mark.parametrize("how", ["shared", "compressed", "cp", "sparse rsync"])
+def test_nothing_is_rewritten_if_deleting_has_freed_the_space(tmp_path: Path, how: str) -> None:
+    with one_peer(tmp_path, "btrfs") as peer:
+        if how == "shared":
+            share_disk(peer)
+        elif how == "compressed":
+            subprocess.run(["mount", "-o", "remount,compress-force=zstd", peer.disk], check=True)
+        peer.put_many(3 * MIB, 150 * MIB)
+        peer.put_many(100_000, 20 * MIB)
+        peer.delete_nine_tenths()
+        if how in COPIES:
+            copy_disk(peer, how)
+        assert moves_after_a_start(peer) == 0
+
+
+def test_holes_that_a_copy_has_filled_with_zeros_are_freed(tmp_path: Path) -> None:
+    with one_peer(tmp_path, "btrfs") as peer:
+        share_disk(peer)
+        empty_bytes = used_bytes(peer.disk)
+        peer.put_many(3 * MIB, 150 * MIB)
+        peer.delete_nine_tenths()
+        peer.world.restart(0)  # cuts off the open segment
+        copy_disk(peer, "rsync with xattrs")
+        wait_until(lambda: peer.lost_bytes(empty_bytes) < 24 * MIB, "the space is back")
         peer.check()
 
 

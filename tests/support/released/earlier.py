@@ -56,6 +56,8 @@ BEFORE_SAVED_JOURNALS = "2bb9b7d10c48835c614dc618a6c7e0c92fdf61cf"
 """Version 0.29.0, whose backups copy without a new serial."""
 BEFORE_IDENTITY_OF_TARGETS = "11eace79b6a2f157612600c427d30a0c26e2d05b"
 """Version 0.31.3, which takes a copy of a backup's target for the original."""
+BEFORE_KEPT = "baa8c336c66e673e8a471763e0b8f65b3462ddec"
+"""Version 0.31.3, which does not notice when a punch frees nothing on btrfs."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

@@ -23,6 +23,7 @@ from peer.status.capacity.explain import UNEXPLAINED
 from peer.status.capacity.space import Breakdown, Rows, WhyUnknown, break_down
 from peer.status.local import space as space_report
 from peer.status.local.space import content, unexplained
+from peer.storage.chunkfiles import Usage
 from ring.epoch import Epoch
 from ring.levels import READS
 from tests.support.status import machines
@@ -198,8 +199,13 @@ def test_unexplained_space_is_reported_if_it_is_much_and_not_other_peoples(
 @pytest.mark.parametrize(("free", "is_offered"), [(5 * MIB, False), (25 * MIB, True)])
 def test_copying_segments_is_advised_only_if_the_smallest_fits(free: int, is_offered: bool) -> None:
     files = Mock(stats={"free_bytes": free}, is_shared=lambda _: False, has_room_for=lambda _: False)
-    files.coarse.return_value = {1: (40 * MIB, 64 * MIB), 2: (20 * MIB, 64 * MIB)}
-    compaction = Compaction(Mock(now=lambda: 0.0), files, *(Mock() for _ in range(6)))
+    files.usage.return_value = {
+        at: Usage(64 * MIB, at * MIB, (64 - at) * MIB, 0, True, True) for at in (40, 20)
+    }
+    files.used_bytes.return_value = 128 * MIB
+    compaction = Compaction(
+        Mock(now=lambda: 0.0), files, *(Mock() for _ in range(6)), lambda: 0, lambda: True
+    )
     assert not compaction._choose() and compaction.report
     assert ("cp -p" in UNEXPLAINED[compaction.report["obstacle"]]) == is_offered
 
