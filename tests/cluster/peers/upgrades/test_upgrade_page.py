@@ -282,13 +282,14 @@ def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
             client.share_with("box", prefix="emptied/", user="bob")
             client.delete("box", "emptied/file")
         succeed(world, "sync", str(originals), "box")
-        succeed(world, *Target.folder(tmp_path / "target").add)
+        succeed(world, *(target := Target.folder(tmp_path / "target")).add)
         suffer_faults(s3_of(world))
         replace_code(world, 0, None)
         succeed(world, "ring", "upgrade", "--yes")
-        said = {}
+        succeed(world, "backup", "status", "--wait")
+        said, source = {}, f"{target.address} --identity {target.home / 'identity.txt'}"
         for check in checks:
-            program, *words = (names.get(word, word) for word in check.split())
+            program, *words = (names.get(word, word) for word in check.replace("KIT", source).split())
             done = world.atoll(*words) if program == "atoll" else aws(world, *words)
             assert done.returncode == (DEGRADED if words == ["doctor"] else 0), (check, done.stderr)
             said[" ".join(words[:2])] = done.stdout + done.stderr
