@@ -64,7 +64,7 @@ LATER = (
     "atoll_backup_",
     "atoll_database_disk_",
 )
-"""Families whose samples appear only with a condition, an answer with a status, a certificate, a code, a backup or `--rows`."""
+"""Families that appear only with a condition, an answer with a status, a certificate, a code, a backup or `--rows`."""
 
 
 @pytest.fixture(scope="module")
