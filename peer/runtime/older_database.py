@@ -16,17 +16,18 @@ import secrets
 import shlex
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any
 
 from peer.base.system import exists
-from peer.errors import AtollError
+from peer.errors import AtollError, Unavailable
 from peer.membership.addressbook import Address
 from peer.recovery import watermark
 from peer.recovery.watermark import Watermark
 from peer.replication import messages
+from peer.replication.quorum import ask
 from peer.rpc.peers import Peers
 from peer.runtime import join, rejoin
 from peer.runtime.cluster_file import address_book, known_cluster
+from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir, unusable
 from peer.storage.durable import sync_directory
@@ -144,11 +145,8 @@ async def _boots_known_to(peers: Peers, member: str) -> dict[str, int]:
     """The highest boot that this member has seen of each peer; empty if it does not answer."""
     # A peer ignores what a report says about itself, so one in its own name only reads.
     query = messages.Boots(0, [(member, 0, 0, 0)], 0, [watermark.NO_START])
-    answers: asyncio.Queue[list[Any] | AtollError] = asyncio.Queue()
-    peers.call(member, query, join.SEED_CALL_S, answers.put_nowait)
-    answer = await answers.get()
-    if isinstance(answer, AtollError) or not isinstance(
-        reply := messages.Boots.reply_in(answer), messages.Items
-    ):
+    try:
+        reply = await ask(LoopEnv(asyncio.get_running_loop()), peers.call, member, query, join.SEED_CALL_S)
+    except Unavailable:
         return {}
     return {other: boot for other, boot, _, _ in sorted(reply.items)}
