@@ -42,7 +42,7 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Phase, Punch, Remove, Seal, Segments
-from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, is_hole
+from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, next_data
 
 log = logging.getLogger(__name__)
 
@@ -206,7 +206,7 @@ class ChunkFiles:
         """Whether the extent was punched, although a row names it. Reads no record. False if that cannot be found out."""
         if not self.lacks(extent):
             with suppress(OSError), self._files.readable(extent.segment) as fd:
-                return is_hole(fd, extent.offset)
+                return next_data(fd, extent.offset) != extent.offset
         return False
 
     def counted(self, summary: Mapping[int, Sequence[int]] | None = None) -> bool:

@@ -114,14 +114,14 @@ def is_blank(fd: int) -> bool:
     return True
 
 
-def is_hole(fd: int, offset: int) -> bool:
-    """Whether the file has no data at this offset. Raises OSError."""
+def next_data(fd: int, offset: int) -> int | None:
+    """The first offset from this one on at which the file has data; None if there is none. Raises OSError."""
     try:
-        return os.lseek(fd, offset, system.SEEK_DATA) != offset
+        return os.lseek(fd, offset, system.SEEK_DATA)
     except OSError as error:
-        if error.errno != errno.ENXIO:  # no data from here on
+        if error.errno != errno.ENXIO:
             raise
-        return True
+        return None
 
 
 def data_end(fd: int) -> int:
@@ -140,14 +140,8 @@ def data_ranges(fd: int) -> Iterator[range]:
     os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
     size = os.fstat(fd).st_size
     offset = 0
-    while offset < size:
-        try:
-            offset = os.lseek(fd, offset, system.SEEK_DATA)
-        except OSError as error:
-            if error.errno == errno.ENXIO:  # no data from here on
-                break
-            raise
-        start, offset = offset, os.lseek(fd, offset, system.SEEK_HOLE)
+    while offset < size and (start := next_data(fd, offset)) is not None:
+        offset = os.lseek(fd, start, system.SEEK_HOLE)
         yield range(start, offset)
 
 
