@@ -35,37 +35,31 @@ class Damage:
         nothing is done or the commit fails."""
         if self._index.is_locked(name) or self._index.find(name) != extent:
             return done()
-        key = self._index.key_of(name)
-        self._index.before_change(key)
         self._index.counts["quarantined"] += 1
         log.warning("%s is damaged on this disk; %s", described(name), _CURE[self._index.tables])
-        # until this is durable, puts must wait, or they would count the damaged bytes as a copy (CHUNK-2)
-        self._index.lock(name)
-
-        def committed(error: AtollError | None) -> None:
-            self._index.damaged += error is None
-            self._index.on_change(key)
-            self._index.unlock(name)
-            done()
-
-        return self._rows.commit([self._row(key, QUARANTINED, extent)], committed)
+        return self._change_state(name, QUARANTINED, extent, lambda _: done())
 
     def unquarantine(self, name: bytes, extent: Extent, done: Ended) -> None:
         """Mark a quarantined chunk as live again, because its bytes in `extent` were verified. Does nothing if its row is
         being committed or has changed."""
         if self._index.is_locked(name) or self._index.state_of(name) != (QUARANTINED, extent):
             return done(None)
+        return self._change_state(name, LIVE, extent, done)
+
+    def _change_state(self, name: bytes, state: int, extent: Extent, done: Ended) -> None:
         key = self._index.key_of(name)
         self._index.before_change(key)
+        # until this is durable, puts must wait, or they would count damaged bytes as a copy (CHUNK-2)
         self._index.lock(name)
 
         def committed(error: AtollError | None) -> None:
-            self._index.damaged -= error is None
+            if error is None:
+                self._index.damaged += 1 if state == QUARANTINED else -1
             self._index.on_change(key)
             self._index.unlock(name)
             done(error)
 
-        return self._rows.commit([self._row(key, LIVE, extent)], committed)
+        self._rows.commit([self._row(key, state, extent)], committed)
 
     def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
         """Take over `lease`, into whose buffer the record at `extent` was read and verified, and put a new record in its
