@@ -35,7 +35,7 @@ from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is
 from peer.backup.restore.monitor import RestoreMonitor
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.identity import folder_identity, store_identity
+from peer.backup.target.identity import identity_reader
 from peer.backup.target.store import Address, Credentials, Store, certificate_expiry_s
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
@@ -256,7 +256,7 @@ class Backups:
             complete_us=local.complete_us,
             was_complete_us=withdrawn_claim_us,
             claimed_us=0,  # the last claim that is also stored at the target, which only the leader knows
-            unseen=not (leader.has_seen_target if leader else local.was_polled),
+            unseen=not (leader.monitor.has_seen_target if leader else local.was_polled),
             repairing=leader.claims.is_repairing if leader else progress.is_repairing,
             left_out=list(progress.left_out),
             problem=failure.message,
@@ -477,11 +477,6 @@ class Backups:
             credentials = unseal(self._sealer, backup).credentials
             address = Address.parse(backup.address)
             store = self._open_store(address, credentials, backup.local)
-            read_identity = (
-                partial(folder_identity, FolderStore(address.folder), self._identify_file)
-                if address.folder
-                else partial(store_identity, store)
-            )
             local.instance = BackupInstance(
                 self._replica,
                 self._objects,
@@ -489,7 +484,7 @@ class Backups:
                 self._options,
                 backup,
                 store,
-                read_identity,
+                identity_reader(address, store, self._identify_file),
                 is_paused=self._is_paused,
                 on_transferred=lambda size: self.worker.did(items=0, size=size),
                 since_us=local.since_us,

@@ -61,7 +61,7 @@ class Leader:
         self.changes = changes
         self.claims = ClaimTracker(host.options, stored, reported_us)
         self._schedule = self.claims.schedule
-        self._monitor = TargetMonitor(host.replica, host.options, target, stored, self._dispatch)
+        self.monitor = TargetMonitor(host.replica, host.options, target, stored, self._dispatch)
         self.backlog = Backlog(
             host.replica,
             host.options,
@@ -73,7 +73,7 @@ class Leader:
             on_done=self._on_job_done,
             batch_size=target.batched,
             on_copied=self._on_copied,
-            prepare_target=self._monitor.require_serial,
+            prepare_target=self.monitor.require_serial,
         )
         self.failures = FailureTracker(self._env, self.backlog, stored.failing)
         self._retries = Retries(self._env, host.options, target.backup.name, self.failures, self.backlog)
@@ -92,7 +92,7 @@ class Leader:
             changes=changes,
             coverage=self._coverage,
             failures=self.failures,
-            monitor=self._monitor,
+            monitor=self.monitor,
         )
         self._comparison_tasks = ComparisonTasks(
             host=host,
@@ -132,10 +132,6 @@ class Leader:
         return self._comparison_tasks.running.keys()
 
     @property
-    def has_seen_target(self) -> bool:
-        return self._monitor.has_seen_target
-
-    @property
     def pruning_refused(self) -> str:
         """Explains to the user why some old files at the target were not deleted, or is empty."""
         tasks = self._comparison_tasks
@@ -162,7 +158,7 @@ class Leader:
                 case events.ExpectDifferences(areas):  # these areas have a new gap
                     self._comparison_tasks.expect_differences(areas)
                 case events.WriteSerial():
-                    self._monitor.is_serial_due = True
+                    self.monitor.is_serial_due = True
                 case events.WarnOfRollback():
                     log.info(
                         "backup %(name)s: resumed without a comparison. If you have returned the disks to a snapshot"
@@ -254,7 +250,7 @@ class Leader:
         """Finish the handling of a successful copy. The backlog calls this after `_on_copied`, once it has updated itself.
 
         A job that wrote nothing can still name a witness: a recent file that an earlier, interrupted copy has written."""
-        self._monitor.add_witnesses(witnesses)
+        self.monitor.add_witnesses(witnesses)
         if wrote:
             self.failures.on_write_succeeded()
         target_has_new_files = wrote or bool(witnesses)

@@ -1,21 +1,26 @@
-"""Reads the **identity** of a target: a text that differs for a copy of it, in which the marker was written anew."""
+"""Reads the **identity** of a target: a text that changes if the target is exchanged for a copy (EXCHANGE-1)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.marks import MARKER, ROOT
 from peer.backup.target.records import close_stream
-from peer.backup.target.store import Store
+from peer.backup.target.store import Address, Store
 
 
-async def folder_identity(folder: FolderStore, identify_file: Callable[[Path], str]) -> str:
-    return await folder.examine(lambda root: identify_file(root / MARKER))
+def identity_reader(
+    address: Address, store: Store, identify_file: Callable[[Path], str]
+) -> Callable[[], Awaitable[str]]:
+    if address.folder:
+        return partial(FolderStore(address.folder).examine, lambda root: identify_file(root / MARKER))
+    return partial(_marker_time, store)
 
 
-async def store_identity(store: Store) -> str:
+async def _marker_time(store: Store) -> str:
     """Return when an S3 store received the marker. That takes one request, as the marker sorts first."""
     pages = store.list(ROOT)
     try:
