@@ -110,7 +110,6 @@ class Identity:
         self.me = me
         self.history = StartHistory.of(rows, rows.sequence)
         """As it was before this start."""
-        self._before = self.history.sequence
         self.boot = self.history.last_start[0] + 1
         self._nonce = env.rng.getrandbits(63)
         self.start = self.boot, self._nonce
@@ -197,7 +196,7 @@ class Identity:
         has_voted, self.confirmed = self.confirmed, False
         with suppress(AtollError):  # this peer stops in any case
             await durable(self._env, partial(self._rows.commit, [meta.write(_AMNESIAC, b"1")]))
-        known = f"start {self._lineage[-2][0] if len(self._lineage) > 1 else 0}, commit {self._before}"
+        known = f"start {self.history.last_start[0]}, commit {self.history.sequence}"
         why = f"it remembers {known}, the cluster has seen start {boot}, commit {sequence} of it"
         if has_voted:
             why += (
@@ -213,7 +212,7 @@ class Identity:
 
     def _message(self) -> messages.Boots:
         mine = (self.me, self.boot, self._rows.sequence, self._nonce)
-        return messages.Boots(0, [mine, *self._known()], self._before, self._lineage)
+        return messages.Boots(0, [mine, *self._known()], self.history.sequence, self._lineage)
 
     def on_boots(self, message: messages.Boots, reply: Reply[Items[Boot]]) -> None:
         """Record the starts that the sender lists, its own and those of others. Answer with the starts that this peer
