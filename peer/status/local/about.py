@@ -19,7 +19,7 @@ from peer.base.failures import FAILURES
 from peer.base.machine import is_service
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
-from peer.reports.records import Certificate, Doubt, Pool, Process
+from peer.reports.records import Certificate, DatabaseDisk, Doubt, Pool, Process
 from peer.reports.report import DiskReport, MachineReport, Report
 from peer.status import distances
 from peer.status.health_texts import NO_DELETIONS
@@ -31,12 +31,14 @@ from peer.status.local.space import database_disk, pool_id, space_report
 from peer.status.placement.ringview import bitmap
 from peer.status.reasons import is_left_behind
 from peer.status.verdict.service import UPLOAD_POOL
+from peer.storage.sqlite import SqliteRows
 
 
 def about(sources: Sources) -> Report:
     """Build this peer's complete report. Raises Unavailable before this peer is in a ring."""
     # This property says why chunks are refused, if they are. It also measures the free space for `stats`, so it is first.
     why_full = sources.files.full
+    separate_disk = database_disk(sources)
     chunk_stats, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     pending, suspected_or_dead = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
@@ -114,7 +116,8 @@ def about(sources: Sources) -> Report:
         "rows_apart": None
         if database_path is None
         else (pool_id(sources, database_path), str(database_path)),
-        **_fullness(sources, why_full),
+        "database_disk": separate_disk,
+        "full": full_disk(why_full, rows, separate_disk),
         "takes_deletions": not rows.exhausted,
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
@@ -182,28 +185,19 @@ def _certificate(sources: Sources) -> Certificate | None:
     return certificate
 
 
-def _fullness(sources: Sources, why_full: str | None) -> Report:
-    rows, disk = sources.rows, database_disk(sources)
-    full = full_disk(why_full, rows.roomy, rows.stranded_bytes, is_exhausted=rows.exhausted)
-    if disk and disk["full"]:
-        full = full.replace("its disk", f"the disk of its database, {disk['path']},", 1)
-    return {"database_disk": disk, "full": full}
-
-
-def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0, *, is_exhausted: bool = False) -> str:
+def full_disk(why: str | None, rows: SqliteRows, separate: DatabaseDisk | None) -> str:
     """Describe what this peer's full disk refuses; "" if it is not full.
 
-    `why` is the reason why chunks are refused, if they are. `roomy` is true if the metadata database has space left.
-    `stranded_bytes` is free space inside the database file. Small objects are stored there, but chunks are not.
-    `is_exhausted` is true if not even the reserve for deletions had room for the last commit.
+    `why` is the reason why chunks are refused, if they are. `separate` is the database's disk, if it has its own.
     """
-    if why and stranded_bytes >> 20:
-        why += f"; {stranded_bytes >> 20} MiB in its database are free only for small objects"
-    if not roomy and is_exhausted:
-        return f"its disk is full ({why or 'no room for metadata'}), {NO_DELETIONS}"
-    if not roomy:
+    if why and (stranded_mib := rows.stranded_bytes >> 20):
+        why += f"; {stranded_mib} MiB in its database are free only for small objects"
+    disk = f"the disk of its database, {separate['path']}," if separate and separate["full"] else "its disk"
+    if not rows.roomy and rows.exhausted:
+        return f"{disk} is full ({why or 'no room for metadata'}), {NO_DELETIONS}"
+    if not rows.roomy:
         return (
-            f"its disk is full ({why or 'no room for metadata'}), it takes deletions only, while their reserve lasts;"
+            f"{disk} is full ({why or 'no room for metadata'}), it takes deletions only, while their reserve lasts;"
             " in a bucket with versions, remove versions, as a delete marker needs space"
         )
     return f"it takes no new chunks ({why})" if why else ""
