@@ -70,11 +70,10 @@ class ChunkOptions:
 
 @dataclass(frozen=True, slots=True)
 class OpenReport:
-    """What a start found: the number of segments, of rows whose bytes are there, and of rows whose bytes are lost."""
+    """What a start found: the number of segments, and of rows whose bytes are there."""
 
     segments: int
     named: int
-    lost: int
 
 
 class Usage(NamedTuple):
@@ -179,18 +178,17 @@ class ChunkFiles:
             machine.found(segment, end, adopting=adopting)
         if newest is not None:
             machine.count_later(newest, sum(self._files.allocated(segment) for segment, _ in found))
-        count = lost = 0
+        count = 0
         for name, extent in named:
             why = machine.found_named(extent)
             if why is None:
                 count += 1
             else:
-                lost += 1
                 on_lost(name, extent, why)
         machine.space(self._files.free_bytes())
         self._thread = threading.Thread(target=self._housekeep, name="chunk-housekeeping", daemon=True)
         self._thread.start()
-        return OpenReport(len(found), count, lost)
+        return OpenReport(len(found), count)
 
     def count(self, extent: Extent) -> str | None:
         """Count an extent that a row of an earlier start names. If its bytes cannot be there, return why instead."""
