@@ -49,7 +49,11 @@ class Disk:
         except (NotFound, Corrupt) as error:
             self.problem(f"{error}; its chunks can be read, but not its buckets and objects")
         with suppress(Corrupt):  # whoever reads the damaged rows reports that
-            if self.rows is not None and watermark.is_older(self.rows, path / "segments"):
+            if (
+                self.rows
+                and (mark := watermark.read(path / "segments"))
+                and watermark.is_older(self.rows, mark)
+            ):
                 self.problem(f"the database of {path} is older than the disk, so it lacks the latest changes")
         self.segments = OfflineSegments(path / "segments", self.problem)
 

@@ -22,6 +22,7 @@ from peer.replication import meta
 from peer.replication.agreement.identity import Start, StartHistory
 from peer.storage.durable import sync_directory
 from peer.storage.offline import OfflineRows
+from peer.storage.sqlite import SqliteRows
 
 FILE = "watermark"
 JSON_BYTES = 508
@@ -62,10 +63,10 @@ def read(segments: Path) -> Watermark | None:
     return None
 
 
-def is_older(rows: OfflineRows, segments: Path) -> bool:
-    """Whether a stopped peer's database is older than its segments. Raises Corrupt."""
-    mark, member = read(segments), (meta.load(rows, b"member") or b"").decode()
-    return mark is not None and mark.is_ahead_of(member, StartHistory.of(rows, rows.sequence))
+def is_older(rows: OfflineRows | SqliteRows, mark: Watermark) -> bool:
+    """Whether the database lacks changes that the watermark names. Raises Corrupt."""
+    member = (meta.load(rows, b"member") or b"").decode()
+    return mark.is_ahead_of(member, StartHistory.of(rows, rows.sequence))
 
 
 def write(segments: Path, watermark: Watermark) -> None:

@@ -51,7 +51,6 @@ from peer.objects.store import Objects
 from peer.outgoing.webhook import Webhooks
 from peer.recovery import watermark
 from peer.replication import messages, meta
-from peer.replication.agreement.identity import StartHistory
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.ranges import on_read_range
 from peer.replication.chunks.store import ChunkStore
@@ -183,7 +182,7 @@ class Assembly:
         its table `meta` is damaged."""
         meta.check(self.rows)
         me = (meta.load(self.rows, rejoin.MEMBER_KEY) or b"").decode()
-        if self.watermark and self.watermark.is_ahead_of(me, StartHistory.of(self.rows, self.rows.sequence)):
+        if self.watermark and watermark.is_older(self.rows, self.watermark):
             raise older_database.Older(self._directory, me, self.watermark)
         rejoin.check_owner(self._directory, me)
         older_database.withdraw_question(self._directory)

@@ -63,9 +63,10 @@ def remedy(data: Path) -> str:
 
 
 def is_older(data: Path) -> bool:
-    """Whether the database of a stopped peer is older than its disk. Raises AtollError or OSError if it is unreadable."""
+    """Whether the database is older than its disk. Raises AtollError or OSError if it is unreadable."""
+    mark = watermark.read(data / "segments")  # first, since a running peer advances both
     with closing(OfflineRows(data / "rows" / DATABASE)) as rows:
-        return watermark.is_older(rows, data / "segments")
+        return mark is not None and watermark.is_older(rows, mark)
 
 
 def was_asked(data: Path) -> bool:
