@@ -191,10 +191,8 @@ async def _run_until_signal(
             continue
         except older_database.Older as older:
             await _unless(stop, _settle_older_database(present, directory, older, stop, supervisor))
-            if (
-                shared is not None
-            ):  # `serve` may have closed the clients' ports, and starts it again with open ones
-                return
+            if shared is not None:
+                return  # `serve` may have closed the clients' ports; it opens them and starts the peer again
             continue
         except _COMES_BACK as error:
             why = error.with_traceback(None)  # the traceback would keep the former peer's buffers in memory

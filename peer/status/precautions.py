@@ -46,9 +46,8 @@ def former_database_notes(snapshot: Snapshot) -> list[Reason]:
         sudo = "sudo " if peer.zone in snapshot.setup_machines else ""
         for database in snapshot.info(peer.id).get("unused_databases", ()):
             path, (generation, number) = database["path"], database["epoch"]
-            if (
-                database["member"] in members or (generation, number) > epoch.order
-            ):  # this peer's ring may lag
+            is_ring_outdated = (generation, number) > epoch.order
+            if is_ring_outdated or database["member"] in members:
                 continue
             todo = f"Delete it there: `{sudo}rm -r {quote(path)}`."
             if database["diverged"] or generation != epoch.generation:

@@ -352,9 +352,9 @@ class SqliteRows:
     def _commit(self, group: list[_Batch]) -> None:
         """Commit the group. If the disk is full, release the ballast, then shorten the log, and retry after each step
         that worked. Then have the batches' `done` called with the result, unless the store is `dead`."""
-        if self._monitor.rhythm.is_slow and not self._scarce:
-            self._padding.extend()
         if self._monitor.rhythm.is_slow:
+            if not self._scarce:
+                self._padding.extend()
             self._readahead.read(may_restart=not self._writer.wal_bytes)
         idle = self._checkpointer.idle
         error = self._attempt(group)
