@@ -81,7 +81,7 @@ class DiskPlan(NamedTuple):
             state="waiting",
             problem=older_database.PROBLEM,
             remedy=older_database.remedy(self.path),
-            hardware="",  # another disk is at fault
+            hardware="",  # the database's disk is at fault, not this one
             fault={"older_database": True, "approval": older_database.approval(self.path)},
         )
 
@@ -219,7 +219,7 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
         if disk.state == "new" or exists(path / USE_FILE):
             _link_rows(disk, plan.machine.rows)
         _write_record(disk, disk.record)
-        # If the peer has asked whether to use an older database, the answer is left for it (OLDER-3).
+        # The approval of an older database must stay until the peer has read it (OLDER-3).
         for name in (FAILED_FILE,) if older_database.was_asked(path) else (FAILED_FILE, USE_FILE):
             if exists(path / name):
                 (path / name).unlink()
@@ -262,7 +262,7 @@ def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
             _make_directories(target)
         except PermissionError as error:  # a new SSD belongs to root, and the data disk is not at fault
             raise StartupError(permission_message(rows, "written", create=True)) from error
-    if not exists(link):
+    if not exists(link):  # an existing link is valid again if its folder has just been made
         link.unlink(missing_ok=True)
         if target is not None:
             link.symlink_to(target)

@@ -481,7 +481,7 @@ class MachineSupervisor:
         return [disk.message for disk in self._disks() if disk.state in DISK_CODES]
 
     def _may_serve(self) -> bool:
-        """Whether a peer runs that does not wait because of an older database."""
+        """Whether any peer runs, apart from those that only wait because their database is older than their disk."""
         return not all(map(self._has_older_database, self._running_paths()))
 
     def _has_older_database(self, path: Path) -> bool:

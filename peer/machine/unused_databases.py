@@ -1,6 +1,6 @@
 """Finds the databases in the directory of `--rows` that belong to this machine, but that none of its peers uses.
 
-Whether one is still needed depends on the ring, so `peer.status.former_databases` decides that.
+Whether one is still needed depends on the ring, so `peer.status.precautions` decides that.
 """
 
 from __future__ import annotations

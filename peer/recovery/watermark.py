@@ -5,7 +5,7 @@ all newer chunks for garbage. The other peers cannot always tell (ID-1), because
 
 WATERMARK-1  A watermark names only commits that were durable when it was written. So a database that lacks them is an older
     copy, and one that survived a crash or was snapshotted together with the segments never is.
-WATERMARK-2  A watermark that is missing, damaged, behind or of an unrelated member accuses no database. Earlier versions do
+WATERMARK-2  A watermark that is missing, damaged, behind or of an unrelated member is ignored. Earlier versions do
     not write it, and a full or read-only disk may refuse to.
 """
 
@@ -36,7 +36,7 @@ class Watermark(msgspec.Struct, frozen=True):
     start: Start = NO_START
     """The last start in which the member could vote."""
     sequence: int = 0
-    """A commit of that start."""
+    """The number of a durable commit of that start."""
     opened: Start = NO_START
     """The last start that opened the segments, even if it never voted."""
     former: tuple[str, ...] = ()
@@ -49,7 +49,7 @@ class Watermark(msgspec.Struct, frozen=True):
         return not history.includes(self.start, self.sequence)
 
     def restarted_as(self, member: str) -> Watermark:
-        """A watermark that any database of `member` passes."""
+        """A new watermark for `member`, which accepts any of its databases but none of an earlier id."""
         former = [other for other in (*self.former, self.member) if other != member]
         return Watermark(member, former=tuple(former[-MAX_FORMER_IDS:]))
 

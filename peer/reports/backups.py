@@ -93,7 +93,7 @@ class BackupReport(TypedDict):
     claimed_us: int
     """The last claim that this peer, as the leader, has written to the target; or 0."""
     unseen: NotRequired[bool]
-    """Whether the claim is only a stored one: no leader has looked at the target since, as far as this peer knows."""
+    """Whether this peer knows of no leader that has checked the target since the stored claim was loaded."""
     repairing: NotRequired[bool]
     """Whether the target has lost files since the last claim, or may have, because it was exchanged."""
     left_out: list[str]

@@ -145,7 +145,7 @@ class Assembly:
         self.running = Running()
         cluster_keys(config, directory)
         self.watermark = watermark.read(directory.segments_path)
-        """As this start has found it."""
+        """The watermark as it was before this start."""
         self.env = LoopEnv(loop)
         self.changes = Changes(directory)
         self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)

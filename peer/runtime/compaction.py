@@ -44,7 +44,10 @@ def missing_bytes(usage: Mapping[int, Usage], used: int) -> int:
 
 
 def _suspected_bytes(segment: Usage, is_alone: bool, is_requested: bool) -> int:
-    """What the segment may keep although no punch has seen it. Missing space is evidence only on a disk of its own."""
+    """The bytes that btrfs may keep for this segment although no punch has reported them.
+
+    Holes of earlier starts count only if the peer `is_alone` on its file system; other files could explain the space.
+    """
     if not segment.is_marked:
         return segment.freed + -segment.size % EXTENT_BYTES
     return segment.freed if is_requested or (is_alone and segment.is_earlier) else 0
@@ -55,12 +58,13 @@ def wasteful(
 ) -> dict[int, int]:
     """The estimated gain of each segment that is worth emptying. Those that need the least room come first.
 
-    Only `missing` bytes can be gained. They are attributed to what punches have seen, and the rest to what is suspected.
+    At most `missing` bytes can be gained. They are attributed first to segments in which btrfs is known to keep punched
+    bytes, and the rest to those in which that is only suspected.
     """
     gains = dict.fromkeys(usage, 0)
-    seen = {at: segment.punched - segment.freed for at, segment in usage.items()}
+    known = {at: segment.punched - segment.freed for at, segment in usage.items()}
     suspected = {at: _suspected_bytes(segment, is_alone, is_requested) for at, segment in usage.items()}
-    for claims in (seen, suspected):
+    for claims in (known, suspected):
         claimed = sum(claims.values())
         granted = min(missing, claimed)
         missing -= granted

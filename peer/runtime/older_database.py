@@ -4,8 +4,9 @@ OLDER-1  The peer commits nothing, opens no segment and answers nobody. So it fr
     an old database, and starts as usual once the newer database is back.
 OLDER-2  It rejoins under a new id only if every partition has a majority of voting peers, and one of them knows the start
     that the watermark names. Otherwise they may be as old as this database.
-OLDER-3  DIR/use-this-disk accepts the loss, once. It counts only after the peer has asked for it, which the peer notes
-    beside the old database. An earlier approval was meant for something else, such as an I/O error.
+OLDER-3  The operator accepts the loss by creating DIR/use-this-disk. That approval counts once, and only after the peer has
+    asked for it; an earlier one was meant for something else, such as an I/O error. The file DIR/rows/older-than-disk
+    records that the peer has asked.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ RETRY_S = 1.0
 
 
 class Older(rejoin.Forgot):
-    """The database, whose member id is `member`, lacks what `mark` names."""
+    """The database of the member with the id `member` is older than the disk's watermark `mark`."""
 
     def __init__(self, directory: DataDir, member: str, mark: Watermark) -> None:
         super().__init__(f"the database {directory.rows_path.resolve()} is an old copy")
@@ -75,7 +76,7 @@ def was_asked(data: Path) -> bool:
 
 
 def withdraw_question(directory: DataDir) -> None:
-    """Call this when the database is in use again, so that no answer is left for the next time (OLDER-3)."""
+    """Call this when the database is in use again, so that no approval is left for the next time (OLDER-3)."""
     with suppress(OSError):  # a read-only disk still starts
         _remove(directory.path / USE_FILE)
         _remove(directory.rows_path.with_name(OLDER_NOTE))
@@ -86,7 +87,7 @@ async def wait(config: PeerConfig, directory: DataDir, keys: list[bytes], older:
     accepted the database. Raises StartupError if the directory cannot be written."""
     known, book = known_cluster(directory.path), address_book(directory)
     places: dict[str, Address] = {}
-    # Under its own id it would disturb a running original, of which this may be a copy (DUPLICATE-2).
+    # Use a random id: this directory may be a copy, and its own id would disturb the running original (DUPLICATE-2).
     peers = rejoin.outsider(known.cluster_id, keys, places, secrets.token_hex(8))
     try:
         _ask(directory)
@@ -111,14 +112,14 @@ async def wait(config: PeerConfig, directory: DataDir, keys: list[bytes], older:
 def _ask(directory: DataDir) -> None:
     if not was_asked(directory.path):
         _remove(directory.path / USE_FILE)
-        with suppress(OSError):  # without the note, only an answer to this process counts
+        with suppress(OSError):  # without this file, an approval counts only while this process runs
             directory.rows_path.with_name(OLDER_NOTE).touch()
     if not exists(directory.path / USE_FILE):
         log.error("%s: %s. %s", directory.path, PROBLEM, remedy(directory.path))
 
 
 def _accept(directory: DataDir, older: Older) -> None:
-    """A crash before the last step only repeats this."""
+    """Reset the watermark. The approval is removed last, so that the next start repeats this after a crash."""
     log.warning("%s is used with its older database, as the operator wished", directory.path)
     if rejoin.peer_id_in(directory) != older.member:  # the database is from before it rejoined
         directory.write_json(PEER_FILE, (directory.read_json(PEER_FILE) or {}) | {"id": older.member})
@@ -133,7 +134,7 @@ def _remove(file: Path) -> None:
 
 
 async def _others_vouch(peers: Peers, epoch: Epoch, mark: Watermark) -> bool:
-    """OLDER-2."""
+    """Whether the other peers have current data, so that this one may rejoin without its database (OLDER-2)."""
     members = [member.id for member in epoch.everybody]
     answers = await asyncio.gather(*(_boots_known_to(peers, member) for member in members))
     # A peer lists its own start only once it may vote (ID-5).
@@ -144,7 +145,7 @@ async def _others_vouch(peers: Peers, epoch: Epoch, mark: Watermark) -> bool:
 
 async def _boots_known_to(peers: Peers, member: str) -> dict[str, int]:
     """The highest boot that this member has seen of each peer; empty if it does not answer."""
-    # A peer ignores what a report says about itself, so one in its own name only reads.
+    # The query names its receiver as the sender. A peer records nothing about itself, so the query changes no state.
     query = messages.Boots(0, [(member, 0, 0, 0)], 0, [watermark.NO_START])
     try:
         reply = await ask(LoopEnv(asyncio.get_running_loop()), peers.call, member, query, join.SEED_CALL_S)

@@ -42,8 +42,8 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
     StartupError, or Full if the result cannot be written."""
     files, rows, census = parts.files, parts.rows, parts.census
     kept = await in_thread(partial(summary.take, database, rows.sequence))
-    # The database has run with another disk, such as a copy of this one, or it is an old copy that was accepted.
     last_start = parts.replica.identity.history.last_start
+    # They differ if the database last ran with another disk, such as a copy, or if an older database was accepted.
     was_exchanged = parts.watermark is not None and parts.watermark.opened != last_start
     if was_exchanged:
         with suppress(Full, ReadOnly):  # such a disk still starts
@@ -84,7 +84,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
     lost: list[tuple[bytes, Extent]] = []
     # Chunks that were lost at an earlier start. The extent is set when `named` meets them.
     before: dict[bytes, Extent | None] = {}
-    gone = 0  # of both kinds
+    gone = 0  # lost now or at an earlier start
 
     def named() -> Iterator[tuple[bytes, Extent]]:
         """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls

@@ -82,8 +82,8 @@ class Usage(NamedTuple):
     size: int
     live: int
     punched: int
-    freed: int  # of `punched`, those that are not known to take space
-    is_marked: bool  # it was not preallocated
+    freed: int  # the part of `punched` that btrfs has freed, as far as is known
+    is_marked: bool  # it has SPARSE_MARK, so it was not preallocated
     is_earlier: bool  # an earlier start has written it
 
 
@@ -647,7 +647,7 @@ class ChunkFiles:
         return self._files.may_be_coarse
 
     def usage(self) -> dict[int, Usage]:
-        """By segment; empty until all are counted and adopted. One that is being written or punched counts as full."""
+        """The usage by segment id; empty until all are counted and adopted. One that is being written or punched counts as full."""
         usage = {}
         with self._lock:
             if self._machine.counting or not all(home.adopted for home in self._machine.all.values()):
@@ -660,8 +660,7 @@ class ChunkFiles:
         return usage
 
     def used_bytes(self) -> int:
-        """Of the whole file system, without what punches have freed; 0 if that cannot be found out. Blocks, but wakes no
-        idle disk."""
+        """The used bytes of the whole file system after all punches so far; 0 if unknown. Blocks, but wakes no idle disk."""
         commit, self._has_uncommitted_punches = self._has_uncommitted_punches, False
         with suppress(OSError):
             return self._files.used_bytes(commit=commit)

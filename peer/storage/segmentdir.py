@@ -5,7 +5,8 @@
 
 On a copy-on-write file system an open segment is sparse instead. btrfs frees an extent only when all of it is punched.
 In a sparse file each record gets its own extent, but preallocation, a copy or a defragmentation makes large ones. After a
-punch, no unprivileged call shows what such an extent keeps. So each punch looks first, and counts it in KEPT_BYTES.
+punch, no unprivileged call shows what such an extent keeps. So each punch checks first, and adds such bytes to the
+extended attribute KEPT_BYTES.
 """
 
 from __future__ import annotations
@@ -151,7 +152,7 @@ class SegmentDir:
         return status.f_bavail * status.f_frsize
 
     def used_bytes(self, *, commit: bool) -> int:
-        """Of the whole file system. btrfs shows the effect of punches only after a `commit`."""
+        """The used bytes of the whole file system. btrfs shows the effect of punches only after a `commit`."""
         if commit:
             fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             with suppress(OSError):

@@ -55,7 +55,8 @@ class LogPadding:
 
 class LogReadahead:
     """A frame covers only parts of pages, so the kernel reads each page that is not cached before it changes it. One large
-    read saves these seeks. By the WAL file format, the log's frames repeat its header's salts, which a restart changes."""
+    read saves these seeks. The log in use ends at the first frame whose salts differ from those in the log's header;
+    SQLite changes the salts whenever it restarts the log."""
 
     def __init__(self, log: Path) -> None:
         self._file = os.open(log, os.O_RDONLY | os.O_CLOEXEC)  # SQLite holds no locks on this file
@@ -66,7 +67,7 @@ class LogReadahead:
         with suppress(OSError):
             end = self._end
             self._find_end()
-            if self._end == end:  # the last commit went elsewhere, or there was none
+            if self._end == end:  # no new frames here, so the log may have restarted
                 salts = os.pread(self._file, _SALTS_BYTES, _SALTS_IN_HEADER)
                 if salts != self._salts:
                     self._salts, self._end = salts, LOG_HEADER_BYTES

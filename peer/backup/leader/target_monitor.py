@@ -99,7 +99,7 @@ class TargetMonitor:
         await self._write_serial(time_us)
         claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.check_witnesses() or self.identity != identity:
-            # That happened just now, and the claim may have arrived after that.
+            # The target was exchanged or rolled back just now, and may have received the claim afterwards.
             with suppress(AtollError):
                 await target.store.delete(claim_file)
             return False

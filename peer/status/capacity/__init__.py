@@ -4,7 +4,7 @@ A member's `weight` is its nominal capacity in bytes. Its *room* is how many byt
 
 room            how much more data fits on each disk and in the cluster
 shortage        advises the operator on full data disks
-database_disks  does both for disks that hold only databases
+database_disks  reports room and advice for disks that hold only databases
 space           breaks the size of the disks down into files, redundancy, free space and so on
 explain         adds titles and hints to that breakdown
 memory          notes databases that outgrow the memory

@@ -27,10 +27,10 @@ class SharedDisk(NamedTuple):
 
 def database_disks(snapshot: Snapshot) -> list[SharedDisk]:
     disks: dict[str, SharedDisk] = {}
-    # The first report counts. Peers keep different reserves, so one may be full before the others.
     reports = [
         (m, report) for m in snapshot.answering if (report := snapshot.info(m.id).get("database_disk"))
     ]
+    # Prefer a report that says "full": peers keep different reserves, so one may be full before the others.
     for member, report in sorted(reports, key=lambda pair: not pair[1]["full"]):
         disk = SharedDisk(member.zone, report, [])
         disks.setdefault(report["file_system"], disk).members.append(member.id)
@@ -46,7 +46,7 @@ def advice_for(snapshot: Snapshot, disk: SharedDisk) -> Advice:
 
 
 def faults(snapshot: Snapshot, *, full: bool) -> list[Reason]:
-    """The disks that are `full`, or else those that are filling up."""
+    """The faults of the disks that are full if `full` is true, and otherwise of those that are filling up."""
     return [
         texts.database_disk_short(disk.name, disk.report["used_part"], is_full=full)
         | advice_for(snapshot, disk)

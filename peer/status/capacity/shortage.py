@@ -91,7 +91,7 @@ def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
 
 def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
     """Make a health reason `disk_full` name the disk instead of the peer, and add advice. Return others unchanged."""
-    if reason["code"] != "disk_full" or "node" not in reason:  # a database disk has its name and advice
+    if reason["code"] != "disk_full" or "node" not in reason:  # that of a database disk is complete already
         return reason
     member = next(member for member in snapshot.epoch.members if member.name == reason["node"])
     if not (disk := snapshot.disks.of_member.get(member.id)):
