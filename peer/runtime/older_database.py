@@ -83,8 +83,8 @@ def withdraw_question(directory: DataDir) -> None:
 
 
 async def wait(config: PeerConfig, directory: DataDir, keys: list[bytes], older: Older) -> AtollError | None:
-    """Wait, without a time limit, for other peers or the operator. Return the reason to rejoin under a new id, or None if the operator has
-    accepted the database. Raises StartupError if the directory cannot be written."""
+    """Wait, without a time limit, for other peers or the operator. Return the reason to rejoin under a new id, or None
+    if the operator has accepted the database. Raises StartupError if the directory cannot be written."""
     known, book = known_cluster(directory.path), address_book(directory)
     places: dict[str, Address] = {}
     # Use a random id: this directory may be a copy, and its own id would disturb the running original (DUPLICATE-2).

@@ -647,7 +647,7 @@ class ChunkFiles:
         return self._files.may_be_coarse
 
     def usage(self) -> dict[int, Usage]:
-        """The usage by segment id; empty until all are counted and adopted. One that is being written or punched counts as full."""
+        """By segment id; empty until all are counted and adopted. One that is being written or punched counts as full."""
         usage = {}
         with self._lock:
             if self._machine.counting or not all(home.adopted for home in self._machine.all.values()):
