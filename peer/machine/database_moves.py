@@ -23,6 +23,7 @@ from peer.machine.mounts import Location, location_of
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
+from peer.recovery import watermark
 from peer.runtime import older_database
 from peer.storage.datadir import MIN_FREE_BYTES, MIRRORED_FILE
 from peer.storage.relocation import DATABASE, SPARE, folder_bytes, is_movable
@@ -77,8 +78,6 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
             plan.warnings.append(f"{stays}: {disks[path].message}")
         elif not exists(rows / DATABASE):
             plan.warnings.append(f"{stays}: it is missing; try again once its peer has run")
-        elif _is_older(path):  # the move would cut the link to the newer one
-            plan.warnings.append(f"{stays}: it is older than the disk; put the newer one back first")
         elif not is_movable(rows):
             plan.warnings.append(
                 f"{stays}: {rows} is your own link or mount, or has other files; move it by hand"
@@ -97,9 +96,17 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
     return plan
 
 
-def _is_older(path: Path) -> bool:
+def without_older_databases(plan: MovePlan) -> tuple[MovePlan, list[str]]:
+    """A move would cut the link to the newer database. Planning cannot check this, as the peers may still run then."""
+    older = [move for move in plan.moves if _is_older(move.disk)]
+    why = "it is older than the disk; put the newer one back first"
+    warnings = [f"the database of {move.disk} is not moved: {why}" for move in older]
+    return plan._replace(moves=[move for move in plan.moves if move not in older]), warnings
+
+
+def _is_older(disk: Path) -> bool:
     with suppress(AtollError, OSError):  # a damaged database is moved as it is
-        return older_database.is_older(path)
+        return watermark.read(disk / "segments") is not None and older_database.is_older(disk)
     return False
 
 

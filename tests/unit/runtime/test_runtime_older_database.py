@@ -6,11 +6,9 @@ import asyncio
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock, patch
 
 from peer.recovery import watermark
 from peer.recovery.watermark import Watermark
-from peer.replication import meta
 from peer.runtime import older_database, rejoin
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir
@@ -57,20 +55,3 @@ def test_an_approval_counts_only_after_the_question_and_only_once(tmp_path: Path
 
     with closing(DataDir.open(tmp_path)) as directory:
         asyncio.run(scenario(directory))
-
-
-def test_a_running_peer_that_goes_on_after_its_database_was_copied_is_not_called_older(
-    tmp_path: Path,
-) -> None:
-    """`atoll setup --rows` looks while the service runs, and on btrfs it reads a temporary copy."""
-
-    def copy_database(_: Path) -> Mock:
-        watermark.write(segments, Watermark(ME, sequence=1))
-        return Mock(get=lambda _, key: {b"member": member}.get(key), sequence=0)
-
-    segments, (*_, member) = tmp_path / "segments", meta.write(b"member", ME.encode())
-    segments.mkdir()
-    watermark.write(segments, Watermark(ME))
-    with patch.object(older_database, "OfflineRows", copy_database):
-        assert not older_database.is_older(tmp_path)
-        assert older_database.is_older(tmp_path)
