@@ -42,7 +42,11 @@ export const WORK = {
     what: "segment",
   },
   census: { title: "Counting stored data", says: "After a peer has crashed or lost its power.", what: "chunk" },
-  compaction: { title: "Freeing space on btrfs", says: "Rewrites files that keep the space of deleted data.", what: "chunk" },
+  compaction: {
+    title: "Freeing space on btrfs",
+    says: "Rewrites files that keep the space of deleted data.",
+    what: "chunk",
+  },
   garbage: { title: "Deleting unused data", says: "Finds and frees the bytes of deleted objects.", what: "chunk" },
   tombstones: {
     title: "Removing tombstones",
