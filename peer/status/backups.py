@@ -96,7 +96,7 @@ CAUSES: Final = {
 """The cause in a report -> (what is wrong, the remedy). Where steps exist for a cause, they replace this remedy."""
 _FOLDER_DESCRIPTIONS: Final = {
     "no-bucket": "its disk is not mounted, or its folder is gone",
-    "marker": "its disk is not mounted, or is another one, or was emptied",
+    "marker": "its disk is not mounted, or is another one, or was emptied or only partly copied",
     "forbidden": "its disk is read-only, or its folder denies access",
 }
 """Replaces the descriptions in CAUSES if the target is a folder."""
@@ -227,6 +227,8 @@ class BackupHealth:
         if (check := report["checked"]) and check["found"]:
             damage = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             action = f"Check the target, then run `atoll backup check {self.name} --all`."
+            if check["found"] > check["mended"]:
+                action += " Keep any former disk of the backup: it may have what could not be copied again."
             faults["damaged"] = _Fault(f"{damage}; {check['mended']:,} copied again", action)
         if self._is_late and not self.problem and not report["held"]:
             faults["late"] = _Fault(self._describe_delay(), _LATE_REMEDY.format(name=self.name))

@@ -547,7 +547,8 @@ _code(
     _serious(220),
 )
 _code(
-    "backup_copying", "Keep any former disk of the backup until `atoll backup status NAME --wait` succeeds."
+    "backup_copying",
+    "If a copy of the backup broke off, keep its former disk: only that may have deleted and replaced files.",
 )
 _code("backup_same_disk", "Add a backup on another disk, then remove this one.")
 

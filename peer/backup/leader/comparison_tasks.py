@@ -78,7 +78,10 @@ class ComparisonTasks:
 
     def fill_gap(self, areas: Areas) -> None:
         is_first = areas == EVERYTHING and not self.register.progress.compared_us
-        self._start(ComparisonPlan("first" if is_first else "gap", areas))
+        # If it finds a loss, its report replaces the last check's. That request must stay answered.
+        last_check = self.register.progress.checked
+        asked_us = last_check["asked_us"] if last_check else 0
+        self._start(ComparisonPlan("first" if is_first else "gap", areas, asked_us))
 
     def start_if_due(self, now_us: int) -> None:
         """Start the daily comparison, a check or the pruning of a full target, if due and no comparison is running."""

@@ -115,6 +115,20 @@ def test_an_exchange_and_its_reversal_are_noticed_while_the_peer_runs(site: Site
 
 
 @slow
+def test_a_lost_deleted_file_stays_reported_until_somebody_checks(site: Site) -> None:
+    site.run("backup", "check", "offsite")
+    with site.world.client() as client:
+        client.delete("docs", max(site.objects))
+    site.run("backup", "status", "--wait")
+    site.exchange(site.half_copy())
+    wait_until(lambda: site.backup()["state"] == "damaged", "the loss is found")
+    for _ in range(3):  # each takes rounds of the leader, in which a check would begin
+        site.put(1)
+        waited = site.atoll("backup", "status", "--wait")
+        assert waited.code == 10 and "Keep any former disk" in " ".join((waited.out + waited.err).split())
+
+
+@slow
 def test_status_warns_until_the_copy_has_everything(site: Site) -> None:
     site.run("backup", "add", "offsite", "--limit", "1kB")
     site.exchange(site.half_copy())
