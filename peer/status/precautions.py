@@ -51,9 +51,7 @@ def former_database_notes(snapshot: Snapshot) -> list[Reason]:
                 continue
             todo = f"Delete it there: `{sudo}rm -r {quote(path)}`."
             if database["diverged"] or generation != epoch.generation:
-                todo = (
-                    "Keep it while any file may be missing: after a forced ring, it can hold the only copy."
-                )
+                todo = f"After a forced ring it can hold the only copy, so first check that no file is missing. {todo}"
             messages.add(
                 f"{path} on {peer.zone} is the database of a disk that has left the ring, and may still hold small"
                 f" files and names that were deleted since. {todo}"
