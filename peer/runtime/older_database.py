@@ -95,7 +95,8 @@ async def wait(config: PeerConfig, directory: DataDir, keys: list[bytes], older:
             epoch = await join.newest_epoch(peers, (*config.join, *known.seeds))
             if epoch is not None and epoch.order >= known.order:
                 if epoch.kind == "final" and epoch.member(older.mark.member) is None:
-                    return join.LeftOut(epoch, overrules=epoch.generation > known.generation)
+                    was_leaving = known.leaving and not known.left
+                    return join.LeftOut(epoch, epoch.generation > known.generation, asked=was_leaving)
                 for member in epoch.everybody:
                     places[member.id] = book.of(member.id) or (member.host, member.peer_port)
                 if await _others_vouch(peers, epoch, older.mark):

@@ -216,11 +216,15 @@ async def _settle_older_database(
     stop: asyncio.Event,
     supervisor: Supervisor,
 ) -> None:
-    """Return once the operator has accepted the database, or the peer has rejoined with a new one."""
+    """Return once the operator has accepted the database, or the peer has rejoined with a new one or has left."""
     supervisor.set_peer(lambda: [f"{older_database.PROBLEM}. {older_database.remedy(directory.path)}"])
     why = await older_database.wait(config, directory, identity_files.cluster_keys(config, directory), older)
     supervisor.set_peer(None)
-    if why is not None:
+    if isinstance(why, LeftOut) and why.asked:
+        log.warning("%s", why)
+        cluster_file.note_left(directory)
+        stop.set()
+    elif why is not None:
         await _come_back(config, directory, why, stop)
 
 

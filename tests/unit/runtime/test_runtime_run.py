@@ -11,12 +11,15 @@ from typing import Any
 import pytest
 
 from peer.errors import AtollError, StartupError
+from peer.recovery.watermark import Watermark
 from peer.replication.healing.departure import Evicted, Overruled, Removed
-from peer.runtime import identity_files, rejoin, run, segment_check
+from peer.runtime import identity_files, older_database, rejoin, run, segment_check
 from peer.runtime.advertise import Moved
+from peer.runtime.join import LeftOut
 from peer.runtime.notify import Supervisor
 from peer.runtime.rejoin import Forgot
 from peer.storage.datadir import DataDir
+from tests.support.replication.world import member, ring_of
 
 ENDS_S = 30.0
 
@@ -175,5 +178,24 @@ def test_a_start_that_is_cancelled_waits_for_its_thread() -> None:
         with pytest.raises(asyncio.CancelledError):
             await task
         assert over.is_set()
+
+    asyncio.run(scenario())
+
+
+def test_a_disk_that_was_asked_to_leave_does_not_rejoin_with_an_older_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def removed_meanwhile(*_: Any) -> LeftOut:
+        return LeftOut(ring_of(member(1)), overrules=False, asked=True)
+
+    async def scenario() -> None:
+        directory: Any = SimpleNamespace(rows_path=tmp_path)
+        world = Fates(monkeypatch, older_database.Older(directory, "", Watermark("")))
+        monkeypatch.setattr(older_database, "wait", removed_meanwhile)
+        await lives(world, tmp_path, asyncio.Event())
+        assert (
+            world.story == ["start", "stop"]
+            and '"left": true' in (tmp_path / "data/cluster.json").read_text()
+        )
 
     asyncio.run(scenario())
