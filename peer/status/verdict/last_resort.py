@@ -13,7 +13,6 @@ from peer.status.tolerance.zones import RealZonesEpoch
 from peer.status.verdict.outages import Outage
 from peer.status.verdict.peer_remedies import absent
 from ring.changes import aborted
-from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities
 from ring.members import Member
 
@@ -64,7 +63,7 @@ def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majo
     # The command that forces a ring needs the path of a surviving disk. A disk that is still joining will not do.
     suitable_ids = snapshot.disks.of_member.keys() - absent_ids - epoch.joining
     survivors = [member for member in snapshot.answering if member.id in suitable_ids]
-    if not has_lost_majority or not survivors or _is_data_gone(epoch, absent_ids):
+    if not has_lost_majority or not survivors or _is_data_gone(snapshot, absent_ids):
         # This reads "... restore your backup ... Keep the old disks as they are (PURPOSE)".
         return [step("restore", purpose="`atoll recover export` saves what is left on them")]
     if any(member.id in snapshot.read_only for member in survivors):  # they could not store the new ring
@@ -74,9 +73,11 @@ def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majo
     return [_step_to_force_ring(snapshot, survivor, outages)]
 
 
-def _is_data_gone(epoch: Epoch, absent_ids: set[str]) -> bool:
+def _is_data_gone(snapshot: Snapshot, absent_ids: set[str]) -> bool:
     """Whether some partition has too few fragments, or not a single copy, without the absent members."""
-    if lost_fragments(epoch, absent_ids):
+    # Members that lack only a current database bring their fragments back when they rejoin.
+    epoch, rejoining = snapshot.epoch, snapshot.rolled_back | snapshot.disks.missing_rows
+    if lost_fragments(epoch, absent_ids - rejoining - {member.id for member in snapshot.without_database}):
         return True
     table_with_old_owners = epoch.previous or epoch.table  # `previous` exists only during a change
     return any(absent_ids.issuperset(owners) for owners in table_with_old_owners.all_owners)

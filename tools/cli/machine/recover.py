@@ -244,7 +244,8 @@ def _show(override: Override, done: bool) -> None:
     if old.code is not None:
         record["unreadable"] = override.unreadable
         short = (
-            f"keep fewer than {old.code.k} of their {old.code.width} fragments: coded data in them is gone"
+            f"keep fewer than {old.code.k} of their {old.code.width} fragments: coded data in them is gone,"
+            " unless the lost peers lack only their databases and join again"
         )
         lines.append(("unreadable", f"{override.unreadable} of {override.total} {short}"))
     emit_one(record, f"{new.generation}.{new.number}", lines)
