@@ -36,7 +36,7 @@ from peer.machine.roster import DiskRecord, PendingJoin, Roster
 from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.machine.triage import Triage
-from peer.reports.disk_fault import DiskFault
+from peer.reports.disk_fault import DATABASE_IS_OLDER, DiskFault
 from peer.runtime import older_database
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
@@ -79,7 +79,7 @@ class DiskPlan(NamedTuple):
     def with_older_database(self) -> DiskPlan:
         return self._replace(
             state="waiting",
-            problem=older_database.PROBLEM,
+            problem=DATABASE_IS_OLDER,
             remedy=older_database.remedy(self.path),
             hardware="",  # the database's disk is at fault, not this one
             fault={"older_database": True, "approval": older_database.approval(self.path)},

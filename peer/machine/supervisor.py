@@ -46,9 +46,9 @@ from peer.machine.outage import Outage
 from peer.machine.planner import Planner
 from peer.machine.settings import MachineConfig
 from peer.machine.zone import default_machine_name
-from peer.reports.disk_fault import DiskFault
+from peer.reports.disk_fault import DATABASE_IS_OLDER, DiskFault
 from peer.rpc import resolver
-from peer.runtime import masterkeys, older_database, preflight, tls_options
+from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.advertise import readdressed
 from peer.runtime.notify import Supervisor as ParentLink
 from peer.runtime.run import run_peer
@@ -486,7 +486,7 @@ class MachineSupervisor:
 
     def _has_older_database(self, path: Path) -> bool:
         child = self._peers.get(path, Task()).child
-        return child is not None and child.reported.get("STATUS", "").startswith(older_database.PROBLEM)
+        return child is not None and child.reported.get("STATUS", "").startswith(DATABASE_IS_OLDER)
 
     def _disks(self) -> list[DiskPlan]:
         """The planned disks, with the problem that only a disk's peer can find."""

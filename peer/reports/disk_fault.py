@@ -2,6 +2,8 @@
 
 from typing import TypedDict
 
+DATABASE_IS_OLDER = "its database is older than the disk"
+
 
 class DiskFault(TypedDict, total=False):
     """What status needs to know of a disk's problem to choose the steps."""

@@ -28,6 +28,7 @@ from peer.base.addresses import address_text, covers, host_of, named_url, with_h
 from peer.base.authorities import expires_soon
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError
+from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.reports.records import Certificate
 from peer.runtime import older_database, preflight, tls_options
 from peer.runtime.cluster_file import known_peers
@@ -210,7 +211,7 @@ def _database_problem(data: Path, running: bool) -> Finding | None:
     except (AtollError, OSError) as error:
         remedy = "mount its disk; if the database is lost, start the peer, which copies it from the others"
         return Finding("directory", PROBLEM, str(error), remedy)
-    message = f"{data}: {older_database.PROBLEM}"
+    message = f"{data}: {DATABASE_IS_OLDER}"
     return Finding("directory", PROBLEM, message, older_database.remedy(data)) if is_older else None
 
 

@@ -25,6 +25,7 @@ from peer.recovery import watermark
 from peer.recovery.watermark import Watermark
 from peer.replication import messages
 from peer.replication.quorum import ask
+from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.rpc.peers import Peers
 from peer.runtime import join, rejoin
 from peer.runtime.cluster_file import address_book, known_cluster
@@ -39,7 +40,6 @@ from ring.eviction import lost_majorities
 
 log = logging.getLogger("atoll.peer")
 
-PROBLEM = "its database is older than the disk"
 RETRY_S = 1.0
 
 
@@ -59,7 +59,8 @@ def remedy(data: Path) -> str:
     return (
         "It may be a copy, or from the stale half of a mirror: put the newer database back, and restart Atoll. If that"
         " is lost, start all other machines, and the disk rejoins by itself if they have the data. Otherwise accept the"
-        f" loss of all changes since the copy was made: `{approval(data)}`."
+        f" loss of all changes since the copy was made: `{approval(data)}`. If this is the original, and a copy has"
+        " served since, that gives up only what was stored meanwhile."
     )
 
 
@@ -116,7 +117,7 @@ def _ask(directory: DataDir) -> None:
         with suppress(OSError):  # without this file, an approval counts only while this process runs
             directory.rows_path.with_name(OLDER_NOTE).touch()
     if not exists(directory.path / USE_FILE):
-        log.error("%s: %s. %s", directory.path, PROBLEM, remedy(directory.path))
+        log.error("%s: %s. %s", directory.path, DATABASE_IS_OLDER, remedy(directory.path))
 
 
 def _accept(directory: DataDir, older: Older) -> None:
@@ -137,19 +138,21 @@ def _remove(file: Path) -> None:
 async def _others_vouch(peers: Peers, epoch: Epoch, mark: Watermark) -> bool:
     """Whether the other peers have current data, so that this one may rejoin without its database (OLDER-2)."""
     members = [member.id for member in epoch.everybody]
-    answers = await asyncio.gather(*(_boots_known_to(peers, member) for member in members))
-    # A peer lists its own start only once it may vote (ID-5).
-    not_voting = {member for member, boots in zip(members, answers, strict=True) if member not in boots}
-    newest_boot = max(boots.get(mark.member, 0) for boots in answers)
-    return newest_boot >= mark.start[0] and not lost_majorities(epoch, not_voting)
+    # A peer records nothing about itself, so a report in its own name only reads.
+    answers = await asyncio.gather(*(_report_no_start(peers, member, of=member) for member in members))
+    known = dict(zip(members, answers, strict=True))
+    current = [member for member in members if known[member].get(mark.member, -1) >= mark.start[0]]
+    # These take the report for that of an old copy (ID-4), and say so in their status.
+    await asyncio.gather(*(_report_no_start(peers, member, of=mark.member) for member in current))
+    not_voting = {member for member in members if member not in known[member]}  # ID-5
+    return bool(current or mark.start == watermark.NO_START) and not lost_majorities(epoch, not_voting)
 
 
-async def _boots_known_to(peers: Peers, member: str) -> dict[str, int]:
-    """The highest boot that this member has seen of each peer; empty if it does not answer."""
-    # The query names its receiver as the sender. A peer records nothing about itself, so the query changes no state.
-    query = messages.Boots(0, [(member, 0, 0, 0)], 0, [watermark.NO_START])
+async def _report_no_start(peers: Peers, member: str, of: str) -> dict[str, int]:
+    """Return the highest boot that the member has seen of each peer, and its own if it may vote; nothing if it is silent."""
+    report = messages.Boots(0, [(of, 0, 0, 0)], 0, [watermark.NO_START])
     try:
-        reply = await ask(LoopEnv(asyncio.get_running_loop()), peers.call, member, query, join.SEED_CALL_S)
+        reply = await ask(LoopEnv(asyncio.get_running_loop()), peers.call, member, report, join.SEED_CALL_S)
     except Unavailable:
         return {}
     return {other: boot for other, boot, _, _ in sorted(reply.items)}

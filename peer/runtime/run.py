@@ -27,6 +27,7 @@ from peer.http.accesslog import ACCESS_LOG
 from peer.jobs.loops import supervised
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled, Removed
+from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.runtime import (
     advertise,
     cluster_file,
@@ -217,7 +218,7 @@ async def _settle_older_database(
     supervisor: Supervisor,
 ) -> None:
     """Return once the operator has accepted the database, or the peer has rejoined with a new one or has left."""
-    supervisor.set_peer(lambda: [f"{older_database.PROBLEM}. {older_database.remedy(directory.path)}"])
+    supervisor.set_peer(lambda: [f"{DATABASE_IS_OLDER}. {older_database.remedy(directory.path)}"])
     why = await older_database.wait(config, directory, identity_files.cluster_keys(config, directory), older)
     supervisor.set_peer(None)
     if isinstance(why, LeftOut) and why.asked:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from peer.base.bandwidths import bandwidth_text
 from peer.base.words import counted, names, with_verb
+from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MIRROR_COMPARING
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
@@ -110,6 +111,8 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         return "Perhaps", "a held backup may have files that the cluster lacks", CAUTION
     if cluster["partitions"]["unavailable"]:
         return "Not known", "some data may be only on disks that do not answer", CAUTION
+    if any(node["disk"]["problem"] == DATABASE_IS_OLDER for node in cluster["nodes"] if "disk" in node):
+        return "Not known", "the other disks may be as old as that database", CAUTION
     if "losses" in cluster and cluster["losses"]["checking"]:
         return "Not known", "Atoll checks whether all files are complete", CAUTION
     if (key := facts.missing_key(cluster)) and key.get("case") in (KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED):

@@ -14,6 +14,7 @@ import pytest
 from peer.recovery import watermark
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.tools import content
+from tests.support.cluster.world import FEW
 from tests.support.cluster.wrong_disks import IS_OLDER, Site, copy, site
 from tests.support.waiting import wait_until
 
@@ -140,6 +141,7 @@ def test_disks_that_were_rolled_back_with_their_databases_vouch_for_nobody(tmp_p
         made.wait_for_scrubs()
         status = " ".join(made.world.atoll("status").stdout.split())
         assert "with its newest databases" in status and "Mount" not in status, status
+        assert "Is anything lost? Not known" in status, status
         assert "new id" not in made.log and made.machine.json_of("/v1/cluster")["verdict"] != "healthy"
         subprocess.run(re.findall("`(touch .*?)`", status)[0], shell=True, check=True)
         made.world.wait_healthy()
@@ -181,3 +183,34 @@ def test_a_disk_without_a_watermark_is_recognised_by_its_segments(tmp_path: Path
         machine.start()
         world.wait_healthy()
         assert machine.call("GET", path).body == body
+
+
+@pytest.mark.slow
+def test_status_leads_from_two_stale_machines_of_three_to_all_coded_files(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, 3, options=[*FEW, "--code", "2+1"]) as world:
+        *stale, current = world.machines
+        body, path = content(1, 3_000_000), "/v1/buckets/kept/objects/a"
+        for machine in stale:
+            assert machine.stop() == 0
+            copy(machine.disks[0] / "rows", machine.place / "older")
+            machine.start()
+            world.wait_healthy()
+        assert world.atoll("mb", "kept").returncode == 0 and current.call("PUT", path, body).status == 200
+        world.wait_healthy()
+        for machine in stale:
+            assert machine.stop() == 0
+        for machine in stale:
+            shutil.rmtree(machine.disks[0] / "rows")
+            (machine.place / "older").rename(machine.disks[0] / "rows")
+            machine.start()
+
+        def advice() -> list[str]:
+            status = " ".join(world.atoll("status", machine=2).stdout.split())
+            return re.findall("with its newest disks.*`atoll (recover epoch --data .*?)`", status)
+
+        wait_until(advice, "status names both ways on")
+        (command,) = advice()
+        assert current.stop() == 0 and world.atoll(*command.split(), machine=2).returncode == 0
+        current.start()
+        world.wait_healthy()
+        assert current.call("GET", path).body == body
