@@ -96,15 +96,8 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
     return plan
 
 
-def without_older_databases(plan: MovePlan) -> tuple[MovePlan, list[str]]:
-    """A move would cut the link to the newer database. Planning cannot check this, as the peers may still run then."""
-    older = [move for move in plan.moves if _is_older(move.disk)]
-    why = "it is older than the disk; put the newer one back first"
-    warnings = [f"the database of {move.disk} is not moved: {why}" for move in older]
-    return plan._replace(moves=[move for move in plan.moves if move not in older]), warnings
-
-
-def _is_older(disk: Path) -> bool:
+def has_older_database(disk: Path) -> bool:
+    """A move would cut the link to the newer one. Planning cannot check this, as the peers may still run then."""
     with suppress(AtollError, OSError):  # a damaged database is moved as it is
         return watermark.read(disk / "segments") is not None and older_database.is_older(disk)
     return False

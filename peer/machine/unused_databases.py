@@ -27,16 +27,12 @@ def find_unused(plan: MachinePlan, scans: Mapping[Path, DiskScan | None]) -> tup
     served = {disk.path for disk in plan.disks if disk.peer}
     active = [scan for path, scan in scans.items() if scan and (path in served or scan.in_use)]
     in_use = {scan.rows.real for scan in active if scan.member and scan.rows}
-    members = {member for scan in active for member in scan.known.members}
     unused: list[UnusedDatabase] = []
     for folder in filter(is_own_folder, _folders_named_after_disks(plan, in_use)):
         with suppress(OSError, sqlite3.Error, Corrupt, ValueError):  # what cannot be identified is left alone
             member, ring = _identify(folder)
             if ring.cluster_id == plan.roster.cluster and not exists(folder / MOVING):
-                # Both sides of a split brain have forced a ring, so only their members tell them apart.
-                is_other_side = ring.generation > 0 and members.isdisjoint(peer.id for peer in ring.members)
-                diverged = is_other_side or any(folder.glob("lost*"))  # kept after an override (REJOIN-2)
-                unused += [{"path": str(folder), "member": member, "epoch": ring.order, "diverged": diverged}]
+                unused.append({"path": str(folder), "member": member, "epoch": ring.order})
     return tuple(unused)
 
 

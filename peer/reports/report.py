@@ -177,8 +177,6 @@ class UnusedDatabase(TypedDict):
     member: str
     epoch: tuple[int, int]
     """Generation and number of its last ring."""
-    diverged: bool
-    """Whether it is known to have been left behind by an override of the ring."""
 
 
 class MachineReport(TypedDict):

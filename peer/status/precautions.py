@@ -50,7 +50,7 @@ def former_database_notes(snapshot: Snapshot) -> list[Reason]:
             if is_ring_outdated or database["member"] in members:
                 continue
             todo = f"Delete it there: `{sudo}rm -r {quote(path)}`."
-            if database["diverged"] or generation != epoch.generation:
+            if epoch.generation:
                 todo = f"After a forced ring it can hold the only copy, so first check that no file is missing. {todo}"
             messages.add(
                 f"{path} on {peer.zone} is the database of a disk that has left the ring, and may still hold small"

@@ -17,7 +17,6 @@ from peer.machine import planner
 from peer.machine.unused_databases import find_unused
 from peer.recovery.override import write_ring
 from peer.replication import meta
-from tests.support.ring_samples import epoch
 from tests.support.status.machines import Machines
 
 FORMER = "f0" * 8
@@ -32,10 +31,7 @@ class Scene:
         self.folder.mkdir(parents=True)
         owner = meta.write(b"member", member.encode())
         asyncio.run(write_ring(self.folder / "atoll.db", replace(ring, **changes), [owner]))
-        known = SimpleNamespace(members={peer.id for peer in ring.members})
-        self.scan = SimpleNamespace(
-            member="any", rows=SimpleNamespace(real=home / "m1-1.00000000"), known=known
-        )
+        self.scan = SimpleNamespace(member="any", rows=SimpleNamespace(real=home / "m1-1.00000000"))
 
     def notes(self) -> str:
         ring, path = self.world.epoch, Path("/mnt/disk1")
@@ -90,15 +86,8 @@ def test_a_link_of_the_operator_is_not_named(tmp_path: Path) -> None:
     assert not scene.notes()
 
 
-@pytest.mark.parametrize("case", ["forced since", "kept", "other side"])
-def test_a_database_that_may_hold_the_only_copy_is_to_be_kept(tmp_path: Path, case: str) -> None:
-    other_side = {"members": epoch().members, "table": epoch().table}
-    changes = {"forced since": {"generation": 0}, "kept": {}, "other side": other_side}
-    scene = Scene(tmp_path, **changes[case])  # type: ignore[arg-type]
-    if case == "kept":
-        (scene.folder / "lost-1").mkdir()
-    notes = scene.notes()
-    assert "first check that no file is missing. Delete it" in notes
+def test_after_a_forced_ring_the_note_warns_of_the_only_copy(tmp_path: Path) -> None:
+    assert "first check that no file is missing. Delete it" in Scene(tmp_path, generation=0).notes()
 
 
 def test_each_plan_has_one_search_and_an_outdated_result_is_not_used(monkeypatch: pytest.MonkeyPatch) -> None:

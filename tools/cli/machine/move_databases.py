@@ -9,7 +9,7 @@ import sys
 import click
 
 from peer.errors import AtollError
-from peer.machine.database_moves import MovePlan, outside, plan_moves, without_older_databases
+from peer.machine.database_moves import MovePlan, has_older_database, outside, plan_moves
 from peer.machine.disk_scan import scan_disks
 from peer.machine.network_identity import find_identity
 from peer.machine.settings import MachineConfig
@@ -48,14 +48,15 @@ def offer_move(machine: MachineConfig) -> None:
 
 def move_all(plan: MovePlan) -> list[str]:
     """Return a message for each move that failed. One bad disk does not stop the others (DISK-5)."""
-    plan, failures = without_older_databases(plan)
-    if not plan.moves:
-        return failures
+    failures = []
     former_homes = {(move.disk / "rows").resolve().parent for move in plan.moves}
     note(f"moving {plan.description}")
     with Transfers("moved", "database", counted=True) as screen:
         screen.expect(len(plan.moves), plan.size_bytes)
         for disk, peer_name, size_bytes in plan.moves:
+            if has_older_database(disk):
+                failures.append(f"the database of {disk} is not moved, because it is older than the disk")
+                continue
             try:
                 with DataDir.locked(disk), screen.begin(str(disk), size_bytes) as item:
                     relocate(disk, new_folder(plan.home, peer_name), item.moved, summary.restamp)
