@@ -59,8 +59,8 @@ def remedy(data: Path) -> str:
     return (
         "It may be a copy, or from the stale half of a mirror: put the newer database back, and restart Atoll. If that"
         " is lost, start all other machines, and the disk rejoins by itself if they have the data. Otherwise accept the"
-        f" loss of all changes since the copy was made: `{approval(data)}`. If this is the original, and a copy has"
-        " served since, that gives up only what was stored meanwhile."
+        f" loss of all changes since the copy was made: `{approval(data)}`. If a copy has served in place of"
+        ' this database, first read "A database is older than its disk" in docs/troubleshoot.md.'
     )
 
 
@@ -139,17 +139,19 @@ async def _others_vouch(peers: Peers, epoch: Epoch, mark: Watermark) -> bool:
     """Whether the other peers have current data, so that this one may rejoin without its database (OLDER-2)."""
     members = [member.id for member in epoch.everybody]
     # A peer records nothing about itself, so a report in its own name only reads.
-    answers = await asyncio.gather(*(_report_no_start(peers, member, of=member) for member in members))
+    answers = await asyncio.gather(*(_send_empty_report(peers, member, of=member) for member in members))
     known = dict(zip(members, answers, strict=True))
     current = [member for member in members if known[member].get(mark.member, -1) >= mark.start[0]]
-    # These take the report for that of an old copy (ID-4), and say so in their status.
-    await asyncio.gather(*(_report_no_start(peers, member, of=mark.member) for member in current))
+    if not known.get(mark.member):  # otherwise the original runs, and this directory is a copy of it
+        # The current peers take this report for that of an old copy (ID-4), and say so in their status.
+        await asyncio.gather(*(_send_empty_report(peers, member, of=mark.member) for member in current))
     not_voting = {member for member in members if member not in known[member]}  # ID-5
     return bool(current or mark.start == watermark.NO_START) and not lost_majorities(epoch, not_voting)
 
 
-async def _report_no_start(peers: Peers, member: str, of: str) -> dict[str, int]:
-    """Return the highest boot that the member has seen of each peer, and its own if it may vote; nothing if it is silent."""
+async def _send_empty_report(peers: Peers, member: str, of: str) -> dict[str, int]:
+    """Send `member` a report without any start, in the name of `of`. Return the highest boot that it has seen of each peer,
+    and its own if it may vote; nothing if it is silent."""
     report = messages.Boots(0, [(of, 0, 0, 0)], 0, [watermark.NO_START])
     try:
         reply = await ask(LoopEnv(asyncio.get_running_loop()), peers.call, member, report, join.SEED_CALL_S)

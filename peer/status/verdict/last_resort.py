@@ -75,7 +75,7 @@ def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majo
 
 def _is_data_gone(snapshot: Snapshot, absent_ids: set[str]) -> bool:
     """Whether some partition has too few fragments, or not a single copy, without the absent members."""
-    # Members that lack only a current database bring their fragments back when they rejoin.
+    # Members with a lost or old database bring back the fragments on their disks when they rejoin.
     epoch, rejoining = snapshot.epoch, snapshot.rolled_back | snapshot.disks.missing_rows
     if lost_fragments(epoch, absent_ids - rejoining - {member.id for member in snapshot.without_database}):
         return True
@@ -95,6 +95,8 @@ def _step_to_force_ring(snapshot: Snapshot, survivor: Member, outages: list[Outa
         # Suppose that disk A failed, and B went on for a week. Now B is missing, and A is back, but a week behind.
         # The step then reads "... the latest changes may be lost (PURPOSE)".
         recover["purpose"] = "if the missing disk ran alone, all that was written meanwhile"
+    elif snapshot.rolled_back:  # their disks may be as old as their databases
+        recover["purpose"] = "restore from your backup what is missing or damaged then"
     return recover
 
 

@@ -22,6 +22,8 @@ def test_only_a_voting_majority_that_knows_the_last_start_vouches_for_the_data()
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         peers, epoch = SimpleNamespace(call=a.replica.send), a.replica.epoch
         boot, nonce = c.replica.identity.start
+        await older_database._others_vouch(peers, epoch, Watermark(c.id, (boot, nonce)))
+        assert not a.replica.identity.old_copies, "a copy of a running peer does not accuse it"
         c.crash()
         known = a.replica.identity._known()
         assert not await older_database._others_vouch(peers, epoch, Watermark(c.id, (boot + 1, nonce)))
