@@ -294,6 +294,7 @@ class Comparison:
             self._steps_to_compare = self._progress.steps
         if not self.plan.areas:
             await self._inventory.write()
+            self.check["known"] = max(self.check["known"], self._inventory.keys_lost_earlier)
 
     async def abort_uploads(self, is_only_comparison: Callable[[], bool]) -> None:
         """Abort the multipart uploads that killed peers have left. It is no failure if the target does not permit that."""

@@ -50,6 +50,7 @@ class InventoryWriter:
         """Despite its name, this reads both sides: `store` is the target, and `area(name)` has keys in the cluster."""
         self._pause = pause
         self._report_loss = report_loss
+        self.keys_lost_earlier, self._last_lost_folder = 0, ""  # losses that were reported before
         self._clock_offset_us = 0
         """The new inventory's time minus the monotonic clock. It lets `_line_for_loss` continue on the inventory's clock."""
         self._listing: Callable[[], AsyncIterator[FolderLines]] | None = None
@@ -155,6 +156,10 @@ class InventoryWriter:
                 f"the target has lost its state of {iso_time(line.time_us)}, which cannot be copied again"
             )
             self._report_loss(line.folder, description)
+        elif (
+            is_lost_for_good and line.folder > self._last_lost_folder
+        ):  # each key once, even in a second attempt
+            self.keys_lost_earlier, self._last_lost_folder = self.keys_lost_earlier + 1, line.folder
         return line._replace(until_us=until_us, lost=True)
 
     async def _is_in_cluster(self, line: Line) -> bool:

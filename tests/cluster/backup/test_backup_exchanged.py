@@ -126,6 +126,8 @@ def test_a_lost_deleted_file_stays_reported_until_somebody_checks(site: Site) ->
         site.put(1)
         waited = site.atoll("backup", "status", "--wait")
         assert waited.code == 10 and "Keep any former disk" in " ".join((waited.out + waited.err).split())
+    checked = " ".join(site.run("backup", "check", "offsite", "--all").split())
+    assert "1 key with an earlier state that cannot be restored" in checked and "nothing wrong" not in checked
 
 
 @slow

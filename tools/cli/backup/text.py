@@ -94,7 +94,7 @@ def _unread(keys: int) -> Lines:
 
 def _known(keys: int) -> Lines:
     text = f"{count_text(keys, 'key')} with an earlier state that cannot be restored, as reported before"
-    return [("known", text)] if keys else []
+    return [("known", f"{text}; keep any former disk of the backup")] if keys else []
 
 
 def _progress(backup: Backup) -> list[str]:
