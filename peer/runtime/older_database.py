@@ -58,9 +58,10 @@ def approval(data: Path) -> str:
 def remedy(data: Path) -> str:
     return (
         "It may be a copy, or from the stale half of a mirror: put the newer database back, and restart Atoll. If that"
-        " is lost, start all other machines, and the disk rejoins by itself if they have the data. Otherwise accept the"
-        f" loss of all changes since the copy was made: `{approval(data)}`. If a copy has served in place of"
-        ' this database, first read "A database is older than its disk" in docs/troubleshoot.md.'
+        " is lost, start all other machines, and the disk rejoins by itself if they have the data. If only some"
+        " do, `atoll status` there says how to go on. Otherwise accept the loss of all changes since the copy was"
+        f" made: `{approval(data)}`. If a copy has served in place of this database, first read"
+        ' "A database is older than its disk" in docs/troubleshoot.md.'
     )
 
 
@@ -83,7 +84,9 @@ def withdraw_question(directory: DataDir) -> None:
         _remove(directory.rows_path.with_name(OLDER_NOTE))
 
 
-async def wait(config: PeerConfig, directory: DataDir, keys: list[bytes], older: Older) -> AtollError | None:
+async def wait_for_decision(
+    config: PeerConfig, directory: DataDir, keys: list[bytes], older: Older
+) -> AtollError | None:
     """Wait, without a time limit, for other peers or the operator. Return the reason to rejoin under a new id, or None
     if the operator has accepted the database. Raises StartupError if the directory cannot be written."""
     known, book = known_cluster(directory.path), address_book(directory)

@@ -219,7 +219,8 @@ async def _settle_older_database(
 ) -> None:
     """Return once the operator has accepted the database, or the peer has rejoined with a new one or has left."""
     supervisor.set_peer(lambda: [f"{DATABASE_IS_OLDER}. {older_database.remedy(directory.path)}"])
-    why = await older_database.wait(config, directory, identity_files.cluster_keys(config, directory), older)
+    keys = identity_files.cluster_keys(config, directory)
+    why = await older_database.wait_for_decision(config, directory, keys, older)
     supervisor.set_peer(None)
     if isinstance(why, LeftOut) and why.asked:
         log.warning("%s", why)

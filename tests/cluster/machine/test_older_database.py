@@ -206,7 +206,11 @@ def test_status_leads_from_two_stale_machines_of_three_to_all_coded_files(tmp_pa
 
         def advice() -> list[str]:
             status = " ".join(world.atoll("status", machine=2).stdout.split())
-            return re.findall("with its newest disks.*`atoll (recover epoch --data .*?)`", status)
+            return (
+                []
+                if "network cable" in status
+                else re.findall("with its newest disks.*`atoll (recover epoch --data .*?)`", status)
+            )
 
         wait_until(advice, "status names both ways on")
         (command,) = advice()

@@ -47,7 +47,7 @@ def test_an_approval_counts_only_after_the_question_and_only_once(tmp_path: Path
             watermark.write(directory.segments_path, mark)
             approval.touch()
             waiting = asyncio.create_task(
-                older_database.wait(PeerConfig(data=tmp_path), directory, [], older)
+                older_database.wait_for_decision(PeerConfig(data=tmp_path), directory, [], older)
             )
             await until(lambda: older_database.was_asked(tmp_path))
             assert not approval.exists() and watermark.read(directory.segments_path) == mark
