@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from peer.backup.target.batches import CURRENT_WRITER, Batches
+from peer.backup.target.folder_store import FolderStore
 from tests.support.backup.schedules import contents, put, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld
@@ -45,4 +46,5 @@ def test_batches_are_wider_than_the_lane_and_a_lone_change_is_prompt() -> None:
             await put(world, KEYS)
             assert await world.until_complete(5.0) and sizes[-2:] == [1, 1]
 
-    run(schedule, lanes=((1 << 20, 2), (1 << 62, 1)))
+    with patch.object(FolderStore, "examine", AsyncMock(return_value="the folder's identity")):
+        run(schedule, lanes=((1 << 20, 2), (1 << 62, 1)))

@@ -39,6 +39,7 @@ ELSEWHERE = {
     "link_lossy": "the tests of links follow its advice",
     "cut_off": "the tests of links follow its advice",
     "backup_copying": "the tests of exchanged targets follow its advice",
+    "database_disk_filling": "the tests of the database disk follow its advice",
     "backup_same_disk": "the tests of the backup follow its advice",
     "backup_filling": "the tests of early alerts follow its advice",
     "backup_certificate": "the tests of early alerts follow its advice",

@@ -251,9 +251,13 @@ class MachineWorld:
 
         for machine in running:
             machine.wait_ready()
-        wait_until(
-            lambda: all(map(is_healthy, running)), f"healthy with {wanted} peers (see {self.directory})"
-        )
+        try:
+            wait_until(
+                lambda: all(map(is_healthy, running)), f"healthy with {wanted} peers (see {self.directory})"
+            )
+        except AssertionError as error:
+            error.add_note(str([one.json_of("/v1/cluster") for one in running]))
+            raise
 
     def client(self, *machines: int, pin: bool = False) -> Client:
         """A Python client that starts with the addresses of these machines, by default all."""
