@@ -29,7 +29,7 @@ from tests.support.cluster.world import FEW, PATIENCE_S, ClusterWorld
 from tests.support.documents import fences
 from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, replace_code
 from tests.support.waiting import wait_until
-from tools.clikit.exits import DEGRADED, REFUSED
+from tools.clikit.exits import DEGRADED, NOT_FOUND, REFUSED
 from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.slow
@@ -271,7 +271,9 @@ def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
     for name in ("intact", "deleted", "resumed"):
         (originals / name).write_text("headtail")
     names = {"FOLDER": str(originals), "BUCKET": "box", "KEY": "intact", "NAME": "offsite"}
+    exit_codes = {"doctor": DEGRADED, "public-access-block": NOT_FOUND}
     checks = re.findall(r"`((?:atoll|aws) .+?)`", PAGE.with_name("advisories.md").read_text())
+    checks.remove("atoll repair start compaction")  # that worker exists only on btrfs
     earlier = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
         with world.client() as client:
@@ -291,7 +293,7 @@ def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
         for check in checks:
             program, *words = (names.get(word, word) for word in check.replace("KIT", source).split())
             done = world.atoll(*words) if program == "atoll" else aws(world, *words)
-            assert done.returncode == (DEGRADED if words == ["doctor"] else 0), (check, done.stderr)
+            assert done.returncode == exit_codes.get(words[-1], 0), (check, done.stderr)
             said[" ".join(words[:2])] = done.stdout + done.stderr
     assert re.findall(r"^store .* (\w+)$", said["sync --checksum"], re.MULTILINE) == ["deleted", "resumed"]
     assert re.search(r"4 B .* current +resumed\n.* 8 B .* resumed", said["versions -r"])
