@@ -90,6 +90,7 @@ def test_a_file_whose_bytes_were_freed_since_the_copy_is_not_called_well(tmp_pat
         made.wait_for_log(IS_OLDER)
         made.accept_loss()
         made.machine.wait_ready()
+        assert "has no data there" in made.machine.log, "the start finds it, long before a scrub would"
         assert made.machine.json_of("/v1/cluster")["verdict"] != "healthy"
         wait_until(lambda: "old/1" in made.world.atoll("repair", "damaged").stdout, "it is named")
         made.run("rm", "kept/old/1")

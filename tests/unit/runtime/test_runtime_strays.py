@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from unittest.mock import Mock, patch
 
 from peer.base.buffers import Buffer
 from peer.replication import meta
 from peer.replication.env import durable
 from peer.replication.healing.adoption import is_adopting
-from peer.runtime.segment_check import _other_disk
+from peer.runtime.segment_check import _other_disk, open_segments
 from peer.storage.records import payload_name
 from tests.support.storage.real_store import owner_in
 
@@ -40,7 +41,10 @@ def test_an_interrupted_adoption_goes_on_although_some_chunks_have_rows(tmp_path
             await owner.receive(NAMED)
             assert not is_adopting(owner.rows)
             await durable(owner.env, partial(owner.rows.commit, [meta.write(b"adopting", b"1")]))
-            assert is_adopting(owner.rows)
+            parts = Mock(env=owner.env, rows=owner.rows, watermark=None)
+            with patch("peer.runtime.segment_check._compare") as compare:
+                await open_segments(parts, tmp_path / "segments", tmp_path / "atoll.db")
+            compare.assert_awaited_once_with(parts, True)
 
     asyncio.run(scenario())
 
