@@ -99,6 +99,7 @@ class InventoryWriter:
         else:
             self.forget_listing()
             listing = TargetListing(self._target, BufferedScratch(None), self._pause, retry=None).current
+        self.keys_lost_earlier, self._last_lost_folder = 0, ""
         lines = self._new_lines(check, check.run_with(listing))
         # The header says since when losses would have been noticed. Without a usable previous inventory, that is now.
         since_us = time_us if check.inventory is None or check.is_stale else check.since_us
@@ -156,9 +157,7 @@ class InventoryWriter:
                 f"the target has lost its state of {iso_time(line.time_us)}, which cannot be copied again"
             )
             self._report_loss(line.folder, description)
-        elif (
-            is_lost_for_good and line.folder > self._last_lost_folder
-        ):  # each key once, even in a second attempt
+        elif is_lost_for_good and line.folder != self._last_lost_folder:  # a key's losses follow each other
             self.keys_lost_earlier, self._last_lost_folder = self.keys_lost_earlier + 1, line.folder
         return line._replace(until_us=until_us, lost=True)
 

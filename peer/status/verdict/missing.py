@@ -85,7 +85,7 @@ def _may_have_data(snapshot: Snapshot, outage: Outage) -> bool:
 def _steps_if_cut_off(snapshot: Snapshot) -> list[Step]:
     """If only this peer's machine answers, the others may be fine. Then its own network is the first thing to check."""
     answering_machines = {member.zone for member in snapshot.answering}
-    # It has heard from those that were rolled back, so its network works.
+    # It has heard from those that were rolled back, so its network is an unlikely cause.
     if len(answering_machines) == 1 and len(snapshot.machines) > 1 and not snapshot.rolled_back:
         check = step_to_check_network(snapshot, answering_machines.pop())
         return [check | {"purpose": "it reaches no other machine"}]  # shown as a remark in parentheses

@@ -189,6 +189,21 @@ def test_the_loss_of_a_deleted_key_is_told_once_and_remembered_while_it_matters(
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("keys", [(b"a", b"z"), (b"z", b"a")])
+def test_earlier_losses_count_once_for_each_key_in_any_order(keys: tuple[bytes, ...]) -> None:
+    async def main() -> None:
+        await (world := InventorySim()).play([("version", key) for key in 2 * keys] + [("take", b"")])
+        for key in keys:
+            world.lose(key)
+            del world.keys[key]
+            await world.take()
+        for _ in range(2):
+            await world.take()
+            assert world.inventory_writer.keys_lost_earlier == 2
+
+    asyncio.run(main())
+
+
 def test_a_key_that_is_copied_again_is_no_loss() -> None:
     async def main() -> None:
         await (world := InventorySim()).play([("put", b"a"), ("take", b"a")])

@@ -93,7 +93,7 @@ def _unread(keys: int) -> Lines:
 
 
 def _known(keys: int) -> Lines:
-    text = f"{count_text(keys, 'key')} with an earlier state that cannot be restored, as reported before"
+    text = f"at least {count_text(keys, 'key')} with an earlier state that cannot be restored, as reported before"
     return [("known", f"{text}; keep any former disk of the backup")] if keys else []
 
 
