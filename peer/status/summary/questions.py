@@ -111,7 +111,7 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         return "Perhaps", "a held backup may have files that the cluster lacks", CAUTION
     if cluster["partitions"]["unavailable"]:
         return "Not known", "some data may be only on disks that do not answer", CAUTION
-    if any(node["disk"]["problem"] == DATABASE_IS_OLDER for node in cluster["nodes"] if "disk" in node):
+    if any(node["disk"].get("problem") == DATABASE_IS_OLDER for node in cluster["nodes"] if "disk" in node):
         return "Not known", "the other disks may be as old as that database", CAUTION
     if "losses" in cluster and cluster["losses"]["checking"]:
         return "Not known", "Atoll checks whether all files are complete", CAUTION

@@ -191,7 +191,7 @@ def test_a_disk_that_was_asked_to_leave_does_not_rejoin_with_an_older_database(
     async def scenario() -> None:
         directory: Any = SimpleNamespace(rows_path=tmp_path)
         world = Fates(monkeypatch, older_database.Older(directory, "", Watermark("")))
-        monkeypatch.setattr(older_database, "wait", removed_meanwhile)
+        monkeypatch.setattr(older_database, "wait_for_decision", removed_meanwhile)
         await lives(world, tmp_path, asyncio.Event())
         assert (
             world.story == ["start", "stop"]
