@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from difflib import get_close_matches
 from typing import Any, ClassVar, Final, NamedTuple
 
 from peer.access.actions import NOT_IN_POLICIES, Action
@@ -54,6 +53,8 @@ def simulated_ask(principal: Principal, name: str, bucket: str, key: bytes, aski
     names = {known.lower(): known for known in _BY_NAME}
     wanted = "s3:" + name.lower().removeprefix("s3:")
     if wanted not in names:
+        from difflib import get_close_matches
+
         nearest = names[next(iter(get_close_matches(wanted[:80], names, 1)), "s3:getobject")]
         raise invalid_argument(f"no request takes the action {name[:80]!r}; try {nearest}")
     (action, version), params = _BY_NAME[names[wanted]], NO_PARAMS

@@ -15,12 +15,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
-from typing import Final, Protocol, TypeVar
-
-from argon2 import PasswordHasher
-from argon2.exceptions import InvalidHashError, VerificationError
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from peer.errors import Invalid, Unavailable, invalid_argument
+
+if TYPE_CHECKING:
+    from argon2 import PasswordHasher
 
 MEMORY_KIB: Final = 19 * 1024
 PASSES: Final = 2
@@ -45,11 +45,16 @@ class Hasher(Protocol):
         """With "" as `hashed`, return False after the same time as for a wrong password."""
 
 
+def _hasher() -> PasswordHasher:
+    from argon2 import PasswordHasher  # a peer that checks no password saves its memory
+
+    return PasswordHasher(time_cost=PASSES, memory_cost=MEMORY_KIB, parallelism=LANES)
+
+
 class Argon2:
     """The `Hasher` that peers use: Argon2id, in a bounded pool of threads."""
 
     def __init__(self) -> None:
-        self._hasher = PasswordHasher(time_cost=PASSES, memory_cost=MEMORY_KIB, parallelism=LANES)
         self._threads = ThreadPoolExecutor(
             HASH_THREADS, thread_name_prefix="password", initializer=_lower_priority
         )
@@ -58,17 +63,19 @@ class Argon2:
         """A hash to compare with if the account has none, so that it takes as long."""
 
     async def hash(self, password: str) -> str:
-        return await self._run(lambda: self._hasher.hash(normal(password)))
+        return await self._run(lambda: _hasher().hash(normal(password)))
 
     async def matches(self, hashed: str, password: str) -> bool:
         return await self._run(lambda: self._matches(hashed, normal(password)))
 
     def _matches(self, hashed: str, password: str) -> bool:
         """Blocks. The first call with "" also computes the dummy hash, and takes twice as long."""
+        from argon2.exceptions import InvalidHashError, VerificationError
+
         if not hashed and not self._dummy_hash:
-            self._dummy_hash = self._hasher.hash("nobody's")
+            self._dummy_hash = _hasher().hash("nobody's")
         try:
-            return self._hasher.verify(hashed or self._dummy_hash, password) and bool(hashed)
+            return _hasher().verify(hashed or self._dummy_hash, password) and bool(hashed)
         except (VerificationError, InvalidHashError):
             return False
 
