@@ -28,6 +28,7 @@ from tools.lab.sim.backup.world import ENOUGH_BACKUP_SEEDS, backup_totals, run_b
 from tools.lab.sim.batch import ENOUGH_SEEDS, Totals, run_seeds
 from tools.lab.sim.chunks.controls import CHUNK_CONTROLS
 from tools.lab.sim.control import Control
+from tools.lab.sim.faults import minority
 from tools.lab.sim.faults.zones import MACHINE_FAULTS
 from tools.lab.sim.founding.controls import FOUNDING_CONTROLS
 from tools.lab.sim.founding.world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
@@ -37,7 +38,7 @@ from tools.lab.sim.objects.controls import OBJECT_CONTROLS
 from tools.lab.sim.objects.day import PEERS as LONG_PEERS
 from tools.lab.sim.objects.day import long_options
 from tools.lab.sim.objects.expected import ENOUGH_OBJECT_SEEDS, object_totals
-from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.lab.sim.objects.world import MINORITY, ObjectOptions, ObjectWorld, run_object_seed
 from tools.lab.sim.registers.controls import REGISTER_CONTROLS
 from tools.lab.sim.registers.world import Options, run_seed
 from tools.lab.sim.versions.controls import VERSION_CONTROLS
@@ -170,7 +171,9 @@ def _simulate(
     asked = ctx.get_parameter_source("seeds") or (ctx.parent and ctx.parent.get_parameter_source("seeds"))
     if (given["seed"] is not None or given.get("hours")) and asked in (None, UNSAID):
         seeds = 1
-    if given.get("disks", 1) > 1:
+    if given.get("minority"):
+        totals = Totals(minority.EXPECTED_FAULTS, minority.EXPECTED_SAFEGUARDS)
+    elif given.get("disks", 1) > 1:
         totals.expected_faults, enough = dict.fromkeys((*totals.expected_faults, *MACHINE_FAULTS)), None
     started, jobs = time.monotonic(), min(given["jobs"] or os.cpu_count() or 1, seeds)
     _add_all(
@@ -194,7 +197,8 @@ def _with_given(ctx: click.Context) -> str:
     defaults = {option.name: option.default for option in ctx.command.params}
     names = [name for name in ("peers", "disks", "operations", "hours") if name in defaults]
     given = [name for name in names if ctx.params[name] not in (None, defaults[name])]
-    return " ".join([str(ctx.command.name), *(f"--{name} {ctx.params[name]}" for name in given)])
+    flags = ["--minority"] if ctx.params.get("minority") else []
+    return " ".join([str(ctx.command.name), *flags, *(f"--{name} {ctx.params[name]}" for name in given)])
 
 
 def _options(seeds: int, shaping: Iterable[Decorator] = (), *more: Decorator) -> Decorator:
@@ -244,7 +248,10 @@ _OPERATIONS = click.option(
 _MESSAGES = click.option(
     "--messages", is_flag=True, help="With --story: print every message between peers, too."
 )
-_OF_REGISTERS = _options(100, (_PEERS, _DISKS, _OPERATIONS), _MESSAGES, _unsafe(REGISTER_CONTROLS))
+_MINORITY = click.option(
+    "--minority", is_flag=True, help="Faults strike only a minority of the peers, and no request may fail."
+)
+_OF_REGISTERS = _options(100, (_PEERS, _DISKS, _OPERATIONS, _MINORITY), _MESSAGES, _unsafe(REGISTER_CONTROLS))
 
 
 @click.group(invoke_without_command=True)
@@ -260,7 +267,7 @@ def sim(ctx: click.Context, /, **options: Any) -> None:
 @sim.command()
 @_ONE_STORY
 @needs("--messages", "--story")
-@overrides("--unsafe", "--peers", "--disks", "--operations")
+@overrides("--unsafe", "--peers", "--disks", "--operations", "--minority")
 @_OF_REGISTERS
 @click.pass_context
 def registers(
@@ -269,9 +276,8 @@ def registers(
     """Simulate registers, scans, epochs and identity under random faults, and check every answer."""
     _without(ctx, REGISTER_CONTROLS, given["seeds"], details=messages)
     run = partial(run_seed, details=True) if messages else run_seed
-    _simulate(
-        ctx, run, Options(peers, operations, disks=disks), Totals(), ENOUGH_SEEDS if peers == 3 else None
-    )
+    options = Options(peers, operations, disks=disks, minority=given["minority"])
+    _simulate(ctx, run, options, Totals(), ENOUGH_SEEDS if peers == 3 else None)
 
 
 _ANY_PEERS = click.option(
@@ -286,12 +292,14 @@ _HOURS = click.option(
 
 @sim.command()
 @_ONE_STORY
-@_options(20, (_ANY_PEERS, _DISKS, _HOURS))
+@overrides("--hours", "--minority")
+@_options(20, (_ANY_PEERS, _DISKS, _HOURS, _MINORITY))
 @click.pass_context
-def objects(ctx: click.Context, /, peers: int | None, disks: int, hours: float | None, **_: Any) -> None:
+def objects(ctx: click.Context, /, peers: int | None, disks: int, hours: float | None, **given: Any) -> None:
     """Whole objects with shared chunks, under random faults, while the ring changes and garbage is collected; every answer
     is checked. In half of the seeds an erasure code is set and changed."""
-    options = ObjectOptions(peers=peers) if hours is None else long_options(hours, peers or LONG_PEERS)
+    usual = MINORITY if given["minority"] else ObjectOptions()
+    options = replace(usual, peers=peers) if hours is None else long_options(hours, peers or LONG_PEERS)
     enough = ENOUGH_OBJECT_SEEDS if peers is None else None
     _simulate(
         ctx, run_object_seed, replace(options, disks=disks), object_totals(), enough, _run_with_progress

@@ -229,6 +229,18 @@ class SimPeer(ReplicaMachine):
         """Run a client's request on this peer and return its result. Raises the AtollError of `work`; NotServing,
         without beginning `work`, if the peer does not serve; Gone if the peer crashes or does not answer within
         `patience_s`. A timeout does not cancel `work`."""
+        begun_s = self.cluster.loop.time()
+        try:
+            result = await self._request(work, patience_s)
+        except NotServing:
+            raise
+        except AtollError as error:
+            self.cluster.on_answer(self, begun_s, error)
+            raise
+        self.cluster.on_answer(self, begun_s, None)
+        return result
+
+    async def _request(self, work: Callable[[], Awaitable[Any]], patience_s: float = 8.0) -> Any:
         loop, env = self.cluster.loop, self.env
         await asyncio.sleep(CLIENT_DELAY_S)
         if env is None or env.dead or not self.serving or self.env is not env:
@@ -259,7 +271,7 @@ class SimPeer(ReplicaMachine):
 
     async def change_ring(self, change: Callable[[Epoch], Epoch]) -> Epoch:
         """Ask this peer, which must be running, for a change of the ring. Raises like `request`."""
-        epoch: Epoch = await self.request(partial(self.live_replica.change_ring, change))
+        epoch: Epoch = await self._request(partial(self.live_replica.change_ring, change))
         return epoch
 
     def believes_alive(self, other: str) -> bool:
@@ -337,6 +349,8 @@ class Cluster:
         """Called for each peer that finds out that it is no longer in the ring, and ends."""
         self.on_serving: Callable[[SimPeer], None] = SimPeer.heal
         """Starts the workers of each process that begins to serve."""
+        self.on_answer: Callable[[SimPeer, float, AtollError | None], None] = lambda *_: None
+        """Called at the end of each client's request, with its peer, its start and its error."""
 
     def add(self, zone: str = "") -> SimPeer:
         """Add a machine with an empty disk. By default each `disks` in a row share a zone."""

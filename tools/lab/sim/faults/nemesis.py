@@ -82,16 +82,19 @@ class Nemesis(CodeFaults):
         self._wrong_zone = ""
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def run(self) -> None:
-        """While `running`, start random faults at random intervals. Each is a task, so faults can overlap. The
-        climate's weights decide the kinds. A peer that is alone at the start gets none of BETWEEN_PEERS. AWAY is added
-        if the cluster removes dead members and the climate has "peer removed"."""
+    def _weights(self) -> dict[str, int]:
+        """The climate's weights, with the faults that this cluster adds or cannot have."""
         alone = len(self.cluster.peers) == 1
         drawn = {k: w for k, w in self.climate.weights.items() if not (alone and k in BETWEEN_PEERS)}
         drawn |= AWAY if self.cluster.evict_after_s and "peer removed" in drawn else {}
         drawn |= MACHINE_FAULTS if self.cluster.disks > 1 else {}
         drawn |= LINE_FAULTS if self.cluster.network.lines else {}
         drawn |= CODE_FAULTS if self.cluster.coding else {}
+        return drawn
+
+    async def run(self) -> None:
+        """While `running`, start random faults at random intervals. Each is a task, so faults can overlap."""
+        drawn = self._weights()
         kinds, weights = list(drawn), list(drawn.values())
         actions = {kind: getattr(self, kind.replace(" ", "_").replace("-", "_")) for kind in kinds}
         while self.running:

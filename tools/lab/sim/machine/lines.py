@@ -16,7 +16,7 @@ from tools.lab.sim.machine.loop import VirtualLoop
 
 ROUND_TRIP_S = 0.04
 RESEND_S = 0.25
-LONG_QUEUE_S = 1.0
+SHORT_QUEUE_S, LONG_QUEUE_S = 0.1, 1.0
 BYTES_PER_S = 10e6 / 8, 20e6 / 8
 
 
@@ -41,7 +41,7 @@ class Lines:
 
     def __init__(self, loop: VirtualLoop, rng: random.Random, zones: Mapping[str, str]) -> None:
         self._loop, self._rng, self._zones = loop, rng, zones
-        self.queue_s = rng.choice((0.1, 0.1, LONG_QUEUE_S))
+        self.queue_s = rng.choice((SHORT_QUEUE_S, SHORT_QUEUE_S, LONG_QUEUE_S))
         self.loss = rng.choice((0.0, 0.01))
         self.is_measured = rng.random() < 0.75
         """Whether the peers know the round trip, and so take each other for far."""

@@ -122,10 +122,10 @@ class VersionClients:
         while (await self._world.ask("first", peer, VERSIONED, create))[0] != linear.OK:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(0.1)
 
-    async def operate(self, client: str, peer: SimPeer) -> None:
+    async def operate(self, client: str, peer: SimPeer, key: str = "") -> None:
         """Run one random operation through `peer`. An upload in parts uses random peers instead."""
         kind = self._rng.choices(list(MIX), list(MIX.values()))[0]
-        await getattr(self, kind)(client, peer, self._rng.choice(self._keys))
+        await getattr(self, kind)(client, peer, key or self._rng.choice(self._keys))
 
     # --- operations
 

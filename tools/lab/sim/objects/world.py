@@ -29,11 +29,12 @@ from peer.replication.healing import chunksync
 from tools.lab.sim.cluster.belief import Belief
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults.minority import MinorityNemesis
 from tools.lab.sim.faults.nemesis import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Climate, Nemesis
 from tools.lab.sim.faults.survival import Survival
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Op
-from tools.lab.sim.machine.lines import LONG_QUEUE_S, Lines
+from tools.lab.sim.machine.lines import LONG_QUEUE_S, SHORT_QUEUE_S, Lines
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.result import Result
 from tools.lab.sim.machine.run import end_watchers
@@ -103,6 +104,11 @@ class ObjectOptions(StoreOptions):
     lines: float = 0.25
     """The share of seeds in which the machines are behind slow lines. With `peers` or a schedule, only 1 counts."""
     homes: tuple[tuple[int, ...], int] | None = None  # as in HOMES; instead of `peers` and `disks`
+    minority: bool = False
+    """Whether faults strike only a minority, so that no request may fail. Use MINORITY."""
+
+
+MINORITY = ObjectOptions(minority=True, wrong_clocks=0.0, purge_s=30.0)
 
 
 class ObjectWorld(ObjectRun):
@@ -130,6 +136,9 @@ class ObjectWorld(ObjectRun):
         self.cluster.on_start = self._on_start
         self.cluster.on_serving = lambda peer: self.stores[peer.name].begin()
         self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
+        if options.minority:
+            self.nemesis = MinorityNemesis(cluster, self.stream("nemesis"), self._use_busy_key)
+            self.nemesis.raise_gates = self._change_settings
         self.nemesis.survival = Survival(self.cluster)
         self.belief = Belief(self.cluster, self.stream("belief"), self._on_news)
         self.expiry.judges_time = options.compares_clocks
@@ -164,6 +173,8 @@ class ObjectWorld(ObjectRun):
         if is_slow:
             self.loop.limit_s += SLOW_READS_S
             lines = cluster.network.lines = Lines(self.loop, self.stream("lines"), cluster.zones)
+            if options.minority:  # the simulated network lacks the longer deadlines for full queues (LINK-6)
+                lines.queue_s = SHORT_QUEUE_S
             self.story.faults.update({
                 "slow lines": 1, "long queues": int(lines.queue_s == LONG_QUEUE_S), "lossy lines": int(lines.loss > 0),
                 "unmeasured lines": int(not lines.is_measured),
@@ -173,7 +184,8 @@ class ObjectWorld(ObjectRun):
     def _on_start(self, peer: SimPeer) -> None:
         """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
         self._collect(peer)
-        if self.options.schedule is None and _drawn(f"earlier {self.seed} {peer.name}") < EARLIER:
+        is_mixed = self.options.schedule is None and not self.options.minority
+        if is_mixed and _drawn(f"earlier {self.seed} {peer.name}") < EARLIER:
             self.cluster.network.earlier.add(peer.id)
         self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver, self.margins)
 
@@ -335,6 +347,22 @@ class ObjectWorld(ObjectRun):
                 continue
             kind = self.rng.choices(list(MIX), list(MIX.values()))[0]
             await self.operate(name, peer, kind, self.keys[self.rng.randrange(len(self.keys))])
+
+    async def _use_busy_key(self, client: str, number: int) -> None:
+        peer, chunks = self.cluster.any_serving(self.rng), self.rng.randrange(2)
+        if self.versions is None or number % 2:
+            kind = self.rng.choice((linear.PUT, linear.PUT, linear.GET, linear.DELETE))
+            await self.operate(client, peer, kind, self.keys[0], chunks)
+        elif self.rng.random() < 0.5:
+            await self.versions.put(client, peer, "v0", chunks=chunks)
+        else:
+            await self.versions.operate(client, peer, "v0")
+
+    async def _change_settings(self) -> None:
+        """Change a bucket's rights, which raises its gates."""
+        bucket = BUCKET if self.versions is None else self.rng.choice((BUCKET, VERSIONED))
+        peer, rights = self.cluster.any_serving(self.rng), {"note": str(self.rng.random())}
+        await self.ask("operator", peer, bucket, lambda store: store.objects.rights.change(bucket, rights))
 
     async def operate(
         self, client: str, peer: SimPeer, kind: str, key: str, chunks: int | None = None

@@ -153,6 +153,10 @@ class Workload:
             else:
                 await self.operate(name, peer, kind, self._pick_key())
 
+    async def use_busy_key(self, client: str, number: int) -> None:
+        kind = self.rng.choice((linear.PUT, linear.PUT_IF_MATCH, linear.GET))
+        await self.operate(client, self._pick_peer(), kind, self.keys[number % len(self.keys)])
+
     def _pick_peer(self) -> SimPeer:
         """A random peer. In most cases it is one that serves, as real clients learn to prefer these."""
         careful = self.rng.random() < 0.9

@@ -15,6 +15,7 @@ from tools.lab.sim.cluster.damage import damaged_partitions
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.holdings import rows_apart
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults.minority import MinorityNemesis
 from tools.lab.sim.faults.nemesis import Climate, Nemesis
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Undecided
@@ -45,6 +46,7 @@ class Options:
     evict_after_s: float | None = None  # None: random, in half of the seeds
     schedule: Schedule | None = None  # instead of clients and nemesis
     disks: int = 1  # peers on each machine; `peers` then counts machines
+    minority: bool = False  # faults strike only a minority, so that no request may fail
 
 
 class World(Run):
@@ -67,6 +69,8 @@ class World(Run):
         self.workload = Workload(self.cluster, self.stream("workload"), options.habits)
         self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
         self.nemesis.raise_gates = self.workload.raise_gates
+        if options.minority:
+            self.nemesis = MinorityNemesis(self.cluster, self.stream("nemesis"), self.workload.use_busy_key)
         self.rng = self.stream("schedule")
 
     def run(self) -> Result:

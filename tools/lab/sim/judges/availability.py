@@ -1,0 +1,55 @@
+"""Judges availability (P9): a request to a peer that reaches a majority of all owners gets an answer, and no 5xx."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Sequence
+
+from peer.errors import AtollError
+from tools.lab.sim.cluster.peers import Cluster, SimPeer
+
+LOOK_EVERY_S = 0.05
+ALLOWED_CODES = ("ObjectReplaced",)
+"""A download outlasted the grace period of a replaced object. `ObjectRun` checks that."""
+
+
+class Availability:
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._struck: Sequence[SimPeer] = ()
+        self._struck_until_s: dict[SimPeer, float] = {}
+        self._no_majority_s = -math.inf
+
+    def strike(self, peers: Sequence[SimPeer]) -> None:
+        """Note that from now on exactly these peers have a fault."""
+        self._struck_until_s |= dict.fromkeys(self._struck, self._cluster.loop.time())
+        self._struck_until_s |= dict.fromkeys(peers, math.inf)
+        self._struck = peers
+
+    def has_majorities(self, without: Sequence[SimPeer]) -> bool:
+        """Whether the other running peers are a majority of each partition's owners, old and new."""
+        up = {peer.id for peer in self._cluster.peers if peer.running and peer not in without}
+        epoch = self._cluster.epoch
+        owner_sets = {*epoch.table.all_owners, *(epoch.previous or epoch.table).all_owners}
+        return all(2 * len(up.intersection(owners)) > len(owners) for owners in owner_sets)
+
+    async def watch(self) -> None:
+        """A change of the ring can give a struck machine the majority of a partition. Nothing is promised then."""
+        while True:
+            if self._struck and not self.has_majorities(self._struck):
+                self._no_majority_s = self._cluster.loop.time()
+            await asyncio.sleep(LOOK_EVERY_S)
+
+    def check(self, peer: SimPeer, begun_s: float, error: AtollError | None) -> None:
+        """Judge a request that has just ended. One that starves ends with an error, too: its client gives up."""
+        cluster = self._cluster
+        excused_until_s = max(self._no_majority_s, self._struck_until_s.get(peer, -math.inf))
+        has_left = peer.replica is None or not peer.replica.is_member
+        if has_left or begun_s <= excused_until_s + LOOK_EVERY_S:
+            return
+        cluster.story.safeguards["served during an outage"] += bool(self._struck) and error is None
+        is_failure = error is not None and (error.status >= 500 or error.code == "ConditionalRequestConflict")
+        if error is not None and is_failure and error.code not in ALLOWED_CODES:
+            times = f"{begun_s:.3f} to {cluster.loop.time():.3f}"
+            cluster.failures.append(f"P9 broken through {peer.name}, {times}: {error.code}: {error}")
