@@ -89,7 +89,7 @@ class Setting(Generic[T]):
     async def change(self, objects: Objects, parts: Parts, bucket: str, value: T | None) -> None:
         """Check and store a value; None removes the setting. After Unavailable the setting may have changed."""
         need(parts.replica.epoch, self.level)
-        await self.store(Change(objects, parts, await objects.buckets.find(bucket, fresh=True)), value)
+        await objects.buckets.update(bucket, lambda known: self.store(Change(objects, parts, known), value))
 
     async def store(self, change: Change, value: T | None) -> None:
         """As `change`, for a caller that has checked the format level, and made the value from `change.bucket`."""

@@ -22,11 +22,13 @@ are those whose record names no tenant.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
 import msgpack
 
@@ -56,7 +58,7 @@ MAX_SHARDS = 1024
 STALE_DELETING_US = 15_000_000
 CACHE_SIZE = 10_000
 GATE_CONCURRENCY = 16
-MAX_CHANGES = 8
+MAX_CHANGES = 64
 """How many consecutive changes of a bucket's settings a request waits for."""
 MAX_LISTED = 1000
 SCAN_ROWS = 100
@@ -66,9 +68,15 @@ TENANT_SHARDS = 64
 RIGHTS = "rights"
 """The optional field of a bucket's record that names its rights (`peer.objects.rights`)."""
 
+T = TypeVar("T")
+
 
 class BucketChanged(Unavailable):
     """The bucket's record has changed since the request read it. The request has changed nothing."""
+
+
+class _Overtaken(BucketChanged):
+    """Another change of the record came between a read and the change that was based on it."""
 
 
 class BucketClosed(Unavailable):
@@ -124,7 +132,10 @@ class Buckets:
             and judged.rights_id != (id := rights_id(bucket))
             and judged.rights_id is not None
         ):
+            before = judged.rights_id
             await judged.judge_again()
+            if judged.rights_id not in (before, id):  # the rights changed once more
+                return await self.find(name)
             if judged.rights_id != id:
                 raise BucketChanged(f"the rights in bucket {name!r} changed meanwhile; try again")
         if judged is not None and judged.confirm is not None:
@@ -230,24 +241,35 @@ class Buckets:
         if await self._decide(marked) is not None:
             raise _not_empty(name)
 
+    async def update(self, name: str, change: Callable[[Bucket], Awaitable[T]]) -> T:
+        """Call `change` with a fresh record, and again whenever another change of the settings came first."""
+        for _ in range(MAX_CHANGES):
+            bucket = await self.find(name, fresh=True)
+            with contextlib.suppress(_Overtaken):
+                return await change(bucket)
+        raise Unavailable(f"the settings of bucket {name!r} keep changing; try again")
+
     async def set_versioning(self, name: str, versioning: int) -> Bucket:
         """Enable or suspend versioning. When this returns, no peer writes with the old setting."""
         need(self._replica.epoch, VERSIONS_LEVEL)
 
-        def changed(bucket: Bucket) -> Bucket:
-            return replace(bucket, versioning=versioning)
+        async def change(bucket: Bucket) -> Bucket:
+            if LOCK in (bucket.more or {}) and versioning != ENABLED:
+                raise Conflict(
+                    "a bucket with object lock must keep its versions", code="InvalidBucketState", status=409
+                )  # LOCK-2
+            if bucket.versioning == versioning:
+                return bucket
+            return await self.reconfigure(bucket, lambda old: replace(old, versioning=versioning))
 
-        bucket = await self.find(name, fresh=True)
-        if LOCK in (bucket.more or {}) and versioning != ENABLED:
-            raise Conflict(
-                "a bucket with object lock must keep its versions", code="InvalidBucketState", status=409
-            )  # LOCK-2
-        return bucket if bucket.versioning == versioning else await self.reconfigure(bucket, changed)
+        return await self.update(name, change)
 
     async def set_tenant(self, name: str, tenant: bytes) -> Bucket:
         """Transfer a bucket. When this returns, the old tenant cannot reach its objects, even through a stale cache."""
         need(self._replica.epoch, ACCOUNTS_LEVEL)
-        bucket = await self.find(name, fresh=True)
+        return await self.update(name, partial(self._transfer, tenant))
+
+    async def _transfer(self, tenant: bytes, bucket: Bucket) -> Bucket:
         if bucket.tenant == tenant:
             return bucket
         moved = replace(bucket, tenant=tenant)
@@ -291,9 +313,9 @@ class Buckets:
         result = await self._registers.change(
             self._row(bucket.name), judges.replace(bucket.encode(), wanted.encode())
         )
-        if result.payload != wanted.encode():
+        if not result.done and result.payload != wanted.encode():
             self.forget(bucket.name)
-            raise BucketChanged(f"the settings of bucket {bucket.name!r} changed meanwhile; try again")
+            raise _Overtaken(f"the settings of bucket {bucket.name!r} changed meanwhile; try again")
 
     async def _finish_change(self, bucket: Bucket) -> Bucket | None:
         """Run `_open` in a task that concurrent requests share. That task would deadlock if it called this method."""

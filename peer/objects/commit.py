@@ -46,13 +46,11 @@ from peer.objects.notifications import COMPLETE, PUT
 from peer.objects.versions.history import GarbageSink, History, contended, decoded, report_replaced
 from peer.objects.versions.locks import with_default_retention
 from peer.replication.ballot import NONE
-from peer.replication.registers.coordinator import Assign, Current, Keep
+from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep
 from peer.replication.replica import Replica
 
 MAX_SEARCHED = 32
 """How many history rows are searched for an earlier try's version; more than the operations that a register remembers."""
-MAX_RENEWALS = 3
-"""How often the chunks of one object get new references because other requests change the key meanwhile."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
 
 QuotaScope = Literal["all", "bucket", "none", "rewind"]
@@ -139,17 +137,25 @@ class Commit:
         how = COMPLETE if self._head is not None and self._head.upload else self._head_change.how
         if not self._head_change.restores:
             self._announcement = self._events.of(known, self._key, self._head_change.operation, how)
-        if self._announcement is None:
-            return await self._run(known, attempts)
-        return await self._announcement.around(partial(self._run, known, attempts))
-
-    async def _run(self, known: Bucket, attempts: contextlib.ExitStack) -> CommitResult:
         versions = History(self._replica, known, self._key, self._garbage)
+        try:
+            async with self._replica.registers.turn(versions.row) as turn:
+                run = partial(self._run, versions, known, attempts, turn.until_s + BUDGET_S)
+                return await (run() if self._announcement is None else self._announcement.around(run))
+        except Unavailable as error:
+            if self._head_change.conditions is None or error.code != "SlowDown":
+                raise
+            raise undecided() from error
+
+    async def _run(
+        self, versions: History, known: Bucket, attempts: contextlib.ExitStack, until_s: float
+    ) -> CommitResult:
         head = await self._prepare_head(known, attempts)
         if head is not None and self._referred is not None and self._referred.id != known.id:
             head = await self._renew(head, known, NONE, attempts)  # the bucket was deleted and created again
         kept: bytes | None = None
         above = NONE
+        steps: set[str] = set()
         while True:
             if head is not None and known.versioning != NEVER:
                 above = max(above, head.place)
@@ -159,6 +165,9 @@ class Commit:
             if result.done:
                 return await self._finish(versions, result, head, kept)
             step, read = self._next_step
+            if step in steps and self._replica.env.now() > until_s:  # a slow step alone is no contention
+                raise contended()
+            steps.add(step)
             if step == ANNOUNCE:
                 continue
             if step == SETTLE:
@@ -198,16 +207,11 @@ class Commit:
             return verdict
 
         attempt = b"" if head is None or self._referred is None else head.attempt
-        try:
-            return await self._replica.registers.change(
-                versions.row, self._replica.attempts.while_open(attempt, judge), gate=known.generation,
-                want_side=known.versioning != NEVER, above=above, follows=change.follows,
-                operation=change.operation if announcement is None else announcement.operation,
-            )  # fmt: skip
-        except Unavailable as error:
-            if change.conditions is None or error.code != "SlowDown":
-                raise
-            raise undecided() from error
+        return await self._replica.registers.change(
+            versions.row, self._replica.attempts.while_open(attempt, judge), gate=known.generation,
+            want_side=known.versioning != NEVER, above=above, follows=change.follows,
+            operation=change.operation if announcement is None else announcement.operation,
+        )  # fmt: skip
 
     def _judge(self, known: Bucket, head: Head | None, kept: bytes | None, current: Current) -> Any:
         """`kept`: the payload that this commit has already copied into history."""
@@ -265,8 +269,6 @@ class Commit:
         attempt = attempts.enter_context(self._replica.attempts.one(above))
         if self._referred is not None and self._head is not None:
             self._replica.attempts.need_open(head.attempt)
-            if len(self._renewed) >= MAX_RENEWALS:
-                raise undecided() if self._head_change.conditions else contended()
             back = known.objects(self._replica.epoch.partition_power).row_key(self._key)
             self._renewed.append((attempt, back))
             await self._refer(head, attempt, back)

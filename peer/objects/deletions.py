@@ -73,7 +73,7 @@ class _Call:
         self._pending: deque[int]
         self._results: dict[int, Deleted | AtollError] = {}
         self._group: asyncio.TaskGroup
-        # Deletions of one key wait for each other in queues with a limit (`KeyLocks`).
+        # Deletions of one key wait for each other in queues with a limit (`Turn`).
         self._key_slots: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_SLOTS))
         self._width = CALL_SLOTS
         self._extra, self._was_wide = 0, False  # extra workers, and whether there ever were any

@@ -42,7 +42,7 @@ from peer.objects.notifications import CREATED, DELETE, EXPIRED, MARKER, REMOVED
 from peer.objects.versions.history import Version
 from peer.replication.ballot import BALLOT_BYTES, NONE
 from peer.replication.keys import SYSTEM, Space
-from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep, KeyLocks
+from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.replica import Replica
 from peer.replication.value import last_operations, operations_since, without_payload
 
@@ -133,8 +133,6 @@ def is_removal(event: Event) -> bool:
 class Events:
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
-        self.turns = KeyLocks(replica.env)
-        """Serializes this peer's changes of one key, which would otherwise force each other to announce again."""
         self.closing = 0
 
     def of(self, known: Bucket, key: bytes, operation: bytes = b"", how: str = "") -> Announcement | None:
@@ -208,17 +206,13 @@ class Announcement:
 
     async def around(self, change: Callable[[], Awaitable[T]]) -> T:
         """Run `change` and record its outcome. It must call `announce`, and check `is_late` before it proposes a head."""
-        turn = self._known.id + self._key
-        await self._events.turns.acquire(turn, BUDGET_S)
         try:
             done = await change()
-        except UnknownOutcome:
-            raise  # the row is settled later, as if this peer had died
-        except AtollError:
-            await self.close(False)
+        except AtollError as error:
+            # Otherwise the row is settled later, as if this peer had died.
+            if isinstance(error, Forgotten) or not isinstance(error, UnknownOutcome):
+                await self.close(False)
             raise
-        finally:
-            self._events.turns.release(turn)
         await self.close(self._replaces)
         return done
 

@@ -23,7 +23,7 @@ from typing import Final
 
 from peer.base.caches import remember
 from peer.errors import Unavailable
-from peer.objects.buckets import RIGHTS, BucketChanged, Buckets, rights_id
+from peer.objects.buckets import MAX_CHANGES, RIGHTS, BucketChanged, Buckets, rights_id
 from peer.objects.callers import JUDGED
 from peer.objects.heads import Bucket
 from peer.objects.levels import need
@@ -33,7 +33,7 @@ from ring.levels import RIGHTS_LEVEL
 
 LEVEL: Final = RIGHTS_LEVEL  # released name
 CACHE_SIZE: Final = 1000
-TRIES: Final = 8
+TRIES: Final = MAX_CHANGES
 NONE: Final[Mapping[str, str]] = {}
 
 
@@ -91,7 +91,10 @@ class Rights:
             try:
                 await self._buckets.reconfigure(bucket, lambda _, changed=changed: changed)  # type: ignore[misc]
             except BucketChanged:
-                continue  # another request changed a setting at the same time
+                # Another request changed a setting at the same time.
+                if id and rights_id(await self._buckets.find(name, fresh=True)) != id:
+                    await self._settings.set(name, _setting_name(id), None)
+                continue
             if former := rights_id(bucket):
                 await self._settings.set(name, _setting_name(former), None)
             return

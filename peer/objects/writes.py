@@ -14,7 +14,7 @@ from typing import TypeVar
 from peer.errors import AtollError, Conflict
 from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
-from peer.objects.buckets import Buckets
+from peer.objects.buckets import MAX_CHANGES, Buckets
 from peer.objects.commit import Commit, CommitResult, HeadChange, QuotaScope
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
@@ -69,7 +69,7 @@ class Writes:
                 return await act(bucket)
             except GateRefused as refused:
                 tries += 1
-                if tries >= GATE_TRIES:
+                if tries >= (MAX_CHANGES if refused.state == "newer" else GATE_TRIES):
                     raise
                 self.buckets.forget(name)
                 if tries > 1 and refused.generation < bucket.generation:

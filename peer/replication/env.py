@@ -61,8 +61,8 @@ class Cluster(Ring, Protocol):
     def was_late(self, member: str) -> None:
         """Note that a hedge was sent because this member had not answered. For a while others are asked first."""
 
-    async def catch_up(self, tag: int) -> None:
-        """Fetch and install the epoch `tag` or a newer one. Returns also if no member has sent one."""
+    async def catch_up(self, tag: int, first: str = "") -> None:
+        """Fetch and install the epoch `tag` or a newer one, asking `first` first. Returns also if no member has sent one."""
 
 
 class Work(Protocol):

@@ -19,7 +19,7 @@ from peer.replication.record import Array, Record
 from peer.reports.report import Report, WorkerReport
 from ring.members import Member
 
-PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK = 1, 2, 3, 4, 5, 6
+PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK, TICKET = 1, 2, 3, 4, 5, 6, 7
 EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10, 11, 12, 13, 14, 15
 MERGED, FOUNDING = 16, 17
 BOOTS, KEYS = 20, 21
@@ -40,7 +40,7 @@ NAMES = {number: name for name, number in list(globals().items()) if name.isuppe
 """Operation -> its name."""
 
 OK, CONFLICT, STALE, NOT_OWNER, GATE_REFUSED, IS_FULL = 0, 1, 2, 3, 4, 5
-ABSTAIN, FENCED, MISSING, FAILED, BUSY, READ_ONLY = 6, 7, 8, 9, 10, 11
+ABSTAIN, FENCED, MISSING, FAILED, BUSY, READ_ONLY, QUEUED = 6, 7, 8, 9, 10, 11, 12
 
 NO_GATE = -1
 
@@ -60,6 +60,7 @@ WORDS: dict[object, str] = {
     FENCED: "it waits for a new epoch",
     BUSY: "too many writes wait for its disk",
     READ_ONLY: "its disk is read-only",
+    QUEUED: "other requests wait for this key",
 }
 
 
@@ -107,6 +108,10 @@ class Conflict(Refusal, code=CONFLICT):
     ballot: bytes  # promised or accepted
 
 
+class Queued(Refusal, code=QUEUED):
+    ballot: bytes  # the highest ticket that waits for the key
+
+
 class Stale(Refusal, code=STALE):
     tag: int  # of the replier's epoch
 
@@ -122,6 +127,12 @@ class GateRefusal(Refusal, code=GATE_REFUSED):
 
 class Abstain(Refusal, code=ABSTAIN):
     reason: str  # why the replier must not vote: row damaged, identity not confirmed
+
+
+UNCONFIRMED = Abstain("its identity is not confirmed yet")
+UNCLEAN = Abstain("it has not yet deleted the old rows that it held of this partition")
+NOT_READY = (UNCONFIRMED, UNCLEAN)
+"""These pass by themselves. Coordinators recognize them by their texts."""
 
 
 class Fenced(Refusal, code=FENCED):
@@ -239,6 +250,14 @@ class BallotOk(Record, code=OK):
 class Ballot(Request[BallotOk], code=BALLOT):
     key: f.RowKey
     gate: f.Gate
+
+
+class Ticket(Request[Ack], code=TICKET, grows=True):
+    """From 0.33 on. Asks for the turn at a busy key, or ends it (`registers.tickets`)."""
+
+    key: f.RowKey
+    ticket: f.Ballot
+    done: f.Flag
 
 
 class ShardRows(Record):

@@ -35,6 +35,15 @@ HEDGE_S = 0.12
 Send = Callable[[str, tuple[Any, ...], float, Done], None]
 F = TypeVar("F", bound=Refusal)
 _new = tuple.__new__  # `Record.of` without its call, for the replies to every put and get
+_CONFLICTS = messages.Conflict, messages.Queued
+
+
+def _knows_newer(tag: int, refusal: Refusal) -> bool:
+    if isinstance(refusal, messages.Stale):
+        return refusal.tag > tag
+    if isinstance(refusal, messages.GateRefusal):
+        return refusal.state == "newer"
+    return isinstance(refusal, _CONFLICTS)
 
 
 class Owners:
@@ -64,10 +73,15 @@ class Answers:
     silent: list[tuple[str, AtollError]]
     future: asyncio.Future[bool]
     _hedge: Cancellable | None
+    is_outdated = False
+    """Whether an owner has refused only because it knows a newer ballot, epoch or gate."""
+    gives_up_early = False
+    """Whether the other owners then get only HEDGE_S more. To try again is quicker than to wait for a frozen one."""
 
     def conflict(self) -> bytes | None:
         """The highest ballot that an owner gave as the reason for refusing the round; None if none did."""
-        return max((refusal.ballot for refusal in self.refused(messages.Conflict)), default=None)
+        ballots = (reply.ballot for _, reply in self.refusals if isinstance(reply, _CONFLICTS))
+        return max(ballots, default=None)
 
     def refused(self, kind: type[F]) -> list[F]:
         """The refusals of this kind, in the order of their arrival."""
@@ -83,6 +97,14 @@ class Answers:
         parts = [f"{member}: {_words(reply)}" for member, reply in self.refusals]
         parts += [f"{member}: {getattr(error, 'brief', error)}" for member, error in self.silent]
         return "; ".join(parts[:5]) or "no answer in time"
+
+    def _note_refusal(self, member: str, reply: Array, env: Env, message: Request[Any]) -> None:
+        refusal = messages.refusal_in(reply)
+        self.refusals.append((member, refusal))
+        if not self.is_outdated and _knows_newer(message.tag, refusal):
+            self.is_outdated = True
+            if self.gives_up_early and not self.future.done():
+                env.call_later(HEDGE_S, partial(self._finish, False))
 
     def _finish(self, result: bool) -> None:
         """Set the result of the round, unless it has one, and send no more hedges."""
@@ -160,7 +182,7 @@ class Round(Answers, Generic[R]):
                 self._finish(True)
             return
         else:
-            self.refusals.append((member, messages.refusal_in(reply)))
+            self._note_refusal(member, reply, self.env, self._message)
         if not self.future.done():
             if self._spares:
                 self._ask_spare()
@@ -224,9 +246,11 @@ def ask_majority(
     sets all are asked at once. `late(member)` is called for each member that has not answered when a hedge is sent."""
     if owners.joint:
         joint = JointRound(env, send, message, owners, deadline_s, late)
+        joint.gives_up_early = True
         joint.start(order)
         return joint
     one = Round(env, send, message, owners.need, deadline_s, late)
+    one.gives_up_early = True
     one.start(order[: owners.need], order[owners.need :])
     return one
 
@@ -264,7 +288,7 @@ async def agreed_by_most(
     if they prove none."""
     everyone = Poll(env, send, message, owners.everyone, deadline_s)
     await everyone.run()
-    if (agreed := _one_ballot(everyone, owners)) is not None:
+    if (agreed := one_ballot(everyone, owners)) is not None:
         return agreed
     for holder, reply in everyone.oks:
         ballot = reply.ballot
@@ -277,16 +301,7 @@ async def agreed_by_most(
     return None
 
 
-async def agreed_by_both(
-    env: Env, send: Send, owners: Owners, message: messages.Read, deadline_s: float
-) -> ReadOk | None:
-    """Send a READ, and wait only until a majority of each set has answered OK. Among these answers, return one whose
-    ballot a majority of each set gave. None if there is none, or if too few owners answer."""
-    one = ask_majority(env, send, message, owners, owners.everyone, deadline_s)
-    return _one_ballot(one, owners) if await one.future else None
-
-
-def _one_ballot(one: Round[ReadOk], owners: Owners) -> ReadOk | None:
+def one_ballot(one: Round[ReadOk], owners: Owners) -> ReadOk | None:
     """An answer whose ballot a majority of each set gave; None if there is none."""
     for _, reply in one.oks:
         if owners.majority({member for member, other in one.oks if other.ballot == reply.ballot}):
@@ -307,6 +322,7 @@ class AcceptRound(Round[messages.Ack]):
     """
 
     _message: messages.Accept
+    gives_up_early = True
 
     def __init__(
         self, env: Env, send: Send, message: messages.Accept, need: int, deadline_s: float,
@@ -407,6 +423,8 @@ class ReadRound(Answers):
     are damaged, and another owner can send the value.
     """
 
+    gives_up_early = True
+
     def __init__(
         self, env: Env, send: Send, value: messages.Read, ballot: messages.Ballot, need: int, deadline_s: float,
         late: Callable[[str], None] | None = None,
@@ -423,7 +441,7 @@ class ReadRound(Answers):
         self._messages = (value, ballot)
         self._need = need
         self._until_s = env.now() + deadline_s
-        self._ballots: dict[str, bytes] = {}
+        self.ballots: dict[str, bytes] = {}
         self._outstanding: set[str] = set()
         self._left = 0
         self._spares: list[str] = []
@@ -459,16 +477,16 @@ class ReadRound(Answers):
         if isinstance(reply, AtollError):
             self.silent.append((member, reply))
         elif reply[0] != OK:
-            self.refusals.append((member, messages.refusal_in(reply)))
+            self._note_refusal(member, reply, self._env, self._messages[kind])
             if kind == 0 and reply[0] == ABSTAIN:
                 self._left += 1
                 self._ask(member, 1)
         elif kind == 1:
-            self._ballots[member] = _new(messages.BallotOk, reply).ballot
+            self.ballots[member] = _new(messages.BallotOk, reply).ballot
             return self._judge()
         else:
             value = reply if type(reply) is ReadOk else _new(ReadOk, reply)
-            self._ballots[member] = value.ballot
+            self.ballots[member] = value.ballot
             if self.value is None:
                 self.value = value
             return self._judge()
@@ -477,7 +495,7 @@ class ReadRound(Answers):
     def _judge(self) -> None:
         """End the round if the ballots differ, or if enough are equal and the value is there. If only the value is
         missing, or no answer is outstanding, ask further owners (`_replace`)."""
-        ballots = self._ballots.values()
+        ballots = self.ballots.values()
         if len(ballots) > 1 and len(set(ballots)) > 1:
             self.disagree = True
             self._finish(False)
@@ -494,8 +512,8 @@ class ReadRound(Answers):
             self._ask(self._spares.pop(0), 0)
             return
         failed = {member for member, _ in (*self.silent, *self.refusals)}
-        for member in [m for m in self._ballots if m not in failed | self._outstanding]:
-            if self.value is None and len(self._ballots) >= self._need and not self.future.done():
+        for member in [m for m in self.ballots if m not in failed | self._outstanding]:
+            if self.value is None and len(self.ballots) >= self._need and not self.future.done():
                 self._left += 1
                 self._ask(member, 0)
         if self._left == 0 and not self.future.done():

@@ -37,13 +37,14 @@ from peer.replication.copying.registersync import RegisterDataset
 from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once, warm_rows
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.keys import partition_in
-from peer.replication.messages import REGISTERS, Abstain, Answer, Handler, Kind, M, Message, R, Stale, own
+from peer.replication.messages import REGISTERS, Answer, Handler, Kind, M, Message, R, Stale, own
 from peer.replication.quorum import Owners
 from peer.replication.record import Array, Record
 from peer.replication.registers.acceptor import Acceptor
 from peer.replication.registers.coordinator import Registers
 from peer.replication.registers.scan import Scans, answer_scan, read_shards, shards_admit
 from peer.replication.registers.seek import answer_seek
+from peer.replication.registers.tickets import TicketQueues
 from peer.replication.selection import Preference
 from peer.replication.spinup import SpinUps
 from ring.changes import ChangeRefused
@@ -57,7 +58,8 @@ _MERGED = b"merged"
 _UNCLEAN, _ANSWERS = 1, 2
 """States of a partition on this peer: a new owner for which PROGRESS-1 does not hold yet, and an owner that answers. 0:
 this peer is no owner."""
-_NOT_YET = Abstain("it has not yet deleted the old rows that it held of this partition")
+POSTPONE_S = 1.0
+"""The longest that a message about rows waits while this peer stores an epoch, or cleans a new partition."""
 WAITING_MOST = 10_000
 """Most messages that wait while this peer fetches a newer epoch. Further ones are refused as if their epoch were old."""
 PARTITIONS_MOST = 1 << 16
@@ -105,6 +107,7 @@ class Replica:
         self._fallbacks: dict[int, tuple[str, ...]] = {}
         self._zones: dict[str, str] = {}
         self._waiting = 0
+        self._postponed: list[tuple[Message, Reply[Any], messages.Refusal]] = []
         self._listed = 0  # fetches for listings
         self.strays: dict[str, str] = {}
         """The real machines of members that run outside of their zones (ZONE-1), as status saw them last."""
@@ -119,6 +122,7 @@ class Replica:
         )
         self.proposals = Proposals(env, me, boot, self.epochs, self.send, self._holds_rows)
         self.progress = Progress(rows)
+        self.tickets = TicketQueues(env, self.is_far, self.knows_tickets)
         self.registers = Registers(env, me, boot, self, self.send, listeners.missed)
         self.scans = Scans(env, self, self.registers, self.send)
         activity = Activity(env, lambda: self.asked + self._listed, lambda: self.throttle.disk_waits())
@@ -154,6 +158,7 @@ class Replica:
         self.serve(messages.EpochGet, self._on_get, votes=False)
         self.serve(messages.Founding, self._on_founding, votes=False)
         self.serve(messages.Boots, self.identity.on_boots, votes=False)
+        self.serve(messages.Ticket, self.tickets.on_ticket, votes=False)
         self.serve(messages.Wake, self.spin_ups.on_wake, votes=False)
         self.serve(messages.CopyDigests, self.copies.on_digests)
         self.serve(messages.CopyLeaves, self.copies.on_leaves)
@@ -288,6 +293,7 @@ class Replica:
         for partition in partitions:
             owned[partition] = _ANSWERS
         self._owned = bytes(owned)
+        self._resume_postponed()
 
     def unclean(self, partition: int) -> bool:
         """Whether this peer is a new owner of the partition that does not answer for it yet, because it must first
@@ -314,10 +320,10 @@ class Replica:
             known = self._fallbacks[partition] = fallbacks_among(others, owners, self._zones)
         return known
 
-    async def catch_up(self, tag: int) -> None:
+    async def catch_up(self, tag: int, first: str = "") -> None:
         """Try to fetch and install the epoch `tag` or a newer one, if this peer's own is older. It is no error if none
         is found or stored (`Epochs.catch_up`). Raises ValueError if a member sends a malformed epoch."""
-        await self.epochs.catch_up(tag)
+        await self.epochs.catch_up(tag, first)
 
     async def lift_fence(self) -> None:
         """Try to release members that an unfinished change of the ring left fenced, by having the same ring decided
@@ -344,6 +350,9 @@ class Replica:
     def knows_idle_messages(self, member: str) -> bool:
         """Whether another member is known to answer COPY_MARKS, and to send and answer HINTS_KEPT."""
         return self._net.runs_at_least(member, (0, 27))
+
+    def knows_tickets(self, member: str) -> bool:
+        return member == self.me or self._net.runs_at_least(member, (0, 33))
 
     def was_late(self, member: str) -> None:
         """Count a hedge that was sent because this member had not answered. For a while other members are asked before
@@ -454,13 +463,13 @@ class Replica:
             if message.tag != self.epochs.tag:
                 return self._other_epoch(sender, message, reply)
             if not self.identity.confirmed:
-                return reply(Abstain("its identity is not confirmed yet"))
-            if self.epochs.fenced:
-                return reply(messages.Fenced())
+                return reply(messages.UNCONFIRMED)
             key = message.key
-            owned = self._owned[(key[1] << 8) | key[2]]
-            if owned != _ANSWERS:
-                return reply(_NOT_YET if owned else messages.NotOwner())
+            if self.epochs.fenced or self._owned[(key[1] << 8) | key[2]] != _ANSWERS:
+                self._answers_for([key], message, reply)
+                return None
+            if self.tickets.by_key and kind is messages.Prepare and (queued := self.tickets.refusal(message)):
+                return reply(queued)
             return handler(message, reply)
         handler = self._open_handlers.get(kind)
         if handler is not None:
@@ -468,7 +477,7 @@ class Replica:
         if message.tag != self.epochs.tag:
             return self._other_epoch(sender, message, reply)
         if not self.identity.confirmed:
-            return reply(Abstain("its identity is not confirmed yet"))
+            return reply(messages.UNCONFIRMED)
         handler = self._handlers.get(kind)
         if handler is None:
             return reply(
@@ -478,7 +487,7 @@ class Replica:
 
     def _on_scan(self, message: messages.Scan, reply: Reply[messages.Items[Array]]) -> None:
         """Answer a part of a listing."""
-        if self._answers_for(message.prefixes, reply):
+        if self._answers_for(message.prefixes, message, reply):
             again = partial(self.handle, self.me, message, reply)
             answer_scan(self.rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
 
@@ -489,20 +498,43 @@ class Replica:
         def walked(answer: Answer[messages.SeekOk]) -> None:
             reply(answer if self.tag == message.tag else Stale(self.tag))
 
-        if self._answers_for(message.prefixes, reply) and shards_admit(
+        if self._answers_for(message.prefixes, message, reply) and shards_admit(
             rows, acceptor.gates, acceptor.waits_for, message.prefixes, message.gate, reply, again
         ):
             answer_seek(self.env, rows, acceptor.index, message, walked, at_rest=acceptor.at_rest)
 
-    def _answers_for(self, prefixes: Iterable[bytes], reply: Reply[messages.Refusal]) -> bool:
-        """Whether this peer may list these shards. If not, it has refused with FENCED or NOT_OWNER."""
-        if self.epochs.fenced:
+    def _answers_for(self, keys: Iterable[bytes], message: Message, reply: Reply[Any]) -> bool:
+        """Whether this peer may answer for these rows or shards now (MSG-3). If not, the message is refused or postponed."""
+        states = {self._owned[partition_in(key)] for key in keys}
+        if self.epochs.is_installing:
+            self._postpone(message, reply, messages.Fenced())
+        elif self.epochs.fenced:
             reply(messages.Fenced())
-        elif not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in prefixes):
+        elif not all(states):
             reply(messages.NotOwner())
+        elif _UNCLEAN in states:
+            self._postpone(message, reply, messages.UNCLEAN)
         else:
             return True
         return False
+
+    def _postpone(self, message: Message, reply: Reply[Any], refusal: messages.Refusal) -> None:
+        """Handle a message after a commit that is due. After a refusal, its sender would wait for any frozen owner."""
+        if not self._postponed:
+            self.env.call_later(POSTPONE_S, self._refuse_postponed)
+        self._postponed.append((message, reply, refusal))
+        if len(self._postponed) >= WAITING_MOST:
+            self._refuse_postponed()
+
+    def _resume_postponed(self) -> None:
+        postponed, self._postponed = self._postponed, []
+        for message, reply, _ in postponed:
+            self.handle(self.me, message, reply)
+
+    def _refuse_postponed(self) -> None:
+        postponed, self._postponed = self._postponed, []
+        for _, reply, refusal in postponed:
+            reply(refusal)
 
     def _on_get(self, message: Message, reply: Reply[messages.EpochOk]) -> None:
         if self.epochs.current is None:
@@ -553,6 +585,7 @@ class Replica:
         if self.identity.confirmed and len(epoch.members) > 1:  # the only member of a ring confirms itself
             self.env.spawn(self.identity.report_start(list(epoch.voters())), "boot report")
         self._on_epoch(epoch)
+        self._resume_postponed()
 
     def _use(self, epoch: Epoch) -> None:
         """Compute the owners of all partitions from an epoch, and drop what was computed from the previous one. Also

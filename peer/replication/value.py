@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from itertools import pairwise
 from typing import NamedTuple
 
 import msgpack
@@ -102,6 +103,15 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     if op_id in ids:
         return True
     return None if len(ids) >= OP_IDS_KEPT and since not in ids else False
+
+
+def reaches_back_to(value: bytes, base: bytes) -> bool:
+    """Whether the history of `value` would still name an operation that was made on top of `base`. `base` need not have
+    been chosen: two of its operations in a row show just as well that nothing later was dropped."""
+    ids = _history(value)
+    if len(ids) < OP_IDS_KEPT or newest_operation(base) in ids:
+        return True
+    return not set(pairwise(ids)).isdisjoint(pairwise(_history(base)))
 
 
 def last_operations(value: bytes) -> bytes:

@@ -23,7 +23,7 @@ from peer.replication.chunks.ranges import answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.chunks.timings import COMMIT_S, STALLED_S
 from peer.replication.fragments import holder
-from peer.replication.messages import ACK, Abstain, Ack, Failed, Missing, PartOk, Refusal
+from peer.replication.messages import ACK, UNCONFIRMED, Ack, Failed, Missing, PartOk, Refusal
 from peer.replication.replica import Replica
 from peer.rpc.bulkclient import PROGRESS_S
 from peer.rpc.bulkserver import Answer
@@ -134,7 +134,7 @@ class BulkService:
 
     def _keep(self, put: PutChunk | PutFragment, name: bytes, payload: Lease, **more: Any) -> Ack | Refusal:
         if not self._replica.identity.confirmed:
-            return Abstain("its identity is not confirmed yet")
+            return UNCONFIRMED
         if self._store.cold:
             with contextlib.suppress(AtollError):  # the commit reports it
                 self._store.of(name).touch(name, put.attempt)

@@ -172,9 +172,12 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
         told = [f"given to tenant {body.tenant}, with all its files"] if target != found.tenant else []
         told += [] if body.limits is None else [quota_words(body.limits.over(limits_of(found)))]
         call.audit_detail = "; ".join(told) or "nothing new"
-        if body.limits is not None:
-            await LIMITS.store(
-                Change(permit.objects, call.context, found), body.limits.over(limits_of(found))
+        if (limits := body.limits) is not None:
+            await buckets.update(
+                bucket,
+                lambda now: LIMITS.store(
+                    Change(permit.objects, call.context, now), limits.over(limits_of(now))
+                ),
             )
         if target != found.tenant:
             await buckets.set_tenant(bucket, target)

@@ -30,7 +30,7 @@ from blake3 import blake3
 from peer.base.etag import etag_of_parts
 from peer.errors import AtollError, Corrupt, Invalid, Unavailable, UnknownOutcome
 from peer.objects import fields
-from peer.objects.commit import Cancelled, HeadChange
+from peer.objects.commit import Cancelled, CommitResult, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.customer import CustomerKey, check
@@ -53,7 +53,7 @@ from peer.objects.upload import REFERENCE_BATCH, Sealed, Uploads
 from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.env import Env
-from peer.replication.registers.coordinator import Assign, Current, Keep
+from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.replica import Replica
 
 RENEW_S: Final = 20.0
@@ -313,10 +313,7 @@ class Completion:
                     key_number=known.key_number, more=more,
                 )  # fmt: skip
                 await self._renew()
-                operation = _operation(self._upload, record.tried)
-                unless = _operation(self._upload, record.tried, b"cancel")
-                change = HeadChange(head, None, self._conditions, operation, record.follows, unless)
-                done = await writes.commit(self._bucket, self._key, change, attempts, known)
+                done = await self._commit(known, head, attempts)
                 accepted = done.head if done.accepted else None
             finally:
                 if accepted is None or accepted.attempt != attempt:
@@ -327,6 +324,29 @@ class Completion:
             self._bucket, lambda known: made_by(writes, known, self._key, self._upload)
         )
         return made or (done.head or head)._replace(upload=b"")
+
+    async def _commit(self, known: Bucket, head: Head, attempts: contextlib.ExitStack) -> CommitResult:
+        operation = _operation(self._upload, self._record.tried)
+        unless = _operation(self._upload, self._record.tried, b"cancel")
+        async with self._replica.registers.turn(self._rows(known).head_row) as turn:
+            while True:
+                change = HeadChange(head, None, self._conditions, operation, self._record.follows, unless)
+                try:
+                    return await self._writes.commit(self._bucket, self._key, change, attempts, known)
+                except Forgotten:
+                    may_retry = self._alone and self._env.now() < turn.until_s
+                    if not (may_retry and await self._writes.in_bucket(self._bucket, self._follow_newest)):
+                        raise
+
+    async def _follow_newest(self, known: Bucket) -> bool:
+        """On a busy key, the head soon forgets `follows`. If no other request has joined, nobody has proposed the head
+        so far (COMPLETE-1), and the newest operation can take its place. Return whether it has."""
+        rows = self._rows(known)
+        record = self._record._replace(follows=await _newest_operation(self._replica, rows))
+        self._alone = await rows.swap(self._record, record)
+        if self._alone:
+            self._record = record
+        return self._alone
 
     def _compresses(self, known: Bucket) -> bool:
         return self._uploads.compresses(known, needs_key=bool(envelope_in(self._record.more)))

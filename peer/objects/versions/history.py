@@ -34,10 +34,10 @@ loses a version or brings back a removed one.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from peer.errors import AtollError, Conflict, Denied, Full, Unavailable
 from peer.objects.conditions import Conditions
@@ -61,9 +61,13 @@ from peer.replication.replica import Replica
 
 TRIES = 16
 """How often an operation begins again because other requests change the key."""
+QUICK_TRIES = 3
+"""The same before it takes a turn at the head. Old versions of one key can so be changed side by side."""
 NULL_COLUMN = bytes(20)
 """The column of the row that null versions share. It sorts before all others."""
 _ALL_ONES = (1 << 160) - 1
+
+T = TypeVar("T")
 
 
 class GarbageSink(Protocol):
@@ -98,6 +102,10 @@ class Row:
 Verdict = Assign | str | bytes
 """A judge's decision on a history row: a write, a constant below, or the ballot above which to read the head again."""
 UNCHANGED, CURRENT, OTHER = "stands", "current", "other"
+
+
+class _Overtaken(Unavailable):
+    code = "SlowDown"
 
 
 class History:
@@ -144,9 +152,10 @@ class History:
     async def find(self, version: str, *, want_side: bool = False) -> Version | None:
         """Return the version or delete marker with this id; None if it is missing or the id is malformed."""
         row = row_named(version)
-        if row is None:
-            return None
-        for _ in range(TRIES):
+        return None if row is None else await self._patiently(partial(self._find, row, want_side))
+
+    async def _find(self, row: Row, want_side: bool, tries: int) -> Version | None:
+        for _ in range(tries):
             current = await self.current(want_side=want_side)
             if current is not None and row.holds(current.head):
                 return current
@@ -156,12 +165,14 @@ class History:
             )
             if old.payload is not None:
                 return Version(Head.decode(old.payload), old.side)
-            if version != NULL:
+            if row.column != NULL_COLUMN:
                 return None
             await self.current()
             if self.head_ballot == since:
                 return None
             # Meanwhile a null version may have come into the head, and the older one in history may have been tidied away.
+            if tries == TRIES:
+                await self._read_head(self.head_ballot)  # unlike a read, this makes other writers wait
         raise contended()
 
     async def newest(self) -> Head | None:
@@ -257,8 +268,11 @@ class History:
         row = None if version is None else row_named(version)
         if row is None and version is not None:
             return None
+        return await self._patiently(partial(self._describe, row, change))
+
+    async def _describe(self, row: Row | None, change: Callable[[Head], Head], tries: int) -> Version | None:
         above = NONE
-        for _ in range(TRIES):
+        for _ in range(tries):
             read = await self._read_head(above, want_side=True)
             head = decoded(read)
             if isinstance(head, Unsettled):
@@ -278,8 +292,10 @@ class History:
                 elif old.payload is not None:
                     was = Head.decode(old.payload)
                     return Version(was if was.is_marker else change(was), old.side)
-                elif version != NULL or (await self._read_head()).ballot == read.ballot:
+                elif row.column != NULL_COLUMN or (await self._read_head()).ballot == read.ballot:
                     return None
+                else:
+                    above = read.under
         raise contended()
 
     async def swap(self, old: Head, new: Head, side: bytes | None) -> bool:
@@ -336,8 +352,9 @@ class History:
     ) -> Head | None:
         """Remove a version permanently, and return it if it existed. If it was current, the next newest takes over."""
         row = row_named(version)
-        if row is None:
-            return None
+        return None if row is None else await self._patiently(partial(self._remove, row, conditions, bypass))
+
+    async def _remove(self, row: Row, conditions: Conditions | None, bypass: bool, tries: int) -> Head | None:
         now_us = self._replica.env.clocks.cautious_us()  # once, as a lock could end between two judgements
 
         def locked(head: Head) -> Denied | None:
@@ -352,7 +369,7 @@ class History:
             return gone
 
         above = NONE
-        for _ in range(TRIES):
+        for _ in range(tries):
             read = await self._read_head(above)
             head = decoded(read)
             if isinstance(head, Unsettled):
@@ -417,6 +434,10 @@ class History:
 
     async def settle(self) -> None:
         """Finish a removal. The newest remaining version becomes current; for a delete marker the head stays empty."""
+        async with self._registers.turn(self.row):
+            await self._settle()
+
+    async def _settle(self) -> None:
         above = NONE
         for _ in range(TRIES):
             read = await self._read_head(above)
@@ -439,6 +460,13 @@ class History:
                     current = Assign(newest._replace(flags=newest.flags | KEPT).encode(), row.side)
             await self._replace(mark.encode(), current)  # VERSION-7
         raise contended()
+
+    async def _patiently(self, operation: Callable[[int], Awaitable[T]]) -> T:
+        """Run `operation(tries)`. If writers keep overtaking it, run it again in one turn, so that it cannot starve."""
+        with contextlib.suppress(_Overtaken):
+            return await operation(QUICK_TRIES)
+        async with self._registers.turn(self.row):
+            return await operation(TRIES)
 
     # --- one register
 
@@ -610,4 +638,4 @@ def decoded(current: Current) -> Head | Unsettled | None:
 
 
 def contended() -> Unavailable:
-    return Unavailable("other requests keep changing the versions of this object; try again", code="SlowDown")
+    return _Overtaken("other requests keep changing the versions of this object; try again")

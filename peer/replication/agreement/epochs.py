@@ -40,12 +40,14 @@ from peer.replication.agreement.earlier import Earlier
 from peer.replication.ballot import NONE
 from peer.replication.env import Env, Reply, RowStore, Write, durable
 from peer.replication.messages import ACK, Ack, Conflict, EpochOk, EpochPrepareOk, Failed, NoRoom, status_of
-from peer.replication.quorum import Send, ask
+from peer.replication.quorum import Round, Send
 from peer.reports.records import PastEpoch
 from ring import levels
 from ring.epoch import Epoch
 
 HISTORY_KEPT = 1000
+MAX_ASKED = 8
+"""How many members are asked for a newer epoch at a time."""
 ROUND_S = 2.0  # deadline of one round of messages
 _CURRENT = b"epoch"
 _PAXOS = b"paxos"
@@ -167,9 +169,13 @@ class Epochs:
         return self._fenced or self._installing > self.tag
 
     @property
+    def is_installing(self) -> bool:
+        return self._installing > self.tag
+
+    @property
     def may_have_changed(self) -> bool:
         """Whether this peer has voted for a next epoch, or is storing one."""
-        return bool(self._value) or self._installing > self.tag
+        return bool(self._value) or self.is_installing
 
     # --- acceptor
 
@@ -312,10 +318,15 @@ class Epochs:
             return
         try:
             others = [m.id for m in self.current.everybody if m.id not in (self._me, first)]
-            for member in [first, *others] if first else others:
-                with contextlib.suppress(AtollError):
-                    reply = await ask(self._env, self._send, member, messages.EpochGet(0), ROUND_S)
-                    await self.install(Epoch.decode(reply.epoch))
+            left = [first, *others] if first else others
+            while left:
+                # With spares, so that requests which wait for the epoch do not wait for a frozen member.
+                one = Round(self._env, self._send, messages.EpochGet(0), 1, ROUND_S)
+                if await one.start(left[:1], left[1:MAX_ASKED]):
+                    with contextlib.suppress(AtollError):
+                        await self.install(Epoch.decode(one.reply.epoch))
+                ended = {member for member, _ in (*one.oks[:1], *one.refusals, *one.silent)}
+                left = sorted((member for member in left if member not in ended), key=one.sent.__contains__)
                 if self.tag >= tag:
                     return
             await self._env.sleep(0.05)

@@ -35,12 +35,13 @@ from peer.replication.chunks.store import SMALL_BYTES, ChunkStore
 from peer.replication.chunks.timings import HASH_S
 from peer.replication.chunks.window import Window
 from peer.replication.env import Env, Reply, Work, here
-from peer.replication.fragments.coordinator import Fragments
+from peer.replication.fragments.coordinator import EPOCHS_MOST, Fragments
 from peer.replication.fragments.holder import Holder
 from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.search import part_of
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import ACK, Ack
+from peer.replication.selection import SILENT_S
 from peer.storage.records import Extent
 from ring.code import LEAST_BYTES
 from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
@@ -141,7 +142,7 @@ class Chunks:
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None
     ) -> None:
         """Take over `lease`, and store a chunk as fragments, or else as copies. If these meet a newer epoch, which
-        may have another code, begin once more."""
+        may have another code, begin again."""
         ring = self._ring
         if self._spin_ups.idle:
             with lease:
@@ -152,19 +153,31 @@ class Chunks:
                 await self.store.warm([name], attempt)
                 lease = lease.hand_on()
         if ring.epoch.seats is None and lease.length <= LEAST_BYTES:
-            return await Put(self._shared, name, attempt, back, receipts).run(lease)
+            # A small put frees its buffer early, so it needs a new one to begin again.
+            data, tag = bytes(lease.data), ring.tag
+            put = Put(self._shared, name, attempt, back, receipts, data)
+            try:
+                return await put.run(lease)
+            except Unavailable:
+                if not await self._has_newer_epoch(put, tag):
+                    raise
+            lease = await self._pool.take(SILENT_S)
+            lease.fill(data)
         with lease:
-            for last in (False, True):
+            for tries_left in reversed(range(EPOCHS_MOST)):
                 if await self.fragments.put(lease, name, attempt, back, receipts):
                     break
                 put, tag = Put(self._shared, name, attempt, back, receipts), ring.tag
                 try:
-                    return await put.run(lease.hand_on() if last else lease.share())
+                    return await put.run(lease.share() if tries_left else lease.hand_on())
                 except Unavailable:
-                    await ring.catch_up(put.newest)
-                    if last or ring.tag == tag:
+                    if not await self._has_newer_epoch(put, tag) or not tries_left:
                         raise
         return None
+
+    async def _has_newer_epoch(self, failed: Put, tag: int) -> bool:
+        await self._ring.catch_up(failed.newest)
+        return self._ring.tag != tag
 
     async def _wake(self, names: Sequence[bytes]) -> None:
         """Wait until the disks of these chunks spin (SPIN-1)."""

@@ -51,14 +51,15 @@ class Put:
     the bytes already, and no fallback stands in for an owner."""
 
     def __init__(
-        self, shared: Shared, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None
-    ) -> None:
+        self, shared: Shared, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None,
+        copy: bytes = b"",
+    ) -> None:  # fmt: skip
         """`attempt` and `back` are the chunk's reference (`Chunks.put`); `receipts` as in `Chunks.write`."""
         self._shared = shared
         self._reference = name, attempt, back
         self._lease: Lease | None = None
         self._length = 0
-        self._copy = b""  # a copy of the bytes, if they are sent in messages
+        self._copy = copy  # a copy of the bytes, if they are sent in messages
         self._owners = owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
         self._quorum = shared.quorum(name)

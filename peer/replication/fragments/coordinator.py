@@ -33,7 +33,7 @@ CODER_BUFFERS = 6
 LOCATED_KEPT = 4_096
 FRESH_S = 300.0
 """For so long after a fragment was computed here, REPAIR for it probably comes from a read that began before."""
-EPOCHS_MOST = 3
+EPOCHS_MOST = 8
 """Under how many epochs in a row a client's chunk is offered to its holders."""
 
 Failures = dict[str, AtollError]

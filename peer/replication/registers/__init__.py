@@ -1,6 +1,9 @@
 """Registers: each piece of metadata is a key whose value changes only by consensus among its owners (CASPaxos).
 
 coordinator     changes and reads a register through its owners; start here
+turns           one request at a time changes a key through this peer
+tickets         the coordinators of a busy key take turns, too
+refusals        when a round without a majority is tried again, and its error otherwise
 judges          common decisions of a change: delete a value, or replace it if it is still the same
 acceptor        one owner: promises, accepts, answers reads
 promises        the acceptor's promises, in memory under one durable bound

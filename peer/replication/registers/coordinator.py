@@ -20,19 +20,23 @@ Read `Registers.change` first, then `_Change.run`.
 
 from __future__ import annotations
 
-import asyncio
-from collections import OrderedDict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from peer.base.backoff import Backoff
-from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
+from peer.errors import AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
 from peer.replication import messages
-from peer.replication.ballot import NONE, BallotClock
-from peer.replication.env import Cluster, Env
-from peer.replication.messages import ABSTAIN, FENCED, IS_FULL, NO_GATE, READ_ONLY, STALE, PrepareOk, ReadOk
+from peer.replication.ballot import NONE, BallotClock, counter_of
+from peer.replication.env import Done, Env
+from peer.replication.messages import (
+    IS_FULL,
+    NO_GATE,
+    QUEUED,
+    PrepareOk,
+    ReadOk,
+)
 from peer.replication.quorum import (
     HEDGE_S,
     Answers,
@@ -42,27 +46,41 @@ from peer.replication.quorum import (
     Round,
     Send,
     accept_round,
-    agreed_by_both,
     agreed_by_most,
     ask_majority,
     call,
+    one_ballot,
 )
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
+from peer.replication.registers.refusals import Ring as Ring
+from peer.replication.registers.refusals import disks_full, error_of, wait_to_retry
+from peer.replication.registers.tickets import Ticket
+from peer.replication.registers.turns import Turn, busy_key
 from peer.replication.selection import SILENT_S
-from peer.replication.spinup import SpinUps
-from peer.replication.value import NEVER_WRITTEN, names_operation, newest_operation, payload_of, wrap
+from peer.replication.value import (
+    NEVER_WRITTEN,
+    names_operation,
+    newest_operation,
+    payload_of,
+    reaches_back_to,
+    wrap,
+)
 
 BUDGET_S = 4.5
-"""A change or read ends within this time, so that a client gets its answer within 5 s; but see LINK-6 and SPIN-1."""
+"""A change or read ends within this time, so that a client gets its answer within 5 s; but see TURN-1, LINK-6 and SPIN-1."""
 ROUND_S = 2.0  # deadline of one round of messages
 RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
-CHOSEN_KEPT = 4096
-QUEUE_MOST = 256
-"""The most changes of one key that may wait for the one in progress. Further ones are refused."""
+IN_FLIGHT_US = 1_000_000
+"""Owners that differ on a younger ballot are asked again before a read repairs: a repair would outbid the writer."""
+MAX_READS = 8
 DISK_ANSWER_S = 0.5
 """How long to wait for an owner to report whether its disk is full. Longer than a hedge, because the write is refused
 if too few owners answer."""
+
+
+class Forgotten(UnknownOutcome):
+    """This request has changed nothing, but the history is too short to tell whether an earlier one has (REG-4)."""
 
 
 class Current(NamedTuple):
@@ -118,24 +136,6 @@ Judge = Callable[[Current], Assign | type[Keep] | AtollError]
 side effects, because it may run several times."""
 
 
-class Ring(Cluster, Protocol):
-    """What a coordinator needs to know of the ring, besides `Cluster` (`Replica`)."""
-
-    @property
-    def is_member(self) -> bool:
-        """Whether this peer is a member of the epoch in force; in a joint epoch, an old or a new one."""
-
-    @property
-    def spin_ups(self) -> SpinUps: ...
-
-    def owners_of_row(self, row_key: bytes) -> Owners:
-        """The owners of a row in the epoch in force. Raises Unavailable before this peer has joined."""
-
-    async def lift_fence(self) -> None:
-        """Try to have the next epoch decided, because owners are fenced and refuse rows until then. A failure raises no
-        error."""
-
-
 class Registers:
     """Coordinates changes and reads of registers; one per peer."""
 
@@ -149,7 +149,7 @@ class Registers:
         self._ring = ring
         self._shared = _Shared(env, me, boot, ring, send, missed)
         self._spin_ups = ring.spin_ups
-        self._locks = KeyLocks(env)
+        self._turns: dict[bytes, Turn] = {}
         self.counts = self._shared.counts
         self.clock = self._shared.clock
         """Issues the ballots of this peer. Other modules use them as unique, rising numbers, such as the ids of
@@ -158,6 +158,11 @@ class Registers:
     def wait_for(self, is_sound_sibling: Callable[[str], bool]) -> None:
         """Name the other peers of this machine that get more time before they count as having missed a change."""
         self._shared.is_sound_sibling = is_sound_sibling
+
+    def turn(self, key: bytes) -> Turn:
+        """Use `async with` on this to keep other requests from changing the key between several steps. Inside, do not
+        wait for another task that uses the key."""
+        return self._turns.get(key) or Turn(self._env, self._turns, key)
 
     async def change(
         self, key: bytes, judge: Judge, *, gate: int = NO_GATE, want_side: bool = False,
@@ -168,11 +173,11 @@ class Registers:
         If `judge` returns an error, it is raised once the value that was judged is chosen. If `operation` (8 bytes) is
         among the last 16 in the value's history, the change was made before, and `judge` is not called (REG-4). `gate`
         is the configuration generation of the bucket. With `want_side` the judge also gets the inline bytes. All
-        ballots used are above `above`. `budget_s` limits the wait for other changes of the key, and the retries.
+        ballots used are above `above`. `budget_s` limits the retries, and the wait for other changes that fail (TURN-1).
         Waking the owners' disks, fetching a newer epoch or lifting a fence may take longer.
 
         `follows` guards against making a repeated change twice. It is the operation that was the newest (b"": none)
-        before `operation` was first tried. If the history is full and has neither of the two, UnknownOutcome is raised.
+        before `operation` was first tried. If the history is full and has neither of the two, Forgotten is raised.
         With `follows` None, `judge` is called whenever the history lacks `operation`.
 
         Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
@@ -180,14 +185,10 @@ class Registers:
         """
         if self._spin_ups.idle:
             await self.wake(key)
-        until_s = self._env.now() + budget_s
-        await self._locks.acquire(key, budget_s)
-        try:
-            one = _Change(self._shared, key, judge, gate, want_side, until_s, operation)
+        async with self.turn(key) as turn:
+            one = _Change(self._shared, key, judge, gate, want_side, turn, budget_s, operation)
             one.highest, one.since = above, follows
             return await one.run()
-        finally:
-            self._locks.release(key)
 
     async def wake(self, key: bytes) -> None:
         """Wait until the disks of the register's owners spin (SPIN-1)."""
@@ -201,13 +202,10 @@ class Registers:
         accept that was begun earlier can change the value afterwards.
         """
         await self.wake(key)
-        await self._locks.acquire(key, BUDGET_S)
-        try:
-            one = _Change(self._shared, key, lambda _: Keep, gate, False, self._env.now() + BUDGET_S)
+        async with self.turn(key) as turn:
+            one = _Change(self._shared, key, lambda _: Keep, gate, False, turn, BUDGET_S)
             one.highest, one.anew = above, True
             return await one.run()
-        finally:
-            self._locks.release(key)
 
     async def read(self, key: bytes, *, gate: int = NO_GATE, want_side: bool = False) -> Current:
         """Return the chosen value. One owner sends it, and the rest of a majority their ballots; with two sets of
@@ -234,13 +232,19 @@ class Registers:
             one = ask_majority(self._env, shared.send, message, owners, order, left_s, shared.late)
             if await one.future:
                 return max((reply for _, reply in one.oks), key=lambda reply: reply.ballot)
-            await shared.after_refusal([one], until_s, sent=False)
+            await shared.after_refusal(one, message.tag, until_s)
 
     async def _read(self, key: bytes, gate: int, want_side: bool) -> Current:
         until_s = self._env.now() + BUDGET_S
-        answer = await self._read_once(key, gate, want_side, until_s)
-        if answer is not None:
-            return answer
+        newest = NONE
+        for _ in range(MAX_READS):
+            answer = await self._read_once(key, gate, want_side, until_s)
+            if isinstance(answer, Current):
+                return answer
+            is_in_flight = answer > newest and counter_of(answer) > self._env.wall_us() - IN_FLIGHT_US
+            if not is_in_flight or self._env.now() > until_s - BUDGET_S + ROUND_S / 2:
+                break
+            newest = answer
         self.counts["identities"] += 1
         left_s = max(0.2, until_s - self._env.now())
         try:
@@ -251,26 +255,29 @@ class Registers:
                 raise
             return answer
 
-    async def _read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> Current | None:
-        """Read without repair. Return the value if the first majority to answer holds it under one ballot; None if the
-        ballots received differ. If no majority answers, retry or raise as `after_refusal` decides; with two sets of
-        owners return None instead."""
+    async def _read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> Current | bytes:
+        """Read without repair. Return the value if the first majority to answer holds it under one ballot, and otherwise
+        the highest ballot. If no majority answers, retry or raise as `after_refusal` decides."""
         env, ring, shared = self._env, self._ring, self._shared
         while True:
             owners = ring.owners_of_row(key)
             left_s = min(ROUND_S, until_s - env.now())
             value = messages.Read(ring.tag, key, gate, want_side)
             if owners.joint:
-                both = await agreed_by_both(env, shared.send, owners, value, left_s)
-                return None if both is None else _current(both)
+                both = ask_majority(env, shared.send, value, owners, owners.everyone, left_s)
+                if await both.future:
+                    agreed = one_ballot(both, owners)
+                    return max(reply.ballot for _, reply in both.oks) if agreed is None else _current(agreed)
+                await shared.after_refusal(both, value.tag, until_s)
+                continue
             ballot = messages.Ballot(ring.tag, key, gate)
             one = ReadRound(env, shared.send, value, ballot, owners.need, left_s, shared.late)
             if await one.start(shared.prefer(owners.everyone)):
                 assert one.value is not None
                 return _current(one.value)
             if one.disagree:
-                return None
-            await shared.after_refusal([one], until_s, sent=False)
+                return max(one.ballots.values())
+            await shared.after_refusal(one, value.tag, until_s)
 
 
 class _Shared:
@@ -291,10 +298,8 @@ class _Shared:
         self.is_sound_sibling: Callable[[str], bool] = lambda member: False
         self.clock = BallotClock(env, me, boot)
         self.full_disks = FullDisks(env)
-        self.last_chosen: OrderedDict[bytes, bytes] = OrderedDict()
-        """Row key -> the newest operation known to be chosen, for the CHOSEN_KEPT keys changed last."""
         self.counts = {
-            "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0,
+            "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0, "turns": 0,
         }  # fmt: skip
 
     async def agreed(self, key: bytes, gate: int, want_side: bool) -> Current | None:
@@ -303,51 +308,27 @@ class _Shared:
         most = await agreed_by_most(self.env, self.send, owners, message, ROUND_S)
         return None if most is None else _current(most)
 
-    async def after_refusal(self, rounds: Sequence[Answers], until_s: float, sent: bool) -> None:
-        """Handle rounds that found no majority. If an owner has a newer epoch or is fenced, and the time `until_s` has
-        not come, try to fetch the epoch or lift the fence, and return: the caller tries again. Otherwise raise
-        UnknownOutcome if `sent`, else GateRefused, Full, ReadOnly or Unavailable. `sent` says that an accept of the
-        change may still be chosen."""
-        for status in (STALE, FENCED):
-            for one in rounds:
-                refusal = one.refused_with(status)
-                if refusal is None:
-                    continue
-                if self.env.now() >= until_s:
-                    break
-                if isinstance(refusal, messages.Stale):
-                    return await self.ring.catch_up(refusal.tag)
-                return await self.ring.lift_fence()
-        why = "; ".join(one.summary() for one in rounds)
-        if sent:
-            raise UnknownOutcome(f"the write may or may not have happened ({why}); read before you repeat it")
-        for one in rounds:
-            if gates := one.refused(messages.GateRefusal):
-                raise GateRefused(gates[0].state, gates[0].generation)
-        if any(one.refused_with(IS_FULL) for one in rounds):
-            raise _full(why)
-        error = Abstained if any(one.refused_with(ABSTAIN) for one in rounds) else Unavailable
-        error = ReadOnly if any(one.refused_with(READ_ONLY) for one in rounds) else error
-        raise error(f"no majority of the owners of this key answered ({why}); try again")
+    async def after_refusal(self, one: Answers, tag: int, until_s: float) -> None:
+        """Handle a round that found no majority, and changed nothing. Return if the caller shall try again."""
+        if self.env.now() >= until_s or not await wait_to_retry(self.env, self.ring, tag, [one]):
+            raise error_of([one])
 
-    def remember_chosen(self, key: bytes, op_id: bytes) -> None:
-        """Note the newest operation of a key that is known to be chosen. Only the last CHOSEN_KEPT keys are remembered.
-        As long as the value's history contains that operation, the history is complete from there on. So if a change
-        that lost a race is missing there, it was certainly not made (REG-3)."""
-        self.last_chosen.pop(key, None)
-        self.last_chosen[key] = op_id
-        if len(self.last_chosen) > CHOSEN_KEPT:
-            self.last_chosen.popitem(last=False)
+    def send_ticket(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
+        """An owner of an earlier version keeps no tickets, so it counts as having no lower one."""
+        if self.ring.knows_tickets(member):
+            self.send(member, message, deadline_s, done)
+        else:
+            done(messages.ACK)
 
 
 class _Change:
     """One change in progress, over all its attempts."""
 
     def __init__(
-        self, shared: _Shared, key: bytes, judge: Judge, gate: int, want_side: bool, until_s: float,
+        self, shared: _Shared, key: bytes, judge: Judge, gate: int, want_side: bool, turn: Turn, budget_s: float,
         operation: bytes = b"",
     ) -> None:  # fmt: skip
-        """`until_s` is the time at which retries end. Without an `operation`, the change gets a random id."""
+        """Without an `operation`, the change gets a random id."""
         self.shared = shared
         self.key = key
         self.judge = judge
@@ -357,25 +338,25 @@ class _Change:
         self.repeatable = bool(operation)  # another coordinator may do the same change
         self.sent = NONE  # the first ballot of this change's accepts, while one of them may still be chosen
         self.last_sent = NONE
-        self.follows = b""  # the newest operation known to be chosen before the first accept
+        self.bases: tuple[bytes, ...] = ()  # the values that these accepts were to replace
         self.since: bytes | None = None  # `follows` of `Registers.change`
         self.highest = NONE
         self.anew = False  # accept the judged value once more, even if it is chosen
         self.tries = 0
         self.prepared: Round[PrepareOk]  # the round that prepared the present ballot
-        self.until_s = until_s
+        self.turn = turn
+        self.until_s = shared.env.now() + budget_s - turn.lost_s  # when retries end
+        self.conflicts = 0
         self.tag = -1  # of the epoch that this attempt uses, in both of its rounds
         self.owners = Owners(())
 
     async def run(self) -> Current:
-        """Make attempts, with a back-off between them, until one succeeds. Return the register's value. Raises as
-        `Registers.change`."""
+        """Make attempts until one succeeds. Return the register's value. Raises as `Registers.change`."""
         self.shared.counts["changes"] += 1
-        while True:
-            done = await self._attempt()
-            if done is not None:
-                return done
-            await self._back_off()
+        while (result := await self._attempt()) is None:
+            self.tries += 1
+        self.turn.ballot = result.ballot
+        return result
 
     async def _attempt(self) -> Current | None:
         """Make one attempt: prepare, then accept if necessary. Return the register's value; None if another attempt is
@@ -406,15 +387,18 @@ class _Change:
         self.prepared = prepare
         member, best = max(prepare.oks, key=lambda ok: ok[1].ballot)
         chosen = all(reply.ballot == best.ballot for _, reply in prepare.oks)
-        if chosen:
-            shared.remember_chosen(self.key, newest_operation(best.value))
+        if self.turn.ballot not in (None, best.ballot) and self.turn.ticket is None and not self.sent:
+            await (
+                self._wait_for_turn()
+            )  # another coordinator came between two steps, and could do so for ever
+            return None
         if self.sent and max(reply.purge_floor for _, reply in prepare.oks) >= self.sent:
             raise UnknownOutcome(  # FLOOR-4: the history that shows the outcome may be purged
                 "the key was deleted before the outcome of this write was known; read the key"
             )
         if self.sent:
-            mine = best.ballot >= self.sent and names_operation(best.value, self.op_id, self.follows)
-            if mine is None:
+            mine = best.ballot >= self.sent and names_operation(best.value, self.op_id)
+            if mine is None and not all(reaches_back_to(best.value, base) for base in self.bases):
                 raise UnknownOutcome(
                     "many other writes followed before the outcome of this one was known; read the key"
                 )
@@ -422,7 +406,7 @@ class _Change:
                 return _as_done(await self._identity(ballot, member, best, chosen))
             if chosen and best.ballot > self.last_sent:
                 # a value without this change is chosen above all accepts sent: none of them can be chosen now
-                self.sent = NONE
+                self.sent, self.bases = NONE, ()
             else:
                 chosen = False  # a minority may hold this change until a higher accept replaces it (REG-3)
         elif self.repeatable:
@@ -430,7 +414,7 @@ class _Change:
             if done:
                 return _as_done(await self._identity(ballot, member, best, chosen))  # REG-4
             if done is None and self.since is not None:
-                raise UnknownOutcome(
+                raise Forgotten(
                     "another peer may have made this change already, before many others; read the key"
                 )
         return await self._decide(ballot, member, best, chosen)
@@ -453,8 +437,7 @@ class _Change:
             if not self.sent and (refusal := await self._lack_of_room(wanted.payload, ballot)):
                 raise refusal  # REG-3: certain, as no accept of this change is in doubt
             value = wrap(wanted.payload, best.value, self.op_id)
-            if await self._accept(ballot, value, wanted.side, new=True):
-                self.shared.remember_chosen(self.key, self.op_id)
+            if await self._accept(ballot, value, wanted.side, base=best.value):
                 return Current(ballot, wanted.payload, wanted.side, current.payload, done=True, value=value)
             return None
         stands = await self._identity(ballot, member, best, chosen and not self.anew)
@@ -523,30 +506,29 @@ class _Change:
             return fetch.reply
         return None
 
-    async def _accept(self, ballot: bytes, value: bytes, side: bytes | None, *, new: bool = False) -> bool:
+    async def _accept(
+        self, ballot: bytes, value: bytes, side: bytes | None, *, base: bytes | None = None
+    ) -> bool:
         """Send accepts to all owners and return True if a majority took them. Otherwise return False if another attempt
-        may succeed, or raise (`_failed`). With `new`, the value was made by this change: unless a majority took it, the
-        outcome is in doubt.
+        may succeed, or raise (`_failed`). With `base`, this change made the value from that one: unless a majority
+        took it, the outcome is in doubt.
 
         REG-3: there is no doubt if every owner refused it for lack of room. None holds the value then, and none will
         take it later, as each has promised a higher ballot first (ACC-5). One owner that took it, was silent or may
         forget its refusal is enough for doubt. So a majority of full disks does not settle it.
         """
         shared = self.shared
-        doubts = self.sent, self.last_sent
-        if new:
-            self.last_sent = ballot
-            if not self.sent:
-                self.sent = ballot
-                self.follows = shared.last_chosen.get(self.key, b"")
+        doubts = self.sent, self.last_sent, self.bases
+        if base is not None:
+            self.sent, self.last_sent, self.bases = self.sent or ballot, ballot, (*self.bases, base)
         message = messages.Accept(self.tag, self.key, ballot, value, side, self.gate)
         accept = accept_round(
             shared.env, shared.send, message, self.owners, self._round_s(), shared.late, self._missed
         )
         if await accept.start(self.owners.everyone):
             return True
-        if new and accept.shut_out():
-            self.sent, self.last_sent = doubts
+        if accept.shut_out():
+            self.sent, self.last_sent, self.bases = doubts
         for member, reply in accept.refusals:
             if reply.status == IS_FULL:
                 shared.full_disks.note(member, True)
@@ -569,32 +551,58 @@ class _Change:
             report()
 
     async def _failed(self, one: Answers) -> None:
-        """Handle a round without a majority. Return if another attempt may succeed; its ballot will be above any
-        conflicting one. Otherwise raise as `after_refusal`, or Unavailable (SlowDown) if conflicts used up the time and
-        no accept is in doubt."""
-        shared = self.shared
-        seen = one.conflict()
-        if seen is not None:
-            shared.counts["conflicts"] += 1
-            self.highest = max(self.highest, seen)
-            if shared.env.now() < self.until_s:
-                return
-            if not self.sent:
-                raise Unavailable(
-                    "other requests keep changing this key; slow down and try again", code="SlowDown"
-                )
-        elif self.sent and shared.env.now() + HEDGE_S < self.until_s and self.tries < 3:
-            return  # the next prepare may show the outcome
+        """Handle a round without a majority. Return when another attempt may succeed. Otherwise raise UnknownOutcome if
+        an accept is in doubt, SlowDown if conflicts used up the time, or `error_of` the round."""
+        if self.shared.env.now() < self.until_s and await self._prepare_retry(one):
+            return
         if self.sent:
-            shared.counts["unknown"] += 1
-        await shared.after_refusal([one], self.until_s, sent=bool(self.sent))
+            self.shared.counts["unknown"] += 1
+            raise UnknownOutcome(
+                f"the write may or may not have happened ({one.summary()}); read before you repeat it"
+            )
+        raise busy_key() if one.conflict() is not None else error_of([one])
+
+    async def _prepare_retry(self, one: Answers) -> bool:
+        """Remove or wait out the reason why a round failed. Return False if there is no way."""
+        shared = self.shared
+        newer = [gate.generation for gate in one.refused(messages.GateRefusal) if gate.state == "newer"]
+        if newer and self.sent:
+            # The caller must apply the new settings, but first the outcome has to be known (REG-3).
+            self.gate = max(newer)
+            self.judge = lambda _: GateRefused("newer", self.gate)
+            return True
+        if (ballot := one.conflict()) is not None:
+            shared.counts["conflicts"] += 1
+            self.conflicts += 1
+            self.highest = max(self.highest, ballot)
+            if (
+                self.turn.ticket is not None
+            ):  # some coordinator ignores tickets, or went ahead at the same time
+                await self._back_off()
+            # A single conflict of a prepare usually comes from a restart or from another clock.
+            if self.conflicts > 1 or self.sent or one.refused_with(QUEUED):
+                await self._wait_for_turn()
+            return True
+        if await wait_to_retry(shared.env, shared.ring, self.tag, [one]):
+            return True
+        if self.sent and shared.env.now() + HEDGE_S < self.until_s and self.tries - self.conflicts < 3:
+            await self._back_off()
+            return True  # the next prepare may show the outcome
+        return False
+
+    async def _wait_for_turn(self) -> None:
+        shared, turn = self.shared, self.turn
+        if turn.ticket is None:
+            shared.counts["turns"] += 1
+            # A change that is in doubt goes first, because later ones push its id out of the history.
+            ticket = self.sent or shared.clock.next(self.highest)
+            owners = partial(shared.ring.owners_of_row, self.key)
+            turn.ticket = Ticket(shared.env, shared.send_ticket, owners, self.key, ticket)
+        self.until_s += await turn.ticket.wait(turn.until_s)
 
     async def _back_off(self) -> None:
-        """Wait before the next attempt; before the second one, only a fifth of the pause."""
         env = self.shared.env
-        pause_s = RETRY.spread(RETRY.pause_s(self.tries), env.rng.random)
-        self.tries += 1
-        await env.sleep(pause_s * (0.2 if self.tries == 1 else 1.0))
+        await env.sleep(RETRY.spread(RETRY.pause_s(self.tries - 1), env.rng.random))
 
     def _round_s(self) -> float:
         """Seconds for the next round: the time that is left for the change, at least 0.05 and at most ROUND_S."""
@@ -608,67 +616,6 @@ def _current(reply: ReadOk | PrepareOk) -> Current:
 def _as_done(stands: Current | None) -> Current | None:
     """This result, marked as made by the change; None stays None."""
     return None if stands is None else stands._replace(done=True)
-
-
-class KeyLocks:
-    """A lock for each key, granted in the order of requests, with at most QUEUE_MOST waiters.
-
-    A coordinator makes one change of a key at a time, because its own ballots would otherwise conflict and cause
-    retries.
-    """
-
-    def __init__(self, env: Env) -> None:
-        self._env = env
-        self._waiting: dict[bytes, list[asyncio.Future[bool]]] = {}  # by locked key
-
-    def __len__(self) -> int:
-        """How many keys are locked."""
-        return len(self._waiting)
-
-    async def acquire(self, key: bytes, budget_s: float) -> None:
-        """Wait for the lock. The caller must `release` it.
-
-        Raises Unavailable (SlowDown), without the lock, if QUEUE_MOST others wait already or after `budget_s`.
-        """
-        queue = self._waiting.get(key)
-        if queue is None:
-            self._waiting[key] = []
-            return
-        if len(queue) >= QUEUE_MOST:
-            raise Unavailable("too many requests change this key at once; slow down", code="SlowDown")
-        turn: asyncio.Future[bool] = self._env.future()
-        queue.append(turn)
-        timer = self._env.call_later(budget_s, partial(_settle, turn, False))
-        try:
-            mine = await turn
-        except BaseException:
-            if turn in queue:
-                queue.remove(turn)
-            elif turn.done() and not turn.cancelled() and turn.result():
-                self.release(key)
-            raise
-        finally:
-            timer.cancel()
-        if not mine:
-            if turn in queue:
-                queue.remove(turn)
-            raise Unavailable("too many requests change this key at once; slow down", code="SlowDown")
-
-    def release(self, key: bytes) -> None:
-        """Pass the lock to the next waiter, or unlock the key if there is none."""
-        queue = self._waiting[key]
-        while queue:
-            turn = queue.pop(0)
-            if not turn.done():
-                turn.set_result(True)
-                return
-        del self._waiting[key]
-
-
-def _settle(turn: asyncio.Future[bool], result: bool) -> None:
-    """Set the result of a future, unless it has one or was cancelled."""
-    if not turn.done():
-        turn.set_result(result)
 
 
 class FullDisks:
@@ -723,16 +670,8 @@ class FullDisks:
             return None
         reports = "; ".join(f"{owner}: the disk of its database is full" for owner in full)
         if not owners.majority(set(owners.everyone).difference(full)):
-            return _full(reports)
+            return disks_full(reports)
         return Unavailable(
             f"some owners of this key have a full disk ({reports}), and too few others answered"
             f" ({more.summary()}); try again"
         )
-
-
-def _full(reports: str) -> Full:
-    """The error for a write that needs more space than the owners have."""
-    return Full(
-        f"too many owners of this key have a full disk ({reports}); `atoll status` says how to make room."
-        " If even deletions fail, free a few MiB outside Atoll, or delete snapshots"
-    )

@@ -33,21 +33,22 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, count
 from operator import itemgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import blake3
 
-from peer.errors import AtollError, Corrupt, Refused, Unavailable
+from peer.errors import Corrupt
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, PREFIX_BYTES, Space, gate_key_of, prefix_end
-from peer.replication.messages import EpochOk, GateRefusal, Items, R, Refusal, ShardDigest, ShardRows
+from peer.replication.messages import EpochOk, Items, R, Refusal, ShardDigest, ShardRows
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.record import Array
-from peer.replication.registers.coordinator import Current, Registers, Ring
-from peer.replication.registers.gates import GateRefused, Gates
+from peer.replication.registers.coordinator import BUDGET_S, Current, Registers
+from peer.replication.registers.gates import Gates
+from peer.replication.registers.refusals import Ring, error_of, wait_to_retry
 from peer.replication.registers.seek import READING_S, WALK_S, Seek, View, is_proven
 from peer.replication.value import (
     BALLOT_SLICE,
@@ -79,17 +80,14 @@ ALL_S = 0.03
 READS_AT_ONCE = 32
 ROWS_IN_DOUBT = SHARDS_A_MESSAGE * 31
 """The most rows of doubtful shards in one answer, so that it fits into a message (ROW_BYTES)."""
-EPOCHS_MOST = 4
-"""The most attempts at a page. Each further one uses a newer epoch."""
+MIN_RETRIES = 3
+"""While the ring changes, a page is tried again this often, even if cold disks have used up its time."""
 _KEY = itemgetter(0)
 
 
-class Stale(Refused):
-    """An owner has a newer epoch (`tag`). Nothing changed. Fetch that epoch and try again."""
-
-    def __init__(self, tag: int) -> None:
-        super().__init__(f"a newer epoch ({tag}) is in force", code="StaleEpoch")
-        self.tag = tag
+class _NoMajority(Exception):
+    def __init__(self, rounds: Sequence[Round[Any]]) -> None:
+        self.rounds = [one for one in rounds if not one.oks]
 
 
 # --- an owner's side
@@ -292,16 +290,8 @@ def _awaited(rounds: list[Round[R]]) -> list[str]:
     return sorted({member for one in rounds for member in one.sent})
 
 
-def _failure(rounds: list[Round[R]]) -> AtollError:
-    """The error for rounds that brought too few answers: Stale, GateRefused or Unavailable."""
-    for one in rounds:
-        if newer := one.refused(messages.Stale):
-            return Stale(newer[0].tag)
-    for one in rounds:
-        if gates := one.refused(GateRefusal):
-            return GateRefused(gates[0].state, gates[0].generation)
-    why = "; ".join(dict.fromkeys(one.summary() for one in rounds if not one.oks))
-    return Unavailable(f"no majority of the owners answered ({why}); try again")
+def _are_outdated(rounds: list[Round[R]]) -> bool:
+    return any(one.is_outdated for one in rounds)
 
 
 class Scans:
@@ -336,8 +326,9 @@ class Scans:
     async def _page_in_any_epoch(
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, shard: int | None, view: View | None
     ) -> Page:  # fmt: skip
-        for tries_left in reversed(range(EPOCHS_MOST)):
-            tag = self._ring.tag
+        until_s = self._env.now() + BUDGET_S
+        for retries in count():
+            tag, began_s = self._ring.tag, self._env.now()
             try:
                 most = max(1, min(limit, ROWS_MOST + 1))
                 if view is not None and shard is None and self._ring.epoch.format_level >= SEEKS_LEVEL:
@@ -345,11 +336,12 @@ class Scans:
                     if page is not None:
                         return page
                 return await self._page(space, start, end, most, gate, shard)
-            except Stale as newer:
-                if not tries_left:
-                    raise Unavailable("the ring kept changing during a listing; try again") from newer
-                if self._ring.tag == tag:
-                    await self._ring.catch_up(newer.tag)
+            except _NoMajority as failed:
+                took_s = self._env.now() - began_s
+                has_time = self._env.now() + took_s < until_s
+                may_retry = has_time or (retries < MIN_RETRIES and _are_outdated(failed.rounds))
+                if not (may_retry and await wait_to_retry(self._env, self._ring, tag, failed.rounds)):
+                    raise error_of(failed.rounds, "the owners") from None
         raise AssertionError("unreachable")
 
     async def _seek(self, space: Space, ask: _Range, view: View) -> Page | None:
@@ -364,7 +356,7 @@ class Scans:
             if not await self._patiently(seek.rounds, seek.has_majorities):
                 if seek.lacks_index():
                     return None
-                raise _failure(seek.rounds)
+                raise _NoMajority(seek.rounds)
         proven = seek.judge()
         if (proven is None or proven.unsure) and not seek.has_all():
             seek.ask_the_others()
@@ -379,7 +371,7 @@ class Scans:
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, only: int | None
     ) -> Page:
         """Make one attempt, under one epoch, because answers of different epochs do not add up to a majority. `only`:
-        the one shard to list, None for all. Raises as `page`, and Stale."""
+        the one shard to list, None for all. Raises as `page`, and _NoMajority."""
         numbers = range(space.shards) if only is None else range(only, only + 1)
         per_shard = min(limit, limit * 3 // (2 * space.shards) + 8) if len(numbers) > 1 else limit
         shards = []
@@ -436,7 +428,7 @@ class Scans:
     async def _second_round(self, shards: list[_Shard], ask: _Range) -> None:
         """Ask every owner of the doubtful shards for rows, which go to `answers` of each shard; its `rows` are cleared.
         If all answer, few differences need a read. So wait ALL_S for all answers, then for those of a majority. Raises
-        Stale, GateRefused or Unavailable if these do not come."""
+        _NoMajority if these do not come."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             shard.rows = None
@@ -447,7 +439,7 @@ class Scans:
             asked, shards, lambda shard: len(shard.answers) == len(shard.owners.everyone), ALL_S
         ) or await self._gather(asked, shards, lambda shard: shard.owners.majority(shard.answers.keys())):
             return
-        raise _failure([one.round for one in asked])
+        raise _NoMajority([one.round for one in asked])
 
     def _ask_all(
         self, batches: dict[tuple[str, int], list[_Shard]], ask: _Range, *, second: bool = False
@@ -524,7 +516,7 @@ class Scans:
 
     async def _until(self, rounds: list[Round[R]], enough: Callable[[], bool], most_s: float) -> bool:
         """Wait until `enough()`, which is asked whenever a round ends; at most until all have, or for `most_s` seconds.
-        Return whether it holds."""
+        Return whether it holds. Raises _NoMajority as soon as an owner knows a newer epoch or gate."""
         ended = self._env.future()
 
         def look(_: object = None) -> None:
@@ -532,6 +524,8 @@ class Scans:
                 return
             if enough():
                 ended.set_result(True)
+            elif _are_outdated(rounds):
+                ended.set_exception(_NoMajority(rounds))
             elif all(one.future.done() for one in rounds):
                 ended.set_result(False)
 

@@ -20,14 +20,14 @@ from peer.http import headers
 from peer.http.protocol import HttpServer
 from peer.objects.lifecycle import upkeep
 from peer.replication.garbage import attempt_state, purge
-from peer.replication.registers import coordinator, promises
+from peer.replication.registers import promises
 from peer.runtime import run
 from peer.status.timeline import history
 from tools.cli import main
 
 
 def shrink_caches() -> None:
-    promises.ENTRIES_KEPT = coordinator.CHOSEN_KEPT = attempt_state.DEAD_KEPT = purge.NOTED_MOST = 64
+    promises.ENTRIES_KEPT = attempt_state.DEAD_KEPT = purge.NOTED_MOST = 64
     history.KEPT = upkeep.MAX_CHANGED_KEYS = 2
     run.COLLECT_EVERY_S = 5.0
     object.__setattr__(options.DEFAULT, "journal_bytes", 64 << 10)

@@ -356,8 +356,8 @@ def test_a_coordinator_paused_during_a_purge_reports_an_unknown_outcome() -> Non
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         purging(world, a, b, c)
         ballot, _ = await deleted_and_purged(world, a, b, c)
-        until_s = a.env.now() + 4.0
-        slept = _Change(a.replica.registers._shared, KEY, lambda _: Keep, NO_GATE, False, until_s)
+        turn = a.replica.registers.turn(KEY)
+        slept = _Change(a.replica.registers._shared, KEY, lambda _: Keep, NO_GATE, False, turn, 4.0)
         slept.sent = slept.last_sent = ballot
         assert isinstance(await error_of(slept.run()), UnknownOutcome)
 

@@ -14,7 +14,6 @@ from peer.replication.messages import (
     EPOCH_DECIDED,
     EPOCH_GET,
     EPOCH_PREPARE,
-    FENCED,
     NO_GATE,
     NOT_OWNER,
     OK,
@@ -44,7 +43,7 @@ def test_rows_are_refused_while_a_newer_epoch_is_being_committed() -> None:
         newer = renumbered(a.replica.epoch)
         decided = a.ask(EPOCH_DECIDED, newer.encode(), tag=0)
         assert not decided.done()
-        assert await a.ask(*ROW_REQUESTS[1]) == (FENCED,)
+        assert await a.ask(*ROW_REQUESTS[1]) == (STALE, 2)  # the refusal waits for that commit
         assert await decided == (OK,)
         assert await a.ask(*ROW_REQUESTS[1], tag=1) == (STALE, 2)
         assert (await a.ask(*ROW_REQUESTS[1]))[0] == OK

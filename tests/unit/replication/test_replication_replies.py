@@ -41,6 +41,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.BackupPullOk: ("00", "entries journal number end", ""),
     m.BackupSetOk: ("00", "http_status code text", ""),
     m.Conflict: ("01", "ballot", ""),
+    m.Queued: ("0c", "ballot", ""),
     m.Stale: ("02", "tag", ""),
     m.NotOwner: ("03", "", ""),
     m.GateRefusal: ("04", "state generation", ""),

@@ -12,7 +12,7 @@ from peer.replication.ballot import NONE, after
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, IS_FULL, OK, PREPARE, Accept
 from peer.replication.registers.acceptor import FULL_FOR_S
-from peer.replication.registers.coordinator import Assign, Current, Keep
+from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.value import wrap
 from tests.support.replication.world import (
@@ -528,7 +528,7 @@ def test_an_operation_that_the_history_dropped_is_not_applied_again() -> None:
         for number in range(17):
             await b.put(b"%d" % number)
         again = changes.change(KEY, appended(b"x"), operation=operation, follows=first.newest)
-        assert type(await error_of(again)) is UnknownOutcome and await c.get() == b"16"
+        assert type(await error_of(again)) is Forgotten and await c.get() == b"16"
         newer = (await judged(a)).newest
         await changes.change(KEY, appended(b"y"), operation=b"another!", follows=newer)
         assert done.payload == b"x" and await c.get() == b"16y"

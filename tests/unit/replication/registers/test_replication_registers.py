@@ -11,7 +11,7 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, READ
-from peer.replication.registers import coordinator
+from peer.replication.registers import turns
 from peer.replication.registers.coordinator import Keep
 from peer.replication.value import encode_side
 from tests.support.replication.world import (
@@ -297,7 +297,7 @@ def test_changes_of_a_key_through_one_coordinator_run_in_order_of_arrival() -> N
 
 def test_changes_beyond_the_queue_limit_of_a_key_get_slow_down(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (P8): if too many changes of one key wait, further ones get SlowDown at once. Other keys are not affected."""
-    monkeypatch.setattr(coordinator, "QUEUE_MOST", 4)
+    monkeypatch.setattr(turns, "MAX_WAITING", 4)
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         tasks = [asyncio.ensure_future(a.change(appended(b"x"))) for _ in range(7)]
@@ -334,13 +334,17 @@ def test_a_waiter_that_times_out_just_as_the_key_is_released_gets_slow_down() ->
     """Goal: the release takes it from the queue before it wakes up to leave the queue itself."""
 
     async def scenario(world: SimPeers, a: Peer) -> None:
-        locks = coordinator.KeyLocks(a.env)
-        await locks.acquire(KEY, 1.0)
-        a.env.call_later(2.0, lambda: locks.release(KEY))
-        a.env.pause()  # so that both timers run in one turn
-        world.loop.call_later(3.0, a.env.resume)
-        assert (await error_of(locks.acquire(KEY, 1.0))).code == "SlowDown"
-        assert len(locks) == 0
+        async def hold(seconds):
+            async with a.replica.registers.turn(KEY):
+                await a.env.sleep(seconds)
+
+        holder = asyncio.ensure_future(hold(turns.MAX_WAIT_S - 1))
+        await asyncio.sleep(0)
+        a.env.pause()  # so that both timers run at once
+        world.loop.call_later(turns.MAX_WAIT_S + 1, a.env.resume)
+        assert (await error_of(hold(0))).code == "SlowDown"
+        await holder
+        assert not a.replica.registers._turns
 
     simulate(scenario, 1)
 
@@ -354,7 +358,7 @@ def test_a_cancelled_change_does_not_block_its_key() -> None:
         queued.cancel()
         running.cancel()
         assert (await last).payload in (b"2", b"02")
-        assert len(a.replica.registers._locks) == 0
+        assert len(a.replica.registers._turns) == 0
 
     simulate(scenario)
 

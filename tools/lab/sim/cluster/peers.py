@@ -334,6 +334,7 @@ class Cluster:
         self.evict_after_s = 0.0  # seconds after which a dead member is removed automatically; 0: never
         # Whether anti-entropy runs; directed schedules need differences that it would repair.
         self.sweeping = True
+        self.clients_repeat = True  # whether they may send a request again before it has failed
         self.coding = False  # whether an erasure code may be set
         self.least_parity = REPLICAS - 1  # the fewest losses that a whole chunk was meant to survive so far
         self.names: dict[str, str] = {}

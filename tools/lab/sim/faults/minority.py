@@ -16,7 +16,7 @@ from tools.lab.sim.machine.network import LOST
 
 OUTAGES = ("killed", "frozen", "cut off", "cut off one way", "on a bad link", "frozen and removed")
 BESIDES = {
-    "busy key": 10, "peer joins": 8, "peer drains": 8, "false suspicion": 3, "clock jump": 2,
+    "busy key": 4, "peer joins": 8, "peer drains": 8, "false suspicion": 3, "clock jump": 2,
 }  # fmt: skip
 """These may overlap with an outage and with each other."""
 EXPECTED_FAULTS = (*OUTAGES, *BESIDES)
@@ -37,6 +37,7 @@ class MinorityNemesis(Nemesis):
         """`use_busy_key(client, number)` makes one request. Calls with the same number use the same key."""
         super().__init__(cluster, rng, Climate(every_s=1.0))
         self._use_busy_key = use_busy_key
+        cluster.clients_repeat = False
         self._judge = Availability(cluster)
         self._has_outage = self._has_busy_key = False
 

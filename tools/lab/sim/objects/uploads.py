@@ -76,7 +76,7 @@ class SimUploads:
             ISSUED.set(issued)
             return await objects.multipart.complete(self._bucket, key, upload, wanted, conditions=conditions)
 
-        doubtful = self._rng.random() < 0.2
+        doubtful = self._rng.random() < 0.2 and self._cluster.clients_repeat
         if doubtful:
             beside = asyncio.create_task(self._unheeded(complete))
             self._beside.add(beside)

@@ -34,7 +34,7 @@ from tools.lab.sim.faults.nemesis import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Cli
 from tools.lab.sim.faults.survival import Survival
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Op
-from tools.lab.sim.machine.lines import LONG_QUEUE_S, SHORT_QUEUE_S, Lines
+from tools.lab.sim.machine.lines import LONG_QUEUE_S, Lines
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.result import Result
 from tools.lab.sim.machine.run import end_watchers
@@ -173,8 +173,8 @@ class ObjectWorld(ObjectRun):
         if is_slow:
             self.loop.limit_s += SLOW_READS_S
             lines = cluster.network.lines = Lines(self.loop, self.stream("lines"), cluster.zones)
-            if options.minority:  # the simulated network lacks the longer deadlines for full queues (LINK-6)
-                lines.queue_s = SHORT_QUEUE_S
+            if options.minority:
+                lines.widen()
             self.story.faults.update({
                 "slow lines": 1, "long queues": int(lines.queue_s == LONG_QUEUE_S), "lossy lines": int(lines.loss > 0),
                 "unmeasured lines": int(not lines.is_measured),

@@ -1,0 +1,81 @@
+"""What a coordinator does when owners gave no majority: wait for a cause that passes, or name the error."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable
+from peer.replication import messages
+from peer.replication.env import Cluster, Env
+from peer.replication.messages import ABSTAIN, FENCED, IS_FULL, NOT_READY, READ_ONLY
+from peer.replication.quorum import Answers, Owners
+from peer.replication.registers.gates import GateRefused
+from peer.replication.spinup import SpinUps
+
+PAUSE_S = 0.05
+
+
+class Ring(Cluster, Protocol):
+    """What a coordinator needs to know of the ring, besides `Cluster` (`Replica`)."""
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this peer is a member of the epoch in force; in a joint epoch, an old or a new one."""
+
+    @property
+    def spin_ups(self) -> SpinUps: ...
+
+    def owners_of_row(self, row_key: bytes) -> Owners:
+        """The owners of a row in the epoch in force. Raises Unavailable before this peer has joined."""
+
+    def knows_tickets(self, member: str) -> bool: ...
+
+    async def lift_fence(self) -> None:
+        """Try to have the next epoch decided, because owners are fenced and refuse rows until then. A failure raises no
+        error."""
+
+
+async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers]) -> bool:
+    """If rounds under the epoch `tag` failed because the ring is changing or an owner is starting, wait until another
+    attempt may succeed, and return True. Silence is no reason to try again, except that of a joining peer."""
+    refusals = [refusal for answers in rounds for refusal in answers.refusals]
+    epochs = [(reply.tag, member) for member, reply in refusals if isinstance(reply, messages.Stale)]
+    if ring.tag != tag:
+        return True
+    if epochs and max(epochs)[0] > tag:
+        await ring.catch_up(*max(epochs))
+    elif any(reply.status == FENCED for _, reply in refusals):
+        await ring.lift_fence()
+    elif epochs or any(reply in NOT_READY for _, reply in refusals) or _awaits_joiner(ring, rounds):
+        await env.sleep(PAUSE_S)
+    else:
+        return False
+    return True
+
+
+def _awaits_joiner(ring: Ring, rounds: Sequence[Answers]) -> bool:
+    """A joining peer is an owner a moment before it learns that, and accepts connections."""
+    silent = {member for answers in rounds for member, _ in answers.silent}
+    return any(map(ring.may_be_alive, silent & ring.epoch.joining))
+
+
+def error_of(rounds: Sequence[Answers], owners: str = "the owners of this key") -> AtollError:
+    """The error for rounds that changed nothing: GateRefused, Full, ReadOnly, Abstained or Unavailable."""
+    refusals = [reply for answers in rounds for _, reply in answers.refusals if reply not in NOT_READY]
+    if gates := [reply for reply in refusals if isinstance(reply, messages.GateRefusal)]:
+        newest = max(gates, key=lambda gate: gate.generation)
+        return GateRefused(newest.state, newest.generation)
+    statuses = {reply.status for reply in refusals}
+    why = "; ".join(dict.fromkeys(answers.summary() for answers in rounds))
+    if IS_FULL in statuses:
+        return disks_full(why)
+    error = ReadOnly if READ_ONLY in statuses else Abstained if ABSTAIN in statuses else Unavailable
+    return error(f"no majority of {owners} answered ({why}); try again")
+
+
+def disks_full(reports: str) -> Full:
+    return Full(
+        f"too many owners of this key have a full disk ({reports}); `atoll status` says how to make room."
+        " If even deletions fail, free a few MiB outside Atoll, or delete snapshots"
+    )
