@@ -109,6 +109,7 @@ def remedy(error: BaseException) -> str | None:
         return (
             "if another machine of the cluster runs, add --endpoint with its address to --profile NAME;"
             " `atoll profile list` shows the known ones\n"
+            "  if Atoll runs there, its log says why it does not serve: `journalctl -u atoll` after setup\n"
             "  if none runs, start it there: `sudo systemctl start atoll` after setup, else `atoll serve`;"
             " or `atoll dev` for a local trial"
         )
