@@ -7,6 +7,8 @@ WATERMARK-1  A watermark names only commits that were durable when it was writte
     copy, and one that survived a crash or was snapshotted together with the segments never is.
 WATERMARK-2  A watermark that is missing, damaged, behind or of an unrelated member is ignored. Earlier versions do
     not write it, and a full or read-only disk may refuse to.
+WATERMARK-3  After a crash, a copy that lacks only the last seconds looks like the right database. So nothing is freed in the
+    segments of those seconds for a while, and the right database still finds its chunks if it is put back.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from peer.replication import meta
 from peer.replication.agreement.identity import Start, StartHistory
@@ -27,8 +30,10 @@ from peer.storage.sqlite import SqliteRows
 FILE = "watermark"
 JSON_BYTES = 508
 """With its checksum the file is one sector, so it can be overwritten in place: that takes one flush, and no free space."""
-MAX_FORMER_IDS = 16
+MAX_FORMER_IDS = 12
 NO_START = (0, 0)
+ACTIVE_SEGMENTS = 3
+"""A write in progress may involve the open segment, the one before it, and the one that was created in advance."""
 
 
 class Watermark(msgspec.Struct, frozen=True):
@@ -41,6 +46,12 @@ class Watermark(msgspec.Struct, frozen=True):
     """The last start that opened the segments, even if it never voted."""
     former: tuple[str, ...] = ()
     """The ids that this directory had before it rejoined the ring."""
+    newest: int | None = None
+    """The id of the newest segment; None after a clean stop."""
+    spared: tuple[int, int] = (0, 0)
+    """The range of segments that were being written at the last crash (WATERMARK-3)."""
+    spared_s: int = 0
+    """The Unix time of the start after that crash."""
 
     def is_ahead_of(self, member: str, history: StartHistory) -> bool:
         """Whether the database with this member id and history lacks changes that were made with these segments."""
@@ -50,8 +61,20 @@ class Watermark(msgspec.Struct, frozen=True):
 
     def restarted_as(self, member: str) -> Watermark:
         """A new watermark for `member`, which accepts any of its databases but none of an earlier id."""
-        former = [other for other in (*self.former, self.member) if other != member]
-        return Watermark(member, former=tuple(former[-MAX_FORMER_IDS:]))
+        former = tuple(other for other in (*self.former, self.member) if other != member)
+        return replace(self, member=member, start=NO_START, sequence=0, opened=NO_START, former=former)
+
+    def is_sparing(self, now_s: int, period_s: float) -> bool:
+        return abs(now_s - self.spared_s) < period_s  # the clock may have been set back
+
+    def reopened(self, newest: int, now_s: int, period_s: float) -> Watermark:
+        """The watermark for a start that finds segments up to `newest`. After a crash, it spares the last ones."""
+        if self.newest is None:
+            return self
+        first = self.newest + 1 - ACTIVE_SEGMENTS
+        if self.is_sparing(now_s, period_s):
+            first = min(first, self.spared[0])
+        return replace(self, spared=(first, newest + 1), spared_s=now_s)
 
 
 def read(segments: Path) -> Watermark | None:
@@ -71,6 +94,7 @@ def is_older(rows: OfflineRows | SqliteRows, mark: Watermark) -> bool:
 
 def write(segments: Path, watermark: Watermark) -> None:
     """Blocks until it is durable. Raises OSError."""
+    watermark = replace(watermark, former=watermark.former[-MAX_FORMER_IDS:])
     body = msgspec.json.encode(watermark).ljust(JSON_BYTES)
     with open(os.open(segments / FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
         if not os.fstat(file.fileno()).st_size:

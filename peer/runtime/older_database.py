@@ -47,7 +47,7 @@ class Older(rejoin.Forgot):
     """The database of the member with the id `member` is older than the disk's watermark `mark`."""
 
     def __init__(self, directory: DataDir, member: str, mark: Watermark) -> None:
-        super().__init__(f"the database {directory.rows_path.resolve()} is an old copy")
+        super().__init__(f"the database {directory.rows_path.resolve()} is older than its disk")
         self.member, self.mark = member, mark
 
 
@@ -57,10 +57,10 @@ def approval(data: Path) -> str:
 
 def remedy(data: Path) -> str:
     return (
-        "It may be a copy, or from the stale half of a mirror: put the newer database back, and restart Atoll. If that"
-        " is lost, start all other machines, and the disk rejoins by itself if they have the data. If only some"
-        " do, `atoll status` there says how to go on. Otherwise accept the loss of all changes since the copy was"
-        f" made: `{approval(data)}`. If a copy has served in place of this database, first read"
+        "The disk has since run with another copy of the database, such as the other half of a mirror: put that database"
+        " back, and restart Atoll. If it is lost, start all other machines, and the disk rejoins by itself if they have"
+        " the data. If only some do, `atoll status` there says how to go on. Otherwise, or if this one is the right"
+        f" one, accept the loss of what only the other copy has: `{approval(data)}`. See"
         ' "A database is older than its disk" in docs/troubleshoot.md.'
     )
 

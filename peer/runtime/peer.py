@@ -92,7 +92,7 @@ class Peer:
         self._replica = self._parts.replica
         self._twin = None if shared is None else Twin(self._parts, directory, shared)
         self._resignation = Resignation(self._parts, shared, self._twin)
-        self._watermark = WatermarkKeeper(self._parts, directory.segments_path)
+        self._watermark = WatermarkKeeper(self._parts, directory, config.erase_after_s)
         self.me = self._parts.me
         self._parts.cluster_keys.on_change = self._use_keys
 
@@ -127,7 +127,7 @@ class Peer:
         newest = None if before is None else await self._check_membership(before)
         await self._enter_ring()
         await self._replica.begin()
-        await self._watermark.write()
+        await self._watermark.begin()
         if newest is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
             with suppress(Full, ReadOnly):  # a full disk still serves reads
                 await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)

@@ -1,22 +1,23 @@
-"""Writes the disk's watermark (`peer.recovery.watermark`) at the start, after chunks have changed, and at the stop.
+"""Writes the disk's watermark (`peer.recovery.watermark`) at the start, after data has changed, and at the stop.
 
-No put waits for it, and it wakes no idle disk. So after a crash it lacks the last seconds, and the small objects that were
-stored in the database alone since the last chunk.
+No put waits for it, so after a crash it lacks the last seconds. It follows registers and chunks, whose writes wake the disk
+anyway (SPIN-1). It ignores the peer's own bookkeeping, so that an idle disk keeps sleeping.
 """
 
 from __future__ import annotations
 
 import logging
 from functools import partial
-from pathlib import Path
 from typing import NoReturn
 
 from msgspec.structs import replace
 
 from peer.jobs.loops import every
 from peer.recovery import watermark
+from peer.replication.registers.acceptor import Stored
 from peer.runtime.assembly import Assembly
 from peer.runtime.segment_check import in_thread
+from peer.storage.datadir import DataDir
 
 log = logging.getLogger(__name__)
 
@@ -24,33 +25,59 @@ EVERY_S = 3.0
 
 
 class WatermarkKeeper:
-    def __init__(self, parts: Assembly, segments: Path) -> None:
-        self._parts, self._segments = parts, segments
-        self._written = parts.watermark
+    def __init__(self, parts: Assembly, directory: DataDir, spare_s: float) -> None:
+        """`spare_s` is how long the last segments are spared after a crash (WATERMARK-3)."""
+        self._parts, self._segments, self._spare_s = parts, directory.segments_path, spare_s
+        self._is_database_apart = (
+            directory.rows_path.parent.is_symlink() or parts.vitals.rows is not parts.vitals.segments
+        )
+        self._mark = self._written = parts.watermark or watermark.Watermark(parts.me)
         self._chunk_changes = -1
-        self._was_busy = self._is_failing = False
+        self._is_due = self._is_failing = self._is_sparing = False
+        parts.replica.acceptor.watchers.append(self._on_stored)
+
+    async def begin(self) -> None:
+        """Call this after the start is durable (WATERMARK-1), and before the workers free anything."""
+        parts, found = self._parts, self._mark
+        if found.member != parts.me:
+            self._mark = found.restarted_as(parts.me)
+        if self._is_database_apart:
+            self._mark = self._mark.reopened(parts.files.newest, self._now_s(), self._spare_s)
+        self._is_sparing = self._mark.is_sparing(self._now_s(), self._spare_s)
+        if self._is_sparing:
+            parts.files.spare(range(*self._mark.spared))
+        parts.healing.scrub.unerased = {*range(*found.spared), *range(*self._mark.spared)}
+        await self.write(is_running=True)
 
     async def watch(self) -> NoReturn:
         """Call this once the peer may vote."""
-        await every(self._parts.env, EVERY_S, self._follow_chunks, "the watermark")
+        await every(self._parts.env, EVERY_S, self._follow, "the watermark")
 
-    async def _follow_chunks(self) -> None:
-        stats = self._parts.files.stats
+    def _now_s(self) -> int:
+        return self._parts.env.wall_us() // 1_000_000
+
+    def _on_stored(self, _: Stored) -> None:
+        self._is_due = True
+
+    async def _follow(self) -> None:
+        files = self._parts.files
+        if self._is_sparing and (files.full or not self._mark.is_sparing(self._now_s(), self._spare_s)):
+            self._is_sparing = False
+            files.spare(range(0))
+        stats = files.stats
         changes = stats["appends"] + stats["punched_bytes"]
         is_busy, self._chunk_changes = changes != self._chunk_changes, changes
-        if is_busy or self._was_busy:  # once more afterwards, since an object is committed after its chunks
-            await self.write()
-        self._was_busy = is_busy
+        if is_busy or self._is_due or self._is_failing:
+            self._is_due = is_busy  # once more afterwards, since a chunk's row is committed after its bytes
+            await self.write(is_running=True)
 
-    async def write(self) -> None:
-        """Call this only after the start is durable (WATERMARK-1). A failure is only logged."""
+    async def write(self, *, is_running: bool = False) -> None:
+        """Unless `is_running`, this records a clean stop. A failure is only logged."""
         parts, identity = self._parts, self._parts.replica.identity
-        mark = self._written or watermark.Watermark(parts.me)
-        if mark.member != parts.me:
-            mark = mark.restarted_as(parts.me)
-        mark = replace(mark, opened=identity.start)
+        mark = replace(self._mark, opened=identity.start, newest=parts.files.newest if is_running else None)
         if identity.confirmed:
             mark = replace(mark, start=identity.start, sequence=parts.rows.sequence)
+        self._mark = mark
         if mark == self._written:
             return
         try:

@@ -197,7 +197,13 @@ def _steps_for_older_database(machine: str, approval: str) -> list[Step]:
     purpose = f"run this on {machine} to accept the loss of what only they had"
     return [
         step("restart", machine=machine, purpose=remark),
-        step("run", machine=machine, purpose=purpose, command=approval, otherwise="they are lost"),
+        step(
+            "run",
+            machine=machine,
+            purpose=purpose,
+            command=approval,
+            otherwise="they are lost, or were the wrong ones",
+        ),
     ]
 
 

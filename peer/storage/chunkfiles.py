@@ -465,6 +465,12 @@ class ChunkFiles:
             self._work.notify_all()
             return accepted
 
+    def spare(self, segments: range) -> None:
+        """Postpone all punches in these segments until the next call."""
+        with self._lock:
+            self._machine.spared = segments
+            self._work.notify_all()
+
     # --- reading ---
 
     def read(self, extent: Extent, name: bytes, buffer: Buffer, *, direct: bool = False) -> int:

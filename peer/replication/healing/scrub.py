@@ -123,6 +123,8 @@ class Scrub(Worker):
         """Called at the end of each pass."""
         self.on_unrepaired: Callable[[bytes], None] = lambda key: None
         """Called with the key of a damaged register each time that its repair fails."""
+        self.unerased: set[int] = set()
+        """Segments besides the newest in which the last process may have left deleted records."""
         self._notes = meta.Notes(self.env, rows)
         self.ended_us: int = self._notes.load(_ENDED, 0)
         """When the last pass ended; 0 if none has."""
@@ -666,14 +668,16 @@ class Scrub(Worker):
     async def _delete_strays(self, newest: int = 0) -> None:
         """Have records that no row names punched (`_reclaim`), in each adopted segment of an earlier start in which
         they take more than SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`. With
-        `newest`, only so many segments count, and there is no slack: it would hide a small deleted chunk."""
+        `newest`, only so many segments and those in `unerased` count, and there is no slack: it would hide a small
+        deleted chunk."""
         wasting = self.env.future()
         self._disk.waste(wasting.set_result)
         waste = await wasting
         if isinstance(waste, AtollError):
             raise waste
         slack_bytes = 0 if newest else SLACK_BYTES
-        for segment in [s for s in sorted(waste)[-newest:] if waste[s] > slack_bytes]:
+        segments = {*sorted(waste)[-newest:], *(self.unerased & waste.keys())}
+        for segment in [s for s in sorted(segments) if waste[s] > slack_bytes]:
             result = await self._with_buffer(partial(self._reclaim, segment))
             if isinstance(result, AtollError):
                 self.last_error = str(result)

@@ -5,13 +5,17 @@ from __future__ import annotations
 import errno
 import re
 import shutil
+import signal
 import socket
 import subprocess
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from peer.recovery import watermark
+from peer.storage.offline import OfflineRows
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.tools import content
 from tests.support.cluster.world import FEW
@@ -42,7 +46,8 @@ def test_the_stale_half_of_a_mirror_changes_nothing_and_the_current_one_serves_a
         made.wait_for_log(IS_OLDER, 3)
         assert f"the database of {first} is not moved" in made.log
         wait_until(lambda: is_closed(made.machine.port), "clients are sent elsewhere")
-        assert "put the newer database back" in made.log and f"`touch {first}/use-this-disk`" in made.log
+        assert "if Atoll runs there, its log says" in made.world.atoll("--patience", "1", "status").stderr
+        assert "put that database back" in made.log and f"`touch {first}/use-this-disk`" in made.log
         made.stop()
         assert made.data_disks() == before
 
@@ -97,21 +102,83 @@ def test_a_file_whose_bytes_were_freed_since_the_copy_is_not_called_well(tmp_pat
         made.world.wait_healthy()
 
 
+def last_commit(made: Site) -> int:
+    with closing(OfflineRows(made.machine.disks[-1] / "rows" / "atoll.db")) as rows:
+        return rows.sequence
+
+
+def copy_while_running(made: Site) -> None:
+    shutil.rmtree(older := made.machine.place / "older-ssd")
+    disks = range(len(made.machine.disks))
+    for disk in disks:
+        made.machine.signal_peer(disk, signal.SIGSTOP)
+    copy(made.ssd, older)
+    for disk in disks:
+        made.machine.signal_peer(disk, signal.SIGCONT)
+
+
 @pytest.mark.slow
-def test_a_copy_from_the_middle_of_a_run_is_noticed_after_a_crash(tmp_path: Path) -> None:
+def test_a_copy_that_lacks_any_kind_of_change_is_noticed_after_a_crash(tmp_path: Path) -> None:
+    def wait_for_watermark(change: Callable[[], object]) -> None:
+        before = last_commit(made)
+        change()
+        wait_until(lambda: watermark.read(segments).sequence > before, "the watermark follows")
+
     with site(tmp_path, 1, 1) as made:
-        shutil.rmtree(older := made.machine.place / "older-ssd")
+        segments = made.machine.disks[0] / "segments"
+        made.machine.environment |= {"ATOLL_SCRUB_EVERY": "30d", "ATOLL_GARBAGE_AFTER": "1h"}
         made.start()
         made.world.wait_healthy()
-        copy(made.ssd, older)
-        made.store("last")
-        segments = made.machine.disks[0] / "segments"
-        stored = watermark.read(segments).sequence
-        wait_until(lambda: watermark.read(segments).sequence > stored, "the watermark follows the chunks")
+        wait_for_watermark(lambda: made.store("large"))
+        wait_for_watermark(lambda: made.run("mb", "other"))
+        wait_for_watermark(lambda: made.delete("old/0"))
+        copy_while_running(made)
+        wait_for_watermark(lambda: made.store("small", count=0))
         made.machine.kill()
         made.exchange(rows="older")
         made.start()
         made.wait_for_log(IS_OLDER)
+        made.stop()
+        made.put_back()
+        made.start()
+        made.world.wait_healthy()
+        assert not made.wrong_files()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("disks", "unaware"), [(1, 1), (3, 3), (3, 2)])
+def test_a_copy_that_passes_after_a_crash_costs_no_file_of_the_original(
+    tmp_path: Path, disks: int, unaware: int
+) -> None:
+    """WATERMARK-3. The `unaware` disks get their earlier watermarks back, as if the crash had come before the next."""
+    with site(tmp_path, 1, disks) as made:
+        made.start()
+        made.world.wait_healthy()
+        folders = [disk / "segments" for disk in made.machine.disks]
+        marks = list(map(watermark.read, folders))
+        copy_while_running(made)
+        copied = last_commit(made)
+        made.store("last")
+        wait_until(lambda: watermark.read(folders[-1]).sequence > copied, "the watermark follows")
+        made.machine.kill()
+        for folder, mark in zip(folders[:unaware], marks, strict=False):
+            watermark.write(folder, mark)
+        made.exchange(rows="older")
+        for _ in range(2):
+            made.start()
+            made.world.wait_healthy()
+            for _ in range(2):
+                made.wait_for_scrubs()
+            made.stop()
+
+        made.put_back()
+        made.start()
+        made.wait_for_log(IS_OLDER, disks)
+        made.accept_loss()
+        made.machine.wait_ready()
+        assert not made.wrong_files()
+        assert "if this one is the right one" in made.log and "old copy" not in made.log
+        made.world.wait_healthy()
 
 
 @pytest.mark.slow

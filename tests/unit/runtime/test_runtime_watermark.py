@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
 from pathlib import Path
+from unittest.mock import Mock, patch
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
+from peer.base.buffers import Buffer
 from peer.recovery import watermark
 from peer.recovery.watermark import MAX_FORMER_IDS, Watermark
+from peer.replication import meta
 from peer.replication.agreement.identity import StartHistory
+from peer.replication.env import durable
+from peer.runtime.watermark_keeper import WatermarkKeeper
+from tests.support.storage.real_store import Owner, owner_in
+from tests.support.waiting import until
 
 ME, OTHER = "a" * 16, "b" * 16
 
@@ -58,11 +69,12 @@ def test_the_largest_watermark_fits_one_sector_and_any_damage_voids_it(tmp_path:
     for number in range(2 * MAX_FORMER_IDS):
         mark = mark.restarted_as(f"{number:016}")
     most = (1 << 32, 1 << 63)
-    mark = Watermark(mark.member, most, 1 << 63, most, mark.former)
+    mark = Watermark(mark.member, most, 1 << 63, most, mark.former, 10**8, (10**8, 10**8), 1 << 34)
     assert watermark.read(tmp_path) is None
     watermark.write(tmp_path, mark)
     stored = (file := tmp_path / watermark.FILE).read_bytes()
-    assert len(stored) == 512 and watermark.read(tmp_path) == mark
+    assert len(stored) == 512
+    assert watermark.read(tmp_path) == replace(mark, former=mark.former[-MAX_FORMER_IDS:])
     for at in range(0, len(stored), 7):
         for damaged in (stored[:at], stored[:at] + bytes([stored[at] ^ 1]) + stored[at + 1 :]):
             file.write_bytes(damaged)
@@ -73,3 +85,66 @@ def test_the_watermark_of_0_32_0_is_read(tmp_path: Path) -> None:
     body = f'{{"member":"{ME}","start":[3,77],"sequence":912,"opened":[4,5],"former":["{OTHER}"]}}'
     (tmp_path / "watermark").write_bytes(bytes.fromhex("b50b1075") + body.encode().ljust(508))
     assert watermark.read(tmp_path) == Watermark(ME, (3, 77), 912, (4, 5), (OTHER,))
+
+
+SPARE_S, NOW_S = 100, 1_800_000_000
+
+
+async def started_keeper(owner: Owner, home: Path, now_s: int = NOW_S) -> tuple[WatermarkKeeper, Mock]:
+    parts = Mock(me=ME, rows=owner.rows, files=owner.files, watermark=watermark.read(home / "segments"))
+    parts.env.wall_us.return_value = now_s * 10**6
+    parts.replica.identity.start, parts.replica.acceptor.watchers = (1, 1), []
+    keeper = WatermarkKeeper(parts, Mock(segments_path=home / "segments"), SPARE_S)
+    await keeper.begin()
+    for _ in range(2):
+        await keeper._follow()
+    return keeper, parts
+
+
+def test_the_watermark_follows_registers_even_after_a_failure_but_no_bookkeeping(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with owner_in(tmp_path) as owner:
+            keeper, parts = await started_keeper(owner, tmp_path)
+            await durable(owner.env, partial(owner.rows.commit, [meta.write(b"scrub", b"")]))
+            await keeper._follow()
+            assert watermark.read(tmp_path / "segments").sequence < owner.rows.sequence
+            for watcher in parts.replica.acceptor.watchers:
+                watcher(Mock())
+            with patch.object(watermark, "write", side_effect=OSError):
+                await keeper._follow()
+            await keeper._follow()
+            assert watermark.read(tmp_path / "segments").sequence == owner.rows.sequence
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("end", ["time", "full disk"])
+def test_after_a_crash_the_last_chunks_are_freed_only_later(tmp_path: Path, end: str) -> None:
+    """WATERMARK-3. A clean restart in between neither ends nor prolongs that."""
+
+    async def scenario() -> None:
+        async with owner_in(tmp_path) as owner:
+            await started_keeper(owner, tmp_path)
+            await owner.receive(b"only the right database names this")
+        async with owner_in(tmp_path) as owner:
+            keeper, _ = await started_keeper(owner, tmp_path)
+            await keeper.write()
+        async with owner_in(tmp_path) as owner:
+            keeper, parts = await started_keeper(owner, tmp_path, NOW_S + SPARE_S - 1)
+            ((_, extent),) = owner.files.scan(1, Buffer(4096))
+            assert owner.files.stray(extent) and 1 in parts.healing.scrub.unerased
+            assert not owner.files._machine.has_dying and not owner.files.is_erased(extent)
+            if end == "time":
+                parts.env.wall_us.return_value += 10**6
+            with patch.object(type(owner.files), "full", end == "full disk"):
+                await keeper._follow()
+            await until(lambda: owner.files.stats["punched_bytes"])
+
+    asyncio.run(scenario())
+
+
+def test_a_second_crash_or_a_new_id_keeps_the_segments_of_the_first_crash_spared() -> None:
+    first = Watermark(ME, newest=10).reopened(12, NOW_S, SPARE_S)
+    assert first.spared == first.restarted_as(OTHER).spared == (8, 13)
+    assert replace(first, newest=20).reopened(20, NOW_S + 1, SPARE_S).spared == (8, 21)
+    assert replace(first, newest=20).reopened(20, NOW_S + SPARE_S, SPARE_S).spared == (18, 21)

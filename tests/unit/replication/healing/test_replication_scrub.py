@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import nullcontext
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -403,3 +404,15 @@ def test_a_quarantined_chunk_is_live_again_only_if_its_bytes_are_intact_and_stil
         assert store.find(name) not in (first, None) and not store.damaged
 
     simulate_stores(scenario)
+
+
+def test_a_start_searches_the_newest_segments_and_those_whose_erasing_was_postponed() -> None:
+    async def scenario(world: SimPeers, a: Store) -> None:
+        scrub = scrubbing(Collected(a, walks=False))
+        scrub.unerased, scrub._disk = {0, 2}, Mock()
+        scrub._disk.waste = lambda done: done(dict.fromkeys(range(1, 9), 4096))
+        scrub._disk.reclaim.side_effect = lambda segment, buffer, names, done: done(1)
+        await scrub._delete_strays(newest=3)
+        assert {call.args[0] for call in scrub._disk.reclaim.call_args_list} == {2, 6, 7, 8}
+
+    simulate_stores(scenario, peers=1)
