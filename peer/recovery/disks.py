@@ -49,11 +49,7 @@ class Disk:
         except (NotFound, Corrupt) as error:
             self.problem(f"{error}; its chunks can be read, but not its buckets and objects")
         with suppress(Corrupt):  # whoever reads the damaged rows reports that
-            if (
-                self.rows
-                and (mark := watermark.read(path / "segments"))
-                and watermark.is_older(self.rows, mark)
-            ):
+            if self.rows and watermark.is_older(self.rows, watermark.read(path / "segments")):
                 self.problem(f"the database of {path} is older than the disk, so it lacks the latest changes")
         self.segments = OfflineSegments(path / "segments", self.problem)
 

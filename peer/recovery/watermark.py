@@ -86,10 +86,10 @@ def read(segments: Path) -> Watermark | None:
     return None
 
 
-def is_older(rows: OfflineRows | SqliteRows, mark: Watermark) -> bool:
+def is_older(rows: OfflineRows | SqliteRows, mark: Watermark | None) -> bool:
     """Whether the database lacks changes that the watermark names. Raises Corrupt."""
     member = (meta.load(rows, b"member") or b"").decode()
-    return mark.is_ahead_of(member, StartHistory.of(rows, rows.sequence))
+    return mark is not None and mark.is_ahead_of(member, StartHistory.of(rows, rows.sequence))
 
 
 def write(segments: Path, watermark: Watermark) -> None:

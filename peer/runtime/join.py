@@ -14,7 +14,7 @@ import logging
 import random
 import secrets
 import socket
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
 from gossip.record import Record
@@ -315,7 +315,7 @@ async def check_membership(
     prevent a start: a peer that was removed learns it later. Returns the newest epoch.
     """
     replies = await _ask_for_epochs(peers, places, chance)
-    newest = _newest_in(replies.values(), epoch) or epoch
+    newest = max([epoch, *_epochs_in(replies.values())], key=lambda known: known.order)
     answered = any(not isinstance(reply, BaseException) for reply in replies.values())
     refused = rejects = ""
     for address, reply in replies.items():
@@ -339,7 +339,8 @@ async def check_membership(
 
 async def newest_epoch(peers: Peers, places: Sequence[tuple[str, int]]) -> Epoch | None:
     """The newest epoch that the peers at `places` know; None if none of them answers."""
-    return _newest_in((await _ask_for_epochs(peers, places, CHANCE)).values())
+    replies = await _ask_for_epochs(peers, places, CHANCE)
+    return max(_epochs_in(replies.values()), key=lambda known: known.order, default=None)
 
 
 async def _ask_for_epochs(
@@ -350,15 +351,13 @@ async def _ask_for_epochs(
     return dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
 
 
-def _newest_in(replies: Iterable[list[Any] | BaseException], *own: Epoch) -> Epoch | None:
-    epochs = list(own)
+def _epochs_in(replies: Iterable[list[Any] | BaseException]) -> Iterator[Epoch]:
     for reply in replies:
+        if isinstance(reply, BaseException):
+            continue
         with contextlib.suppress(ValueError):
-            if not isinstance(reply, BaseException) and isinstance(
-                ok := messages.EpochGet.reply_in(reply), EpochOk
-            ):
-                epochs.append(Epoch.decode(ok.epoch))
-    return max(epochs, key=lambda epoch: epoch.order, default=None)
+            if isinstance(ok := messages.EpochGet.reply_in(reply), EpochOk):
+                yield Epoch.decode(ok.epoch)
 
 
 async def admit(

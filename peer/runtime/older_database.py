@@ -68,8 +68,7 @@ def remedy(data: Path) -> str:
 def is_older(data: Path) -> bool:
     """Whether the database of a stopped peer is older than its disk. Raises AtollError or OSError if it is unreadable."""
     with closing(OfflineRows(data / "rows" / DATABASE)) as rows:
-        mark = watermark.read(data / "segments")
-        return mark is not None and watermark.is_older(rows, mark)
+        return watermark.is_older(rows, watermark.read(data / "segments"))
 
 
 def was_asked(data: Path) -> bool:
