@@ -12,6 +12,8 @@ from typing import Final
 # --- libraries
 
 TOO_MANY_HEADERS: Final = re.compile("(?i)too many headers")
+BODY_LENGTH: Final = re.compile("^[^:]*(Content-Length|Transfer-Encoding)")
+HTTP_2: Final = re.compile("^Pause on PRI")
 """Of aiohttp."""
 NO_MATCHING_KEY: Final = re.compile("(?i)no matching keys")
 """Of pyrage."""

@@ -2,7 +2,9 @@
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
 - A client gets its last answer even if invalid input or queued requests follow.
-- A request for an upgrade, or with a trailer, is the last of its connection.
+- An offer of `h2c` is ignored. A request for another upgrade, or with a trailer, is the last of its connection.
+- The last answer of a connection says so in its head.
+- A target in absolute form (`GET http://host/path`) reaches the handler as a path and a Host header.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
@@ -12,17 +14,19 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, cast
 
-from aiohttp import StreamReader, web
+from aiohttp import StreamReader, hdrs, web
 from aiohttp.http import RawRequestMessage
-from aiohttp.http_exceptions import InvalidURLError, LineTooLong
+from aiohttp.http_exceptions import BadStatusLine, InvalidURLError, LineTooLong
 from aiohttp.web_protocol import RequestHandler
+from multidict import CIMultiDictProxy
 
 from peer.base.failures import caught, in_short
-from peer.base.uncoded import TOO_MANY_HEADERS
+from peer.base.uncoded import BODY_LENGTH, HTTP_2, TOO_MANY_HEADERS
 from peer.http.outflow import Outflow
 from peer.objects.callers import ADDRESS
 
@@ -37,6 +41,8 @@ MAX_HEAD_BYTES = 128 * 1024
 come."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 _END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
+_H2C = b"\r\nUpgrade: h2c\r\n"
+_ABSOLUTE_TARGET = re.compile(r"(?i)(https?)://(?:[^/?#]*@)?([^/?#]*)/?(.*)")
 
 
 def encoded(response: web.Response) -> bytes:
@@ -53,6 +59,47 @@ def encoded(response: web.Response) -> bytes:
 def _note_address(transport: asyncio.BaseTransport) -> None:
     address = transport.get_extra_info("peername")
     ADDRESS.set(str(address[0]) if address else "")
+
+
+def _without_h2c(data: bytes) -> bytes:
+    """Remove the offer of HTTP/2, which Java's HttpClient makes with each request. `data` must begin within a head."""
+    at = data.find(_H2C, 0, MAX_LINE_BYTES)
+    # Behind an empty line it is part of a body. That line may have begun in the previous read.
+    if at < 0 or data[0] in b"\r\n" or b"\n\r\n" in data[: at + 2]:
+        return data
+    return data.replace(_H2C, b"\r\n", 1)
+
+
+def _in_origin_form(message: RawRequestMessage) -> RawRequestMessage:
+    """Split an absolute target into a path and the Host header, which it overrides (RFC 9112, 3.2.2)."""
+    if (target := _ABSOLUTE_TARGET.fullmatch(message.path)) is None:
+        return message
+    scheme, host, path = target.groups()
+    headers, usual_port = message.headers.copy(), ":80" if scheme.lower() == "http" else ":443"
+    # Another spelling of the same host stays, because it may be signed.
+    if headers.get(hdrs.HOST, "").lower().removesuffix(usual_port) != host.lower().removesuffix(usual_port):
+        headers[hdrs.HOST] = host
+    return message._replace(path=f"/{path}", headers=CIMultiDictProxy(headers))
+
+
+def _remedy(error: BaseException | None, reason: str) -> str:
+    """What a client can do about a request that the parser refuses for this reason."""
+    if isinstance(error, InvalidURLError):
+        return "percent-encode its path"
+    if isinstance(error, BadStatusLine) or HTTP_2.search(reason):
+        return "this port speaks only HTTP/1.1"
+    if BODY_LENGTH.search(reason):
+        return (
+            "the length of its body is unclear; send either one Content-Length, or Transfer-Encoding: chunked"
+        )
+    return "a header or a chunk is missing or malformed"
+
+
+class _Request(web.BaseRequest):
+    @property
+    def keep_alive(self) -> bool:
+        """aiohttp reads this when it makes the head of the answer, which may be long before the handler ends."""
+        return cast(Connection, self.protocol).takes_more_after(self) and not self._message.should_close
 
 
 class HttpServer(web.Server):
@@ -89,14 +136,16 @@ class HttpServer(web.Server):
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
     ) -> web.BaseRequest:
         """Make the request object, and note its body as that of the request being answered (`connection.owed`). Mark
-        it as the last one of its connection if it asks for an upgrade, or the server stops or sheds."""
+        it as the last one of its connection if it asks for an upgrade."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.begin_answer(content)
-        # aiohttp drops what it read behind an upgrade to `h2c`, so the rest of a body could pass for a request.
-        connection.expects_input |= message.upgrade
-        if message.upgrade or self._leaving or self.sheds:
+        # aiohttp drops what it read behind an unknown upgrade, so the rest of a body could pass for a request.
+        if message.upgrade:
+            connection.expects_input = True
             message = message._replace(should_close=True)
-        return web.BaseRequest(message, content, connection, writer, task, self._loop)
+        if not message.path.startswith("/"):
+            message = _in_origin_form(message)
+        return _Request(message, content, connection, writer, task, self._loop)
 
     def connection_made(self, handler: RequestHandler, transport: Any) -> None:
         """Count the connection, and set the context variable ADDRESS to the client's address."""
@@ -134,6 +183,7 @@ class Connection(RequestHandler):
     def __init__(self, server: HttpServer, **options: Any) -> None:
         """`server` renders the refusals of this connection. `options` are those of aiohttp's RequestHandler."""
         super().__init__(server, **options)
+        self._server = server
         self._refuse = server.refuse
         self._outflows = server.outflows
         self.outflow: Outflow
@@ -196,6 +246,8 @@ class Connection(RequestHandler):
             return
         in_head = self._newest is None or self._newest.is_eof()
         known = len(self._messages)
+        if in_head and not known and data:  # behind queued requests the parser may hold input back
+            data = _without_h2c(data)
         self._parse(data)
         if len(self._messages) > known:
             message, content = self._messages[-1]
@@ -283,13 +335,22 @@ class Connection(RequestHandler):
         self._ended = bool(contents) and half_open  # a TLS connection cannot stay half open
         return self._ended
 
+    def _may_have_trailer(self, request: web.BaseRequest) -> bool:
+        return hdrs.TRANSFER_ENCODING in request.headers and request.content is not self._without_trailer
+
+    def takes_more_after(self, request: web.BaseRequest) -> bool:
+        """Whether another request may follow. It may not while the server stops or sheds, after an incomplete
+        body, or after a trailer, which aiohttp would make a header of the next request."""
+        if self._server._leaving or self._server.sheds:
+            return False
+        is_complete = request.content.is_eof() and request.content.exception() is None
+        return is_complete and not self._may_have_trailer(request)
+
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
-        if "Transfer-Encoding" in request.headers and self.owed is not self._without_trailer:
-            resp.force_close()  # aiohttp would make a trailer a header of the next request
-            self.expects_input = True
+        self.expects_input |= self._may_have_trailer(request)
         finished = await super().finish_response(request, resp, start_time)
         self.owed = None
         self._sent_last_answer = not finished[0].keep_alive
@@ -327,11 +388,7 @@ class Connection(RequestHandler):
             response = self._refuse(*TOO_LARGE, f"a request may have {MAX_HEADERS} headers; send fewer")
         else:
             told = " ".join((message or str(exc)).split())[:200]
-            remedy = (
-                "percent-encode its path"
-                if isinstance(exc, InvalidURLError)
-                else "this port speaks only HTTP/1.1"
-            )
+            remedy = _remedy(exc, told)
             response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({told})")
         response.force_close()
         return response

@@ -26,6 +26,7 @@ from peer.base.requestid import CURRENT, is_sane
 from peer.errors import AtollError, Invalid, Lost, StartupError
 from peer.http.accesslog import ACCESS_LOG
 from peer.http.accounting import GONE, OTHER
+from peer.http.bodies import BODY_ERRORS
 from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
 from peer.http.sharing import SharedPort
@@ -46,6 +47,8 @@ FAREWELL_S = 0.3
 """How long a stopping server waits for clients to close their connections (`HttpServer.farewell`). A client that sends
 requests at shorter intervals than this learns in time that the connection ends."""
 BACKLOG = 1024
+MAX_SKIPPED_BYTES = 256 * 1024
+SKIP_S = 1.0
 
 ContextT = TypeVar("ContextT", bound=Context)
 
@@ -149,8 +152,8 @@ class Server(ABC, Generic[ContextT]):
         """Answer one request: call `answer`, render its error if any, count it, and audit it as `Call.audit` says.
 
         The request's id is the client's x-request-id if that is usable, else a new one. A Transfer-Encoding other than
-        chunked gets 501. If the request's body has not arrived completely, an answer that is not yet sent closes the
-        connection.
+        chunked gets 501. If the request's body has not arrived completely, the answer closes the connection,
+        unless the rest is short and comes soon.
 
         Raises only CancelledError, and any ConnectionError of `answer`. Both are counted as GONE. A 400 after the
         connection broke, as in the middle of an upload, is returned, but also counted as GONE.
@@ -218,9 +221,8 @@ class Server(ABC, Generic[ContextT]):
                 headers.update(call.extra_headers)
             if call.method != "HEAD" and isinstance(response, web.Response) and (body := response.body):
                 requests.body_bytes_out += len(body)  # type: ignore[arg-type]
-            if not request.content.is_eof() or request.content.exception() is not None:
-                # The request's body was not read to its end. Its rest would be taken for the next request.
-                response.force_close()
+            if not request.content.is_eof():
+                await _skip_short_body(request)
         return response
 
     async def _audit(self, call: Call[ContextT], audited: tuple[str, str], ended: str) -> None:
@@ -266,6 +268,15 @@ class Server(ABC, Generic[ContextT]):
         """Return the answer to plain HTTP on a port that speaks TLS, and count the request."""
         error = Invalid("this port speaks TLS: write https:// in the address", code="TlsRequired")
         return encoded(self._refuse(error.status, error.code, str(error)))
+
+
+async def _skip_short_body(request: web.BaseRequest) -> None:
+    """Discard the rest of a short body that is on its way. If the answer overtook it, nginx would close its client's
+    connection without saying so, and the client's next request would fail."""
+    if 0 < (request.content_length or 0) <= MAX_SKIPPED_BYTES and hdrs.EXPECT not in request.headers:
+        with suppress(TimeoutError, *BODY_ERRORS):
+            async with asyncio.timeout(SKIP_S):
+                await request.release()
 
 
 def _check_codings(codings: str) -> None:

@@ -19,6 +19,7 @@ from peer.client.trust import trust
 from peer.http.protocol import HttpServer
 from peer.tls.certificates import Certificates, Files
 from tests.support.network.certificates import new_authority, put_pair
+from tests.support.s3.inside import Wire
 from tests.support.waiting import until
 
 DEADLINE_S = 60.0
@@ -65,6 +66,8 @@ class Served:
             await response.prepare(request)
             await response.write_eof()
             await until(lambda: request.protocol._messages, DEADLINE_S)
+        elif request.path == "/streamed":
+            await response.prepare(request)
         elif request.path == "/paused":
             await until(lambda: not transport.is_reading(), DEADLINE_S)
         elif request.path == "/large":
@@ -74,7 +77,7 @@ class Served:
             with pytest.raises(HttpProcessingError):
                 await request.read()
             response.set_status(422)
-        if request.path not in ("/slow", "/skip", "/early"):
+        if request.path not in ("/slow", "/skip", "/early", "/streamed"):
             response.force_close()
         return response
 
@@ -157,11 +160,11 @@ def test_a_request_behind_the_last_answer_is_discarded(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"some text"], ids=["no body", "body"])
-@pytest.mark.parametrize("protocol", [b"websocket", b"h2c"])
+@pytest.mark.parametrize("protocol", [b"websocket", b"TLS/1.2"])
 def test_an_upgrade_request_is_the_last_of_its_connection(
     tmp_path: Path, protocol: bytes, body: bytes
 ) -> None:
-    """aiohttp drops the head behind `h2c`, and would take that request's body for a request."""
+    """aiohttp drops the head behind an unknown protocol, and would take that request's body for a request."""
     upgrade = head(b"/skip", UPGRADE % protocol + b"Content-Length: %d\r\n" % len(body)) + body
     inner = head(b"/skip") + REST
 
@@ -172,6 +175,52 @@ def test_an_upgrade_request_is_the_last_of_its_connection(
         assert statuses(link, 1) == []
 
     Served(tmp_path, False).run(play)
+
+
+def test_input_behind_an_upgrade_request_does_not_reset_the_connection(tmp_path: Path) -> None:
+    def play(link: socket.socket) -> None:
+        link.sendall(head(b"/skip", UPGRADE % b"websocket"))
+        assert statuses(link, 2) == [200]
+        link.sendall(REST)
+
+    Served(tmp_path, False).run(play)
+
+
+def test_an_offer_of_h2c_loses_no_request_and_changes_no_body_wherever_a_read_ends() -> None:
+    body = b"\r\nUpgrade: h2c\r\n" * 2
+    length = b"Content-Length: %d\r\n" % len(body)
+    sent = head(b"/", length + UPGRADE % b"h2c") + body + (head(b"/", length) + body) * 2
+
+    async def echo(request: web.BaseRequest) -> web.Response:
+        return web.Response(body=(await request.read()).hex().encode())
+
+    async def reply_to(*reads: bytes) -> bytes:
+        connection = HttpServer(echo, lambda status, *_: web.Response(status=status), lingering_time=0)()
+        connection.connection_made(wire := Wire(connection))
+        wire.can_write_eof = lambda: False
+        for data in reads:
+            connection.data_received(data)
+            for _ in range(20):
+                await asyncio.sleep(0)
+        wire.close()
+        return bytes(wire.sent)
+
+    offer = sent.index(b"\r\nUpgrade: h2c")
+    for cut in range(len(sent)):
+        reply = asyncio.run(reply_to(sent[:cut], sent[cut:]))
+        is_last = b"Connection: close" in reply
+        assert reply.count(b"HTTP/1.") == reply.count(body.hex().encode()) == (1 if is_last else 3), cut
+        assert not is_last or 0 < cut < offer + 16
+
+
+@pytest.mark.parametrize("body", [b"0\r\nSum: 0\r\n\r\n", b"1\r\nx\r\n"], ids=["trailer", "incomplete"])
+@pytest.mark.parametrize("is_encrypted", [False, True], ids=["plain", "tls"])
+def test_a_streamed_answer_says_that_it_is_the_last(tmp_path: Path, body: bytes, is_encrypted: bool) -> None:
+    def play(link: socket.socket) -> None:
+        link.sendall(head(b"/streamed", CHUNKED) + body)
+        assert b"Connection: close" in link.recv(4096)
+
+    Served(tmp_path, is_encrypted).run(play)
 
 
 @pytest.mark.parametrize("is_pipelined", [False, True], ids=["in turn", "pipelined"])
