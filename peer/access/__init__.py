@@ -6,6 +6,7 @@ bucket for the running request (`peer.objects.callers`). `peer.accounts` authent
 shares.
 
 gate         issues a `Permit`, the only way to objects and buckets, or raises Denied
+restarts     starts a request, or the rest of a bulk deletion, again after the bucket has changed
 actions      the table of actions: the grant and ACL that allow each, and its name in policies
 judge        evaluates a bucket's policy and ACLs for one request
 shares       what a share allows

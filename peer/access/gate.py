@@ -18,9 +18,9 @@ GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant with
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from peer.access.actions import Action, Needs, Scope
@@ -32,9 +32,9 @@ from peer.access.policy import LISTING_KEYS
 from peer.access.rules import POLICY, policy_in
 from peer.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.accounts.principal import ANONYMOUS, READ, WRITE, Principal
-from peer.errors import AtollError, Denied, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound
 from peer.objects import fields
-from peer.objects.buckets import BucketClosed, no_such_bucket, rights_id
+from peer.objects.buckets import BucketChanged, BucketClosed, no_such_bucket, rights_id
 from peer.objects.callers import CALLER, JUDGED, PAYER, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion, Deletions
@@ -98,6 +98,20 @@ def not_shared(ask: Ask) -> Forbidden:
 def unversioned(bucket: Bucket) -> Forbidden:
     return Forbidden(
         f"bucket {bucket.name!r} keeps no versions now, so what is shared in it can only be viewed; ask its owner"
+    )
+
+
+def _compares(conditions: Conditions | None) -> bool:
+    """Whether the outcome reveals an object's ETag or size."""
+    return conditions is not None and (
+        conditions.size is not None or bool((conditions.if_match | conditions.if_none_match) - {"*"})
+    )
+
+
+def _not_comparable(ask: Ask) -> Forbidden:
+    name = ask.key[:80].decode("utf-8", "replace")
+    return Forbidden(
+        f"a condition on the ETag or size of {name!r} needs the right to read or list it; send none"
     )
 
 
@@ -179,24 +193,30 @@ class Gate:
     async def offer_deletions(
         self, principal: Principal, bucket: str, items: Sequence[Deletion], facts: Facts
     ) -> list[Permit | Forbidden]:
-        """Like `offer` for each deletion, with the error from `refused` in place of None."""
+        """Like `offer` for each deletion, with the error from `refused` in place of None. Raises BucketChanged if the
+        rights change meanwhile, and so does any use of the permits afterwards."""
         asks = [
             Ask(principal, Action.DeleteObject, bucket, item.key, item.version, facts, NO_PARAMS)
             for item in items
         ]
         for ask in asks:
             self._check(ask)
-        read = await (await self._judge(bucket)).read_ahead(asks)
+        record, rights = await self.look(bucket, fresh=False)
+        read = await self._judge_by(record, rights).read_ahead(asks)
         asks = [ask._replace(params=params) for ask, params in zip(asks, read, strict=True)]
-        return [await self._deletion(ask, item.conditions) for ask, item in zip(asks, items, strict=True)]
+        permits = []
+        for ask, item in zip(asks, items, strict=True):
+            permits.append(await self._deletion(ask, item.conditions))
+            if rights_id(self.cached(bucket) or record) != rights_id(record):
+                raise BucketChanged(f"the rights in bucket {bucket!r} changed meanwhile; try again")
+        return permits
 
     async def _deletion(self, ask: Ask, conditions: Conditions | None) -> Permit | Forbidden:
         if (permit := await self.offer(*ask)) is None:
             return await self.refused(*ask)
-        try:
-            await permit.guarded(conditions)
-        except Forbidden as error:
-            return error
+        permit.restarts = True  # otherwise one key that is no longer allowed would stop all
+        if _compares(conditions) and not await permit._may_compare(permit._judge()):
+            return _not_comparable(ask)
         return permit
 
     async def refused(
@@ -464,7 +484,10 @@ class Permit(Judged):
     """Permission for one request to take one action, and its handle to the objects. `bucket` and `rights` are those by
     which it was judged; None and {} if no bucket rules apply. `share`: the share that allows it, if any."""
 
-    __slots__ = ("_earlier", "_gate", "_verdict", "ask", "bucket", "objects", "rights", "share")
+    __slots__ = (
+        "_compares", "_earlier", "_gate", "_verdict", "ask", "bucket", "check_rights", "objects", "restarts", "rights",
+        "share",
+    )  # fmt: skip
 
     def __init__(
         self, gate: Gate, ask: Ask, tenant: bytes | None, bucket: Bucket | None = None, rights: Mapping[str, str] = NONE
@@ -480,6 +503,11 @@ class Permit(Judged):
         self.confirm, self.lone_keys = None, ()
         self._verdict = _ALLOWED
         self._earlier: Permit | None = None
+        self._compares = False
+        self.restarts = False
+        """Whether new rights make the request fail with BucketChanged, so that it starts again."""
+        self.check_rights: Callable[[Mapping[str, str]], None] | None = None
+        """A check by the handler that new rights have to pass, too. It raises to refuse the request."""
 
     # --- for handlers
 
@@ -524,25 +552,43 @@ class Permit(Judged):
 
     def guard(self, conditions: Conditions | None) -> Conditions | None:
         """Return the conditions for a write or deletion of the key: the client's, and that of ACCESS-2."""
+        user = self.ask.principal.caller.user
+        if self.ask.action is _PUT and self.ask.facts.is_s3 and not self.own:
+            return _OutsiderConditions(user=user, requested=conditions, permit=self)
         if self._verdict is not Verdict.OWN_OBJECTS:
             return conditions
-        return replace(conditions or Conditions(), user=self.ask.principal.caller.user)
+        return replace(conditions or Conditions(), user=user)
 
     async def guarded(self, conditions: Conditions | None) -> Conditions | None:
         """Like `guard`. Raises Denied if the conditions compare an ETag or size that the sender may neither read nor
         list: the outcome would reveal what the object holds."""
-        if conditions is not None and (
-            conditions.size is not None or (conditions.if_match | conditions.if_none_match) - {"*"}
-        ):
-            read = self.ask._replace(action=Action.GetObject, params=NO_PARAMS)
-            if not await self.allows(Action.GetObject) and not (
-                read.principal.may(READ, read.bucket, read.key) and await self._judge().may_list(read)
-            ):
-                name = read.key[:80].decode("utf-8", "replace")
-                raise Forbidden(
-                    f"a condition on the ETag or size of {name!r} needs the right to read or list it; send none"
-                )
+        if _compares(conditions):
+            if not await self._may_compare(self._judge()):
+                present = await self._gate.look(self.ask.bucket, fresh=True)  # GATE-2
+                if not await self._may_compare(self._gate._judge_by(*present)):
+                    raise _not_comparable(self.ask)
+            self._compares = True
         return self.guard(conditions)
+
+    async def _may_compare(self, judge: Judge) -> bool:
+        read = self.ask._replace(action=Action.GetObject, params=NO_PARAMS)
+        try:
+            self._gate._check(read)
+        except Denied:
+            return False
+        return await judge.verdict(read) is not Verdict.REFUSED or (
+            read.principal.may(READ, read.bucket, read.key) and await judge.may_list(read)
+        )
+
+    async def may_bypass(self) -> bool:
+        """Whether the sender may override a retention in governance mode."""
+        return await self.allows(Action.BypassGovernanceRetention, head=self.ask.params.head)
+
+    async def narrowed(self, item: Deletion) -> Deletion:
+        """Limit a requested deletion to what this permit allows."""
+        return item._replace(
+            conditions=self.guard(item.conditions), bypass=item.bypass and await self.may_bypass()
+        )
 
     async def need_tags(self, head: Head) -> None:
         """For the source of a copy that keeps its tags: raise Denied unless the sender may read them."""
@@ -611,6 +657,7 @@ class Permit(Judged):
         if not isinstance(earlier, Permit) or earlier.bucket is None:
             return True
         self._earlier, self.confirm, self.lone_keys = earlier, earlier.confirm, earlier.lone_keys
+        self.restarts = earlier.restarts
         return (earlier.tenant, earlier.rights_id) == (self.tenant, self.rights_id)
 
     async def judged_by(self, bucket: Bucket, rights: Mapping[str, str], *, alone: bool) -> bool:
@@ -621,6 +668,10 @@ class Permit(Judged):
             if (verdict := await judge.verdict(p.ask)) is Verdict.REFUSED:
                 return False
             verdicts.append((p, verdict, judge.share if verdict is Verdict.SHARED else None))
+            if p._compares and not await p._may_compare(judge):
+                raise _not_comparable(p.ask)
+            if p.check_rights is not None:
+                p.check_rights(rights)
             p = None if alone else p._earlier
         for p, verdict, share in verdicts:
             p.bucket, p.rights, p.rights_id, p._verdict = (bucket, rights, rights_id(bucket), verdict)
@@ -637,9 +688,8 @@ class Permit(Judged):
             self.confirm = partial(_confirm_shared, bucket.id, ask.action in WRITING)
 
     async def judge_again(self) -> None:
-        """Recheck an API request against the bucket's new rights. An S3 request restarts instead, because its handler
-        has already acted on the old ones."""
-        if self.ask.facts.is_s3:
+        """Check all that the request has asked against the bucket's new rights, unless it `restarts`."""
+        if self.restarts:
             return
         bucket, rights = await self._gate.look(self.ask.bucket, fresh=False)
         if self.rights_id != rights_id(bucket) and not await self.judged_by(bucket, rights, alone=False):
@@ -650,6 +700,19 @@ class Permit(Judged):
     def _judge(self) -> Judge:
         assert self.bucket is not None, "the action is about a bucket"
         return self._gate._judge_by(self.bucket, self.rights)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _OutsiderConditions(Conditions):
+    """Conditions of an upload from outside the bucket's tenant. The rights may change while it runs, so only the commit
+    decides whether ACCESS-2 limits it to the objects of `user`."""
+
+    requested: Conditions | None
+    permit: Permit
+
+    def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
+        user = self.user if self.permit._verdict is Verdict.OWN_OBJECTS else None
+        return replace(self.requested or Conditions(), user=user).refusal(current)
 
 
 def _confirm_shared(id: bytes, writes: bool, bucket: Bucket) -> None:

@@ -23,6 +23,7 @@ from peer.http.urls import parse_query
 from peer.objects.buckets import BucketClosed
 
 CUSTOMER_KEY = "x-amz-server-side-encryption-customer-key"
+HEALTH_PATHS = ("/health", "/ready", "/health/cluster")
 
 
 class ApiServer(Server[ApiContext]):
@@ -63,7 +64,10 @@ class ApiServer(Server[ApiContext]):
         if hdrs.ORIGIN in headers and (answer := check_origin(call)) is not None:
             return answer
         if raw in OPEN_PATHS:
-            route = route_of(call, OPEN_PATHS[raw])
+            methods = OPEN_PATHS[raw]
+            if call.method == "OPTIONS" and raw in HEALTH_PATHS:  # HAProxy's health checks
+                methods = {"OPTIONS": methods["GET"]}
+            route = route_of(call, methods)
             call.query = parse_query(query)
             return await route.serve(call)
         if raw.startswith(LINKS):

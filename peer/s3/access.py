@@ -43,6 +43,8 @@ async def enter(call: S3Call, action: Action) -> None:
         if error.status == 405:
             raise S3Error(error.code, str(error), Method=call.method) from None
         raise
+    # An upload's body cannot be read twice, so it is judged again where it stands (GATE-2).
+    call.permit.restarts = action is not Action.PutObject
 
 
 def _does(call: S3Call, action: Action) -> Params:

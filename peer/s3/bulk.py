@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from peer.access.gate import Permit
+from peer.access.restarts import delete_allowed
 from peer.errors import AtollError, Unavailable
 from peer.http.conditions import without_gzip
 from peer.http.urls import parse_int
@@ -16,7 +16,7 @@ from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, translated
 from peer.s3.headers import as_stored
 from peer.s3.retries import operation_id
-from peer.s3.subresources.locks import may_bypass
+from peer.s3.subresources.locks import asks_bypass
 from peer.s3.subresources.versions import checked
 from peer.s3.xml import Node, Xml, element, malformed
 
@@ -37,18 +37,12 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     ]
     asked.only("Object", "Quiet")
     quiet = (asked.get("Quiet") or "").lower() == "true"
-    unwanted = [_unwanted(entry) for entry in asked.all("Object")]
+    unwanted = [_unwanted(entry, asks_bypass(call)) for entry in asked.all("Object")]
     if not 1 <= len(unwanted) <= MOST:
         raise S3Error("MalformedXML")
-    permits = await call.context.gate.offer_deletions(call.principal, call.bucket, unwanted, call)
-    wanted = [
-        one._replace(conditions=permit.guard(one.conditions), bypass=await may_bypass(call, permit))
-        for one, permit in zip(unwanted, permits, strict=True)
-        if isinstance(permit, Permit)
-    ]
-    first = next((permit for permit in permits if isinstance(permit, Permit)), None)
-    done = iter(await first.deletions.run(call.bucket, wanted, operation_id(call)) if first else ())
-    results = [next(done) if isinstance(permit, Permit) else permit for permit in permits]
+    results = await delete_allowed(
+        call.context.gate, call.principal, call.bucket, unwanted, call, operation_id(call)
+    )
     call.deleted = results
     for result in results:
         if isinstance(result, Unavailable):
@@ -57,7 +51,7 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     return xml_answer("DeleteResult", *(one for one in told if one is not None))
 
 
-def _unwanted(entry: Node) -> Deletion:
+def _unwanted(entry: Node, bypass: bool = False) -> Deletion:
     """Parse an Object element: the key to delete, and optionally its version and the ETag and size that it must have.
     Raises Invalid or S3Error if one of them is malformed or empty (HARMLESS-2)."""
     entry.only("Key", "VersionId", "ETag", "Size")
@@ -70,7 +64,7 @@ def _unwanted(entry: Node) -> Deletion:
             as_stored([without_gzip(etag.strip('"'))] if etag else []),
             size=None if size is None else parse_int(size, "Size", 0, 2**63 - 1),
         )
-    return Deletion(key.encode(), None if version is None else checked(version), conditions)
+    return Deletion(key.encode(), None if version is None else checked(version), conditions, bypass=bypass)
 
 
 def _result(unwanted: Deletion, result: Deleted | AtollError, quiet: bool) -> Xml | None:

@@ -68,6 +68,8 @@ class S3Call(context.Call[S3Context]):
     signed: Signed = field(init=False)
     bucket: str = field(init=False)
     key: bytes = field(init=False)
+    _whole: bytes | None = None
+    """The body that `_read` has read, for a handler that starts again."""
 
     is_s3: ClassVar[bool] = True
 
@@ -142,6 +144,8 @@ class S3Call(context.Call[S3Context]):
     async def _read(self, most: int, checked: bool) -> bytes:
         """Return the whole body. Without `checked`, ignore the `x-amz-checksum-` headers. Raises S3Error for more than
         `most` bytes, and as `S3Body.read`."""
+        if self._whole is not None:
+            return self._whole
         signed = self.signed
         if not checked:
             others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]
@@ -156,6 +160,7 @@ class S3Call(context.Call[S3Context]):
             earlier, bucket = self.principal, self.context.bucket_at(self.request.headers.get("Host", ""))
             await known_sender(self, lambda secret_of: authenticate(self, secret_of, then_s, bucket))
             context.need_same(earlier, self.principal)
+        self._whole = whole
         return whole
 
     def flag(self, name: str) -> bool:

@@ -39,13 +39,17 @@ async def answer(call: S3Call) -> web.Response | None:
     """Answer a request for a path below /minio/; None if it is an ordinary S3 request."""
     unsigned_read = call.signed.access_key is None and call.method in ("GET", "HEAD")
     if call.key in CHECKS and unsigned_read and not await _is_public_object(call):
-        call.operation = "health"
-        check, maintenance = call.key.decode().removeprefix("health/"), call.request.query.get("maintenance")
-        return web.Response(status=await call.context.health(check, maintenance == "true"))
+        return await health(call, call.key.decode())
     if call.key.startswith(APIS) and await _means_the_api(call):
         instead = next((way for word, way in INSTEAD.items() if word in call.key), "`atoll --help`")
         raise S3Error("NotImplemented", f"This is MinIO's own API, which Atoll does not have. See {instead}.")
     return None
+
+
+async def health(call: S3Call, check: str) -> web.Response:
+    call.operation = "health"
+    maintenance = call.request.query.get("maintenance") == "true"
+    return web.Response(status=await call.context.health(check.removeprefix("health/"), maintenance))
 
 
 async def _is_public_object(call: S3Call) -> bool:

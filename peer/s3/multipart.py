@@ -140,7 +140,8 @@ async def _check_conditions(call: S3Call) -> None:
 async def _encrypted(call: S3Call) -> dict[str, str]:
     """The headers that say how an upload is encrypted; {} if it is not. Ask before a part is stored: it stays plain
     until the completion if the bucket is encrypted meanwhile."""
-    return customer.told(call, await call.objects.buckets.find(call.bucket))
+    bucket, _ = await call.context.gate.look(call.bucket, fresh=False)
+    return customer.told(call, bucket)
 
 
 async def _upload_of(call: S3Call, key: CustomerKey | None) -> UploadRecord:

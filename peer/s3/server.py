@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 from aiohttp import hdrs, web
 from multidict import istr
 
+from peer.access.restarts import restarting
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, NotFound
+from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.http.bodies import Body
 from peer.http.context import Call
 from peer.http.server import Server
@@ -21,7 +23,7 @@ from peer.s3.auth.senders import known_sender
 from peer.s3.auth.signature import authenticate
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response, locate
-from peer.s3.headers import sift_headers
+from peer.s3.headers import sift_headers, write_conditions
 from peer.s3.objects import OVERRIDES
 from peer.s3.routes import TAKEN, Operation, operation_of, query_of
 from peer.s3.subresources import cors
@@ -43,8 +45,8 @@ class S3Server(Server[S3Context]):
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
         """Answer one request: check its signature, find its operation, check the sender's rights, and call the handler.
-        OPTIONS is a CORS preflight and skips all that, as do requests to STS and to websites. After BucketChanged, a
-        request without a body is tried once more."""
+        OPTIONS is a CORS preflight or a health check and skips all that, as do requests to STS and to websites. After
+        BucketChanged, the request starts again if it can."""
         assert isinstance(call, S3Call), "see call_type"
         request, context = call.request, self.context
         if hdrs.EXPECT in request.headers and not request.body_exists:
@@ -58,6 +60,11 @@ class S3Server(Server[S3Context]):
         name, _, key = (host_bucket, "", path) if host_bucket else path.partition("/")
         call.bucket = decode_name(name)
         if call.method == "OPTIONS":
+            if hdrs.ORIGIN not in request.headers and not host_bucket:  # HAProxy's health checks
+                if not path:
+                    return await minio.health(call, "live")
+                if name == minio.BUCKET and decode_segment(key) in minio.CHECKS:
+                    return await minio.health(call, decode_name(key))
             return await cors.preflight(context, call.bucket, request.headers)
         if not name and not path and sts.is_asked(call, query):
             return await sts.answer(call, query)
@@ -85,9 +92,9 @@ class S3Server(Server[S3Context]):
         try:
             return await _if_allowed(call, operation)
         except BucketChanged:
-            if request.body_exists:
-                raise  # a part of the body may have been read
-            return await _if_allowed(call, operation)
+            if request.body_exists and not (hasattr(call, "permit") and call.permit.restarts):
+                raise  # a part of an upload may have been read, or some keys deleted
+            return await restarting(partial(_if_allowed, call, operation))
 
     def _failed(self, call: Call[S3Context], error: Exception) -> web.Response:
         if isinstance(error, AtollError) and isinstance(call, S3Call) and hasattr(call, "key"):
@@ -129,6 +136,11 @@ async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
         response = await operation.handler(call)
     except NotFound:
         await _hide_missing(call)
+        raise
+    except Conflict as error:
+        # If the only condition is that of `Permit.guard`, the client would not expect this error, nor retry it.
+        if error.code == "ConditionalRequestConflict" and write_conditions(call.headers) is None:
+            raise Unavailable(str(error), code="SlowDown") from error
         raise
     if response.status == 404:
         await _hide_missing(call)

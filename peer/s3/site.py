@@ -20,6 +20,7 @@ from multidict import CIMultiDict
 from peer.access.actions import Action
 from peer.access.gate import Forbidden
 from peer.access.public import opens_all
+from peer.access.restarts import restarting
 from peer.bucketsettings.website import NAME, RoutingRule, Website, load
 from peer.errors import AtollError, Invalid, NotFound
 from peer.http.errors import error_headers
@@ -76,10 +77,7 @@ async def answer(call: S3Call) -> web.StreamResponse:
             raise S3Error("MethodNotAllowed")
         call.key = decode_segment(call.request.raw_path[1:].partition("?")[0])
         call.extra_headers |= await cors.headers_for(context, call.bucket, headers, call.method)
-        try:
-            return await _visit(call)
-        except BucketChanged:
-            return await _visit(call)
+        return await restarting(lambda: _visit(call))
     except AtollError as error:
         if error.status >= 500 and not isinstance(error, BucketClosed):
             raise
@@ -135,6 +133,7 @@ async def _find(call: S3Call, site: Website, key: bytes) -> Found:
     """Return an object for a stranger (SITE-3). Raises _Absent, and BucketChanged if `site` turns out to be outdated."""
     try:
         call.permit = await call.need(Action.GetObject, call.bucket, check_key(key))
+        call.permit.restarts = True
         with suppress(NotFound):
             found = await call.objects.find(call.bucket, key, inline=call.method == "GET")
             if not found.head.needs_key:

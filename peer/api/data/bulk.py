@@ -7,7 +7,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.gate import Permit
+from peer.access.restarts import delete_allowed
 from peer.api.context import Call
 from peer.api.data.objects import operation_of
 from peer.api.declare import OPERATION, route
@@ -86,12 +86,8 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     for one in unwanted:
         gate.check(sender, action, bucket, one.key)
     await gate.reach(sender, bucket, call, fresh=True)
-    permits = await gate.offer_deletions(sender, bucket, unwanted, call)
-    wanted = [one for one, permit in zip(unwanted, permits, strict=True) if isinstance(permit, Permit)]
-    first = next((permit for permit in permits if isinstance(permit, Permit)), None)
-    done = iter(await first.deletions.run(bucket, wanted, operation) if first else ())
+    outcomes = await delete_allowed(gate, sender, bucket, unwanted, call, operation)
     names, results = member_names(call.context.replica), []
-    outcomes = [next(done) if isinstance(permit, Permit) else permit for permit in permits]
     call.deleted = outcomes
     for one, result in zip(unwanted, outcomes, strict=True):
         if isinstance(result, AtollError):

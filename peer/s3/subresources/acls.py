@@ -7,6 +7,7 @@ A bucket and every object in it belong to the bucket's tenant, whichever user up
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from aiohttp import web
 
@@ -62,13 +63,18 @@ def _allowed(call: S3Call, acl: str) -> str:
     BucketOwnerEnforced or BlockPublicAcls."""
     if acl == "private":
         return ""
-    if call.permit.rights.get(OWNERSHIP) == ENFORCED:
+    _need_public_acls(call.permit.rights)
+    call.permit.check_rights = _need_public_acls
+    return acl
+
+
+def _need_public_acls(rights: Mapping[str, str]) -> None:
+    if rights.get(OWNERSHIP) == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
-    if BLOCK_ACLS in blocks(call.permit.rights):
+    if BLOCK_ACLS in blocks(rights):
         raise S3Error(
             "AccessDenied", "The ACL is public, and the bucket's BlockPublicAcls prevents such ACLs."
         )
-    return acl
 
 
 async def _asked(call: S3Call) -> str:

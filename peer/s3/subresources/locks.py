@@ -159,8 +159,11 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
 
 async def may_bypass(call: S3Call, permit: Permit) -> bool:
     """Whether the request asks to override a retention in governance mode, and may do so for the permit's version."""
-    asks = call.headers.get(BYPASS, "").lower() == "true"
-    return asks and await permit.allows(Action.BypassGovernanceRetention, head=permit.ask.params.head)
+    return asks_bypass(call) and await permit.may_bypass()
+
+
+def asks_bypass(call: S3Call) -> bool:
+    return call.headers.get(BYPASS, "").lower() == "true"
 
 
 def lock_in(call: S3Call) -> Lock:

@@ -56,7 +56,8 @@ async def version_header(
 ) -> dict[str, str]:
     """The `header` with this version; {} if the bucket never kept versions. `name`: the bucket, by
     default that of the request. Raises NotFound if it is missing."""
-    bucket = await call.objects.buckets.find(name or call.bucket)
+    # Not through the permit: the request has done its work, and new rights must neither refuse nor repeat it.
+    bucket, _ = await call.context.gate.look(name or call.bucket, fresh=False)
     return {header: version} if bucket.versioning != NEVER else {}
 
 

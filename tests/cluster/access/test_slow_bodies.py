@@ -3,33 +3,14 @@
 from __future__ import annotations
 
 import json
-import socket
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from peer.http.context import SLOW_BODY_S
-from tests.support.cluster.world import PATIENCE_S, ClusterWorld
+from tests.support.api.held import held
+from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
-
-
-def held(stack: ExitStack, method: str, url: str, body: bytes, key: str = "") -> Callable[[], int]:
-    """Send a request until the peer asks for its body. The result sends that, and returns the status."""
-    to = urlsplit(url)
-    link = stack.enter_context(socket.create_connection((to.hostname, to.port), PATIENCE_S))
-    lines = [f"{method} {to.path}?{to.query} HTTP/1.1", f"Host: {to.netloc}", "Expect: 100-continue"]
-    lines += [f"Content-Length: {len(body)}", *([f"Authorization: Bearer {key}"] if key else [])]
-    link.sendall("\r\n".join([*lines, "", ""]).encode())
-    answer = stack.enter_context(link.makefile("rb"))
-    assert b" 100 " in answer.readline() and answer.readline() == b"\r\n"
-
-    def finish() -> int:
-        link.sendall(body)
-        return int(answer.readline().split()[1])
-
-    return finish
 
 
 def test_the_sender_is_checked_again_after_a_slow_body(tmp_path: Path) -> None:

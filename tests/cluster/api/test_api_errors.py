@@ -156,7 +156,9 @@ def test_a_method_that_a_route_lacks_gets_405_with_allow(
         # Other tests need the root key, so somebody asks who may not switch it off.
         sender = plain_user(cluster, bucket) if (method, route) == ("DELETE", "/v1/root-key") else None
         answer = cluster.call(method, path, b"" if method in ("PUT", "POST") else None, sender)
-        if method in ROUTES[route]:
+        if method == "OPTIONS" and route in ("/health", "/ready", "/health/cluster"):
+            assert answer.status == 200
+        elif method in ROUTES[route]:
             assert answer.status != 405, method
         else:
             assert answer.status == 405, method

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
@@ -15,6 +16,7 @@ from peer.access.rules import BLOCK, ENFORCED, IGNORE_ACLS, OWNERSHIP, POLICY, R
 from peer.accounts.principal import ANONYMOUS, ROOT, Principal
 from peer.accounts.records import Grant
 from peer.errors import Denied, Unavailable
+from peer.objects import fields
 from peer.objects.callers import CALLER, Caller, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
@@ -426,13 +428,15 @@ async def test_an_acl_reaches_nothing_that_others_have_stored(scene: SimGate) ->
     ):
         assert await scene.s3(EVE, put, b"a", also=(also,)) == answer
     by_acl = await scene.permit(EVE, put, b"a", by=S3())
-    assert (by_acl.guard(None), by_acl.guard(wanted)) == (
-        Conditions(user=b"eve"),
-        replace(wanted, user=b"eve"),
-    )
-    assert (await scene.permit(EVE, put, b"free", by=S3(), also=(Action.PutObjectAcl,))).guard(
-        wanted
-    ) is wanted
+    by_policy = await scene.permit(EVE, put, b"free", by=S3(), also=(Action.PutObjectAcl,))
+    theirs = (await by_acl.objects.find("box", b"red")).head
+    hers = theirs._replace(more=fields.USER.into(None, b"eve"))
+    for asked, head in itertools.product((None, wanted), (None, theirs, hers)):
+        for permit, user in ((by_acl, b"eve"), (by_policy, None)):
+            expected = replace(asked or Conditions(), user=user).refusal(head)
+            assert repr(permit.guard(asked).refusal(head)) == repr(expected)
+    deleting = await scene.permit(EVE, Action.DeleteObject, b"a", by=S3())
+    assert deleting.guard(wanted) == replace(wanted, user=b"eve")
     senders = (EVE, ANONYMOUS, ROOT)
     for owner in senders:
         permit = await scene.permit(owner, put, b"a", by=S3())
@@ -478,7 +482,8 @@ async def test_outdated_rights_neither_refuse_nor_allow(scene: SimGate) -> None:
     for rules, by, wanted in (
         ([rule("Deny")], Api(), NO),
         ([rule("Deny", "PutObject")], Api(), OK),
-        ([rule("Deny", "PutObject")], S3(), "503 ServiceUnavailable"),
+        ([rule("Deny", "PutObject")], S3(), OK),
+        ([rule("Deny")], S3(), NO),
     ):
         await scene.govern()
         await scene.govern(*rules, heard=False)

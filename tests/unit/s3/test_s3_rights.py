@@ -32,8 +32,8 @@ def test_a_bucket_with_enforced_ownership_is_not_made_public_by_an_acl() -> None
         assert b"false" in port.ask("GET", "/closed?policyStatus").body
 
 
-def test_a_put_during_a_change_of_rights_gets_a_retryable_503() -> None:
-    """Goal: a put that has read its body when the rights of its bucket change is answered with 503, so that clients send it
+def test_a_put_that_has_read_its_body_is_not_started_again() -> None:
+    """Goal: a put that fails with BucketChanged after it has read its body is answered with 503, so that clients send it
     again. A second attempt by the server would find the body empty."""
     with SimS3() as port:
         assert port.ask("PUT", "/box").status == 200
