@@ -281,7 +281,9 @@ class Buckets:
     async def encrypt(self, name: str) -> Bucket:
         """Turn on encryption. When this returns, no peer adds plaintext objects; `upkeep` encrypts the existing ones."""
         need(self._replica.epoch, ENCRYPTION_LEVEL)
-        bucket = await self.find(name, fresh=True)
+        return await self.update(name, self._encrypt)
+
+    async def _encrypt(self, bucket: Bucket) -> Bucket:
         if bucket.key_number or self._keys is None:
             return bucket
         await self._keys.make(KeyId(bucket.id, 1))

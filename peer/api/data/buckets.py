@@ -13,7 +13,6 @@ from peer.access.actions import Action
 from peer.access.folders import named_folders, open_folders
 from peer.access.gate import Visibility
 from peer.access.public import Public, granted_in, public_of
-from peer.access.restarts import restarting
 from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
 from peer.accounts.schema import Limits
@@ -157,10 +156,6 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     A title is the only field of its request. Limits and tenant are separate writes, so after an error the limits may have
     changed.
     """
-    return await restarting(lambda: _change_bucket(call, bucket, body))
-
-
-async def _change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     if body.title is not UNSET and body == BucketChange(title=body.title):
         call.audit_detail = "another title"
         call.permit = await call.need(TITLE.put, bucket)
@@ -189,7 +184,7 @@ async def _change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
             try:
                 await tenants.check_open(target)
             except NotFound:
-                await restarting(lambda: buckets.set_tenant(bucket, found.tenant))
+                await buckets.set_tenant(bucket, found.tenant)
                 raise
         return await _with_tenant(call, await buckets.find(bucket))
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 from typing import Any, Final
 
-from peer.access.restarts import restarting
 from peer.api.arguments import read_json
 from peer.api.context import Call
 from peer.api.data import buckets
@@ -36,14 +35,10 @@ def _declare(setting: Setting[Any]) -> None:
             raise invalid_argument("send the switches as JSON, or DELETE the block")
         if setting is ENCRYPTION and value.encrypted:
             call.audit("bucket.encrypt", bucket)
-            await restarting(
-                lambda: encrypt_bucket(
-                    call.context, call.objects, bucket, may_end_backup=call.principal.operator
-                )
-            )
+            await encrypt_bucket(call.context, call.objects, bucket, may_end_backup=call.principal.operator)
         else:
             call.audit_detail = f"{setting.name} set"
-            await restarting(lambda: setting.change(call.objects, call.context, bucket, value))
+            await setting.change(call.objects, call.context, bucket, value)
         if setting in OF_ENTRY:
             return await buckets.entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
         return own.show(value) if own else value
@@ -53,7 +48,7 @@ def _declare(setting: Setting[Any]) -> None:
 
     async def delete(call: Call, bucket: str) -> None:
         call.audit_detail = f"{setting.name} removed"
-        await restarting(lambda: setting.change(call.objects, call.context, bucket, None))
+        await setting.change(call.objects, call.context, bucket, None)
 
     path, name = f"/v1/buckets/{{bucket}}/{setting.name}", setting.name.title().replace("-", "")
     about = get.__doc__ = inspect.getdoc(setting.type) or ""
