@@ -68,12 +68,13 @@ from peer.replication.value import (
 )
 
 BUDGET_S = 4.5
-"""A change or read ends within this time, so that a client gets its answer within 5 s; but see TURN-1, LINK-6 and SPIN-1."""
+"""A change or read ends within this time, so that a client gets its answer within 5 s; but see WAITING-1, LINK-6 and SPIN-1."""
 ROUND_S = 2.0  # deadline of one round of messages
 RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
 IN_FLIGHT_US = 1_000_000
 """Owners that differ on a younger ballot are asked again before a read repairs: a repair would outbid the writer."""
 MAX_READS = 8
+LOOK_S = 0.5  # deadline of a read for the outcome of an accept
 DISK_ANSWER_S = 0.5
 """How long to wait for an owner to report whether its disk is full. Longer than a hedge, because the write is refused
 if too few owners answer."""
@@ -160,8 +161,8 @@ class Registers:
         self._shared.is_sound_sibling = is_sound_sibling
 
     def turn(self, key: bytes) -> Turn:
-        """Use `async with` on this to keep other requests from changing the key between several steps. Inside, do not
-        wait for another task that uses the key."""
+        """Use `async with` on this around an operation of several steps, so that other requests cannot starve it. It is
+        no lock: the key may still change in between. Inside, do not wait for another task that uses the key."""
         return self._turns.get(key) or Turn(self._env, self._turns, key)
 
     async def change(
@@ -173,7 +174,7 @@ class Registers:
         If `judge` returns an error, it is raised once the value that was judged is chosen. If `operation` (8 bytes) is
         among the last 16 in the value's history, the change was made before, and `judge` is not called (REG-4). `gate`
         is the configuration generation of the bucket. With `want_side` the judge also gets the inline bytes. All
-        ballots used are above `above`. `budget_s` limits the retries, and the wait for other changes that fail (TURN-1).
+        ballots used are above `above`. `budget_s` limits the retries, and the wait for other changes that fail (WAITING-1).
         Waking the owners' disks, fetching a newer epoch or lifting a fence may take longer.
 
         `follows` guards against making a repeated change twice. It is the operation that was the newest (b"": none)
@@ -238,9 +239,9 @@ class Registers:
         until_s = self._env.now() + BUDGET_S
         newest = NONE
         for _ in range(MAX_READS):
-            answer = await self._read_once(key, gate, want_side, until_s)
-            if isinstance(answer, Current):
-                return answer
+            answer = await self._shared.read_once(key, gate, want_side, until_s)
+            if isinstance(answer, ReadOk):
+                return _current(answer)
             is_in_flight = answer > newest and counter_of(answer) > self._env.wall_us() - IN_FLIGHT_US
             if not is_in_flight or self._env.now() > until_s - BUDGET_S + ROUND_S / 2:
                 break
@@ -250,34 +251,10 @@ class Registers:
         try:
             return await self.change(key, lambda _: Keep, gate=gate, want_side=want_side, budget_s=left_s)
         except (Full, ReadOnly):
-            answer = await self._shared.agreed(key, gate, want_side)
-            if answer is None:
+            agreed = await self._shared.agreed(key, gate, want_side)
+            if agreed is None:
                 raise
-            return answer
-
-    async def _read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> Current | bytes:
-        """Read without repair. Return the value if the first majority to answer holds it under one ballot, and otherwise
-        the highest ballot. If no majority answers, retry or raise as `after_refusal` decides."""
-        env, ring, shared = self._env, self._ring, self._shared
-        while True:
-            owners = ring.owners_of_row(key)
-            left_s = min(ROUND_S, until_s - env.now())
-            value = messages.Read(ring.tag, key, gate, want_side)
-            if owners.joint:
-                both = ask_majority(env, shared.send, value, owners, owners.everyone, left_s)
-                if await both.future:
-                    agreed = one_ballot(both, owners)
-                    return max(reply.ballot for _, reply in both.oks) if agreed is None else _current(agreed)
-                await shared.after_refusal(both, value.tag, until_s)
-                continue
-            ballot = messages.Ballot(ring.tag, key, gate)
-            one = ReadRound(env, shared.send, value, ballot, owners.need, left_s, shared.late)
-            if await one.start(shared.prefer(owners.everyone)):
-                assert one.value is not None
-                return _current(one.value)
-            if one.disagree:
-                return max(one.ballots.values())
-            await shared.after_refusal(one, value.tag, until_s)
+            return agreed
 
 
 class _Shared:
@@ -298,9 +275,35 @@ class _Shared:
         self.is_sound_sibling: Callable[[str], bool] = lambda member: False
         self.clock = BallotClock(env, me, boot)
         self.full_disks = FullDisks(env)
+        self.ticket_keepers: set[str] = set()
+        """Owners that have asked for a ticket. Gossip may not have brought their versions yet."""
         self.counts = {
             "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0, "turns": 0,
         }  # fmt: skip
+
+    async def read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> ReadOk | bytes:
+        """Read without repair. Return the value if the first majority to answer holds it under one ballot, and otherwise
+        the highest ballot. If no majority answers, retry or raise as `after_refusal` decides."""
+        env, ring = self.env, self.ring
+        while True:
+            owners = ring.owners_of_row(key)
+            left_s = min(ROUND_S, until_s - env.now())
+            value = messages.Read(ring.tag, key, gate, want_side)
+            if owners.joint:
+                both = ask_majority(env, self.send, value, owners, owners.everyone, left_s)
+                if await both.future:
+                    agreed = one_ballot(both, owners)
+                    return max(reply.ballot for _, reply in both.oks) if agreed is None else agreed
+                await self.after_refusal(both, value.tag, until_s)
+                continue
+            ballot = messages.Ballot(ring.tag, key, gate)
+            one = ReadRound(env, self.send, value, ballot, owners.need, left_s, self.late)
+            if await one.start(self.prefer(owners.everyone)):
+                assert one.value is not None
+                return one.value
+            if one.disagree:
+                return max(one.ballots.values())
+            await self.after_refusal(one, value.tag, until_s)
 
     async def agreed(self, key: bytes, gate: int, want_side: bool) -> Current | None:
         """Ask all owners, and return the newest chosen value without a repair; None if the answers prove none."""
@@ -315,7 +318,7 @@ class _Shared:
 
     def send_ticket(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
         """An owner of an earlier version keeps no tickets, so it counts as having no lower one."""
-        if self.ring.knows_tickets(member):
+        if member in self.ticket_keepers or self.ring.knows_tickets(member):
             self.send(member, message, deadline_s, done)
         else:
             done(messages.ACK)
@@ -338,7 +341,7 @@ class _Change:
         self.repeatable = bool(operation)  # another coordinator may do the same change
         self.sent = NONE  # the first ballot of this change's accepts, while one of them may still be chosen
         self.last_sent = NONE
-        self.bases: tuple[bytes, ...] = ()  # the values that these accepts were to replace
+        self.bases: tuple[bytes, ...] = ()  # what these accepts were to replace, until they have lost
         self.since: bytes | None = None  # `follows` of `Registers.change`
         self.highest = NONE
         self.anew = False  # accept the judged value once more, even if it is chosen
@@ -346,14 +349,15 @@ class _Change:
         self.prepared: Round[PrepareOk]  # the round that prepared the present ballot
         self.turn = turn
         self.until_s = shared.env.now() + budget_s - turn.lost_s  # when retries end
-        self.conflicts = 0
+        self.conflicts = self.pauses = 0
+        self.outcome: Current | None = None  # set if a read has shown that the change was made
         self.tag = -1  # of the epoch that this attempt uses, in both of its rounds
         self.owners = Owners(())
 
     async def run(self) -> Current:
         """Make attempts until one succeeds. Return the register's value. Raises as `Registers.change`."""
         self.shared.counts["changes"] += 1
-        while (result := await self._attempt()) is None:
+        while (result := await self._attempt() or self.outcome) is None:
             self.tries += 1
         self.turn.ballot = result.ballot
         return result
@@ -388,17 +392,18 @@ class _Change:
         member, best = max(prepare.oks, key=lambda ok: ok[1].ballot)
         chosen = all(reply.ballot == best.ballot for _, reply in prepare.oks)
         if self.turn.ballot not in (None, best.ballot) and self.turn.ticket is None and not self.sent:
-            await (
-                self._wait_for_turn()
-            )  # another coordinator came between two steps, and could do so for ever
+            # Another coordinator came between two steps, and could do so for ever.
+            await self._wait_for_turn()
             return None
         if self.sent and max(reply.purge_floor for _, reply in prepare.oks) >= self.sent:
             raise UnknownOutcome(  # FLOOR-4: the history that shows the outcome may be purged
                 "the key was deleted before the outcome of this write was known; read the key"
             )
+        if not self.bases:
+            self.sent = NONE
         if self.sent:
-            mine = best.ballot >= self.sent and names_operation(best.value, self.op_id)
-            if mine is None and not all(reaches_back_to(best.value, base) for base in self.bases):
+            mine = self._is_in(best)
+            if mine is None:
                 raise UnknownOutcome(
                     "many other writes followed before the outcome of this one was known; read the key"
                 )
@@ -550,7 +555,7 @@ class _Change:
         else:
             report()
 
-    async def _failed(self, one: Answers) -> None:
+    async def _failed(self, one: Round[Any]) -> None:
         """Handle a round without a majority. Return when another attempt may succeed. Otherwise raise UnknownOutcome if
         an accept is in doubt, SlowDown if conflicts used up the time, or `error_of` the round."""
         if self.shared.env.now() < self.until_s and await self._prepare_retry(one):
@@ -560,24 +565,22 @@ class _Change:
             raise UnknownOutcome(
                 f"the write may or may not have happened ({one.summary()}); read before you repeat it"
             )
-        raise busy_key() if one.conflict() is not None else error_of([one])
+        has_majority = self.owners.majority({member for member, _ in (*one.oks, *one.refusals)})
+        raise busy_key() if has_majority and one.conflict() else error_of([one])
 
     async def _prepare_retry(self, one: Answers) -> bool:
         """Remove or wait out the reason why a round failed. Return False if there is no way."""
         shared = self.shared
         newer = [gate.generation for gate in one.refused(messages.GateRefusal) if gate.state == "newer"]
         if newer and self.sent:
-            # The caller must apply the new settings, but first the outcome has to be known (REG-3).
-            self.gate = max(newer)
-            self.judge = lambda _: GateRefused("newer", self.gate)
+            self._pass_gate(max(newer))
             return True
         if (ballot := one.conflict()) is not None:
             shared.counts["conflicts"] += 1
             self.conflicts += 1
             self.highest = max(self.highest, ballot)
-            if (
-                self.turn.ticket is not None
-            ):  # some coordinator ignores tickets, or went ahead at the same time
+            shared.ticket_keepers.update(member for member, reply in one.refusals if reply.status == QUEUED)
+            if self.turn.ticket is not None:  # somebody ignores tickets, or went ahead, too
                 await self._back_off()
             # A single conflict of a prepare usually comes from a restart or from another clock.
             if self.conflicts > 1 or self.sent or one.refused_with(QUEUED):
@@ -591,18 +594,58 @@ class _Change:
         return False
 
     async def _wait_for_turn(self) -> None:
-        shared, turn = self.shared, self.turn
+        """Wait until the owners grant this peer's ticket. That time counts towards the deadline only while no majority
+        answers (WAITING-1)."""
+        shared, turn, env = self.shared, self.turn, self.shared.env
         if turn.ticket is None:
             shared.counts["turns"] += 1
-            # A change that is in doubt goes first, because later ones push its id out of the history.
-            ticket = self.sent or shared.clock.next(self.highest)
             owners = partial(shared.ring.owners_of_row, self.key)
-            turn.ticket = Ticket(shared.env, shared.send_ticket, owners, self.key, ticket)
-        self.until_s += await turn.ticket.wait(turn.until_s)
+            turn.ticket = Ticket(env, shared.send_ticket, owners, self.key, shared.clock.next(self.highest))
+        ticket, left_s = turn.ticket, self.until_s - env.now()
+        ticket.ask()
+        while not (ticket.is_granted or self.outcome):
+            if env.now() >= min(turn.until_s, ticket.heard_s + min(left_s, ROUND_S)):
+                break
+            await (self._look_for_outcome() if self.bases else ticket.changed.wait())
+        self.until_s = (env.now() if ticket.is_granted else ticket.heard_s) + left_s
+
+    async def _look_for_outcome(self) -> None:
+        """Read whether an accept in doubt was chosen, before the changes ahead push its id out of the history. Unlike a
+        prepare, that outbids nobody."""
+        env = self.shared.env
+        try:
+            chosen = await self.shared.read_once(self.key, self.gate, self.want_side, env.now() + LOOK_S)
+        except AtollError as error:
+            if isinstance(error, GateRefused) and error.state == "newer":
+                self._pass_gate(error.generation)
+            chosen = NONE
+        if (
+            isinstance(chosen, bytes)
+            or (is_made := self._is_in(chosen)) is None
+            or chosen.ballot < self.last_sent
+        ):
+            await env.sleep(RETRY.first_s)
+        elif is_made:
+            self.outcome = _as_done(_current(chosen))
+        else:
+            self.bases = ()  # `sent` stays until a prepare has shown the purge floor (FLOOR-4)
+
+    def _is_in(self, reply: ReadOk | PrepareOk) -> bool | None:
+        """Whether a value includes an accept in doubt; None if its history is too short to tell."""
+        is_named = reply.ballot >= self.sent and names_operation(reply.value, self.op_id)
+        if is_named is None and all(reaches_back_to(reply.value, base) for base in self.bases):
+            return False
+        return is_named
+
+    def _pass_gate(self, generation: int) -> None:
+        """The bucket has new settings, which the caller must apply. Go on only to resolve an accept in doubt (REG-3)."""
+        self.gate = generation
+        self.judge = lambda _: GateRefused("newer", generation)
 
     async def _back_off(self) -> None:
         env = self.shared.env
-        await env.sleep(RETRY.spread(RETRY.pause_s(self.tries - 1), env.rng.random))
+        await env.sleep(RETRY.spread(RETRY.pause_s(self.pauses), env.rng.random))
+        self.pauses += 1
 
     def _round_s(self) -> float:
         """Seconds for the next round: the time that is left for the change, at least 0.05 and at most ROUND_S."""

@@ -25,8 +25,7 @@ from peer.replication.quorum import Owners, Send, call
 
 REPEAT_S = 0.25
 LEASE_S = 1.0
-MAX_SILENCE_S = 2.0
-"""A coordinator stops waiting when no majority has answered for this long, so that its request fails in time."""
+ANSWER_S = 2.0
 MAX_KEYS = 4096
 """An owner orders the coordinators of this many keys. Those of further keys race."""
 
@@ -97,28 +96,27 @@ def _answer_first(queue: dict[str, _Entry]) -> None:
 
 
 class Ticket:
-    """The coordinator's side. From the first `wait` until `close`, the ticket is sent to the owners every REPEAT_S."""
+    """The coordinator's side. From the first `ask` until `close`, the ticket is sent to the owners every REPEAT_S."""
 
     def __init__(self, env: Env, send: Send, owners: Callable[[], Owners], key: bytes, ticket: bytes) -> None:
         self._env, self._send, self._owners = env, send, owners
         self._message = messages.Ticket(0, key, ticket, False)
         self._timer: Cancellable | None = None
-        self._changed = Signal(env)
+        self.changed = Signal(env)
         self._granted: set[str] = set()
-        self._answered: set[str] = set()  # since `_heard_s`
-        self._heard_s = 0.0  # when a majority had last answered
+        self._answered: set[str] = set()  # since `heard_s`
+        self.heard_s = 0.0
+        """When a majority had last answered."""
 
-    async def wait(self, until_s: float) -> float:
-        """Wait until a majority knows no lower ticket, until it falls silent, or until `until_s`. Return the seconds
-        during which a majority answered."""
-        began_s = self._heard_s = self._env.now()
+    @property
+    def is_granted(self) -> bool:
+        """Whether a majority has known no lower ticket since the last `ask`."""
+        return self._owners().majority(self._granted)
+
+    def ask(self) -> None:
+        self.heard_s = self._env.now()
         self._granted.clear()
         self._repeat()
-        while not self._owners().majority(self._granted):
-            if self._env.now() >= min(until_s, self._heard_s + MAX_SILENCE_S):
-                return self._heard_s - began_s
-            await self._changed.wait()
-        return self._env.now() - began_s
 
     def close(self) -> None:
         if self._timer is not None:
@@ -130,19 +128,19 @@ class Ticket:
             self._timer.cancel()
         self._timer = self._env.call_later(REPEAT_S, self._repeat)
         self._send_to_all(self._message)
-        self._changed.set()
+        self.changed.set()
 
     def _send_to_all(self, message: messages.Ticket) -> None:
         for owner in self._owners().everyone:
-            call(self._send, owner, message, MAX_SILENCE_S, partial(self._got, owner))
+            call(self._send, owner, message, ANSWER_S, partial(self._got, owner))
 
     def _got(self, owner: str, answer: Answer[Ack]) -> None:
         if isinstance(answer, Ack):
             self._granted.add(owner)
-            self._changed.set()
+            self.changed.set()
         elif not isinstance(answer, Queued):
             return
         self._answered.add(owner)
         if self._owners().majority(self._answered):
             self._answered.clear()
-            self._heard_s = self._env.now()
+            self.heard_s = self._env.now()

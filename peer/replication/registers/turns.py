@@ -3,7 +3,7 @@
 A **turn** lasts for one change of a register, or for all steps of an operation such as the commit of a version. Between
 coordinators, turns are ordered by `tickets`.
 
-TURN-1  A request waits for at most MAX_WAIT_S. Only the time that it loses behind requests which fail counts towards its
+WAITING-1  A request waits for at most MAX_WAIT_S. Only the time that it loses behind requests which fail counts towards its
     deadline. So a long queue is served, but without a majority all of its requests fail within the usual time.
 """
 

@@ -45,10 +45,10 @@ class Lines:
         self.loss = rng.choice((0.0, 0.01))
         self.is_measured = rng.random() < 0.75
         """Whether the peers know the round trip, and so take each other for far."""
+        self._speed = 1
         self._uplinks: dict[str, _Uplink] = defaultdict(
             lambda: _Uplink(self._speed * rng.uniform(*BYTES_PER_S))
         )
-        self._speed = 1
 
     def widen(self) -> None:
         """Keep distance and loss, but let the clients not overload the lines. Call it before the first message."""

@@ -1,0 +1,197 @@
+"""Goal (P9): busy keys, starting peers and new epochs fail no request. All times are virtual."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.errors import Unavailable
+from peer.replication.agreement.proposals import renumbered
+from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, TICKET
+from peer.replication.registers.coordinator import Assign
+from peer.replication.registers.tickets import LEASE_S
+from peer.replication.value import OP_IDS_KEPT, names_operation, reaches_back_to, wrap
+from ring.changes import joint_of, removed
+from tests.support.replication.world import KEY, SPACE, error_of, simulate
+
+
+def increment(current):
+    return Assign(b"%d" % (int(current.payload or b"0") + 1))
+
+
+async def timed(world, request, count=1):
+    waits = []
+    for _ in range(count):
+        began = world.now
+        await request()
+        waits.append(world.now - began)
+    return waits
+
+
+def listing(peer):
+    return peer.replica.scans.page(SPACE, b"", b"", 10, NO_GATE)
+
+
+@pytest.mark.parametrize(("peers", "writers"), [(3, 2), (3, 33), (24, 24)])
+def test_writers_of_one_key_take_turns(peers, writers):
+    async def scenario(world, *peers):
+        world.network.weather.delay_s = 0.02
+        for at, peer in enumerate(peers):
+            peer.env.skew_s = at % 3 * 100.0
+        through = [peers[at % len(peers)] for at in range(writers)]
+        runs = await asyncio.gather(*(timed(world, lambda p=p: p.change(increment), 4) for p in through))
+        waits = [wait for run in runs for wait in run]
+        assert await peers[0].get() == b"%d" % len(waits)
+        assert max(waits) < 4 * sum(waits) / len(waits)
+        await asyncio.sleep(2 * LEASE_S)
+        assert not any(peer.replica.tickets.by_key or peer.replica.registers._turns for peer in peers)
+
+    simulate(scenario, peers)
+
+
+def test_a_key_without_contention_needs_no_ticket():
+    async def scenario(world, a, b, c):
+        b.env.skew_s = 100.0
+        await c.restart()
+        with world.when(lambda: None, TICKET) as tickets:
+            for peer in (a, b, c, a, b, c):
+                await peer.change(increment)
+                await asyncio.sleep(0.5)
+        assert tickets.hits == 0
+
+    simulate(scenario)
+
+
+def test_a_peer_of_an_earlier_version_gets_no_tickets_and_is_not_shut_out():
+    async def scenario(world, a, b, c):
+        world.network.earlier.add(c.id)
+        with world.when(lambda: None, TICKET, to=c) as tickets:
+            await asyncio.gather(*(timed(world, lambda p=p: p.change(increment), 5) for p in (a, b, c)))
+        assert tickets.hits == 0 and a.counts["turns"] + b.counts["turns"] > 0
+        assert await c.get() == b"15"
+
+    simulate(scenario)
+
+
+def test_a_coordinator_that_dies_in_its_turn_holds_the_key_for_a_lease():
+    async def scenario(world, a, b, c):
+        ticket = world.ballot()
+        for peer in (a, b, c):
+            await peer.ask(TICKET, KEY, ticket, False)
+        (wait,) = await timed(world, lambda: a.put(b"v"))
+        assert LEASE_S <= wait < 1.5 * LEASE_S
+
+    simulate(scenario)
+
+
+def test_a_long_queue_is_served_but_fails_in_time_once_the_majority_is_lost():
+    async def scenario(world, a, b, c):
+        world.network.weather.delay_s = 0.05
+        changes = [asyncio.ensure_future(peer.change(increment)) for peer in (a, b) * 40]
+        await asyncio.sleep(10)
+        assert all(change.result().done for change in changes if change.done())
+        waiting = [change for change in changes if not change.done()]
+        world.isolate(a)
+        world.isolate(b)
+        await asyncio.sleep(5)
+        assert len(waiting) > 20 and all(isinstance(change.exception(), Unavailable) for change in waiting)
+
+    simulate(scenario)
+
+
+def test_a_conflict_does_not_wait_for_a_frozen_owner():
+    async def scenario(world, a, b, c):
+        c.env.pause()
+        await b.ask(PREPARE, KEY, world.ballot(500_000), NO_GATE, False)
+        assert max(await timed(world, lambda: a.put(b"v"))) < 1
+
+    simulate(scenario)
+
+
+def test_readers_do_not_outbid_a_writer():
+    async def scenario(world, a, b, c):
+        await a.put(b"old")
+        c.crash()
+        world.network.noticed, world.network.weather.delay_s = 1.0, 0.02
+        with world.late(0.02, ACCEPT):
+            writer = asyncio.ensure_future(a.put(b"new"))
+            while await b.get() != b"new":
+                pass
+            await writer
+        assert a.counts["conflicts"] == b.counts["identities"] == 0
+
+    simulate(scenario)
+
+
+REQUESTS = pytest.mark.parametrize(
+    "request_of", [lambda peer: peer.put(b"v"), lambda peer: peer.get(), listing], ids=["put", "get", "list"]
+)
+
+
+@REQUESTS
+def test_a_request_waits_for_an_owner_that_is_starting(request_of):
+    async def scenario(world, a, b, c):
+        world.network.noticed = 1.0
+        c.crash()
+        b.replica.identity.confirmed = False
+        began = world.now
+        assert type(await error_of(request_of(a))) is Unavailable and world.now - began < 5
+        world.loop.call_later(1.5, setattr, b.replica.identity, "confirmed", True)
+        await request_of(a)
+
+    simulate(scenario)
+
+
+@REQUESTS
+def test_a_request_fails_at_once_if_the_other_owners_are_stopped(request_of):
+    async def scenario(world, a, b, c):
+        world.network.noticed = 1.0
+        b.crash()
+        c.crash()
+        assert max(await timed(world, lambda: error_of(request_of(a)))) < 0.1
+
+    simulate(scenario)
+
+
+@REQUESTS
+def test_a_new_epoch_is_fetched_past_a_frozen_member(request_of):
+    async def scenario(world, a, b, c):
+        b.env.pause()
+        await c.replica.epochs.install(renumbered(c.replica.epoch))
+        assert max(await timed(world, lambda: request_of(a))) < 1
+
+    simulate(scenario)
+
+
+@REQUESTS
+@pytest.mark.parametrize("cleaning_s", [0.5, 1.5])
+def test_a_request_waits_until_a_new_owner_has_cleaned_its_partition(request_of, cleaning_s):
+    async def scenario(world, *peers):
+        gateway, frozen, leaving = world.owners(KEY)
+        (new,) = set(peers) - {gateway, frozen, leaving}
+        joint = joint_of(new.replica.epoch, removed(new.replica.epoch, leaving.id))
+        for peer in peers:
+            await peer.replica.epochs.install(joint)
+        frozen.env.pause()
+        world.loop.call_later(cleaning_s, new.replica.cleaned, range(256))
+        (wait,) = await timed(world, lambda: request_of(gateway))
+        assert cleaning_s <= wait < 2 * cleaning_s
+
+    simulate(scenario, 4)
+
+
+@given(st.integers(0, 20), st.integers(0, 3), st.integers(0, 20))
+def test_a_history_that_reaches_back_names_the_change_if_it_was_made(before, unchosen, after):
+    def extended(value, name, count):
+        for number in range(count):
+            value = wrap(b"", value, b"%s%07d" % (name, number))
+        return value
+
+    common = extended(b"", b"b", before)
+    base = extended(common, b"u", unchosen)
+    made, lost = extended(wrap(b"", base, b"this one"), b"a", after), extended(common, b"a", after)
+    assert names_operation(made, b"this one") or not reaches_back_to(made, base)
+    assert reaches_back_to(lost, base) or after > OP_IDS_KEPT - 2
