@@ -256,6 +256,9 @@ class Links:
             or _Link(boot, host, first + self._rng.random(), int(PROBE_TURNS * self._rng.random()))
             for member, (boot, host) in members.items()
         }
+        for member, (_, host) in members.items():
+            if (link := self._links[member]).host != host:  # another zone; the measurements stay valid
+                link.host, link.wants_check = host, True
         for host in self._strict.keys() - {host for _, host in members.values()}:
             if task := self._strict.pop(host).task:
                 task.cancel()

@@ -103,6 +103,7 @@ class Wire:
 
     def __init__(self) -> None:
         self.narrow, self.took_s, self.padding, self.failures = "", 0.01, 0, 0
+        self.members = {name: (1, (name[0], "")) for name in ("a1", "a2", "b1", "b2")}
         self.links = Links(self.probe, self.links_received, random.Random(1))
 
     def links_received(self, member: str, number: int | None) -> None:
@@ -125,8 +126,8 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[Wire], Awaitabl
     monkeypatch.setattr(links, "sleep_until_tick", asyncio.sleep)
 
     async def main(scenario: Callable[[Wire], Awaitable[None]]) -> None:
-        wire, members = Wire(), {name: (1, (name[0], "")) for name in ("a1", "a2", "b1", "b2")}
-        watching = asyncio.create_task(wire.links.watch(lambda: members, lambda: wire.failures))
+        wire = Wire()
+        watching = asyncio.create_task(wire.links.watch(lambda: wire.members, lambda: wire.failures))
         try:
             await asyncio.sleep(30)
             await scenario(wire)
@@ -158,6 +159,18 @@ def test_checks_at_rest_keep_their_budget_and_reach_every_host(play, host: str) 
         assert wire.links.unreached(), "a connection may still be stuck"
         await asyncio.sleep(links.PROBE_S + 1)
         assert not wire.links.unreached()
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("host", [("renamed", ""), ("a", "moved")])
+def test_a_host_is_still_checked_under_a_new_zone_or_address(play, host: links.Host) -> None:
+    async def scenario(wire: Wire) -> None:
+        wire.members |= {"a1": (1, host), "a2": (1, host)}
+        await asyncio.sleep(10)
+        wire.narrow = "a"
+        await wire.links.check_now()
+        assert wire.links.unreached().keys() == {"a1", "a2"}
 
     play(scenario)
 
