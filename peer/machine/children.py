@@ -143,6 +143,7 @@ class Children:
         signal.set_wakeup_fd(self._signal_writer.fileno(), warn_on_full_buffer=False)
         for number in SIGNALS:
             signal.signal(number, lambda *_: None)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
 
     def __iter__(self) -> Iterator[Child]:
         return iter(list(self._by_pid.values()))

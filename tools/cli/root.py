@@ -7,6 +7,7 @@ import copy
 import inspect
 import io
 import os
+import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import redirect_stdout
@@ -383,6 +384,9 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     for stream in (sys.stdout, sys.stderr):
         if sys.platform == "win32" and isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(encoding="utf-8", errors=stream.errors)  # pipes would use a code page
+    if sys.platform == "linux" and sys.argv[1:2] == ["serve"] and not os.isatty(2):
+        # A reload must not end a server that is starting. The supervisor unblocks the signal, and then handles it.
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
     code = run(arguments)
     try:
         sys.stdout.flush()
