@@ -11,6 +11,7 @@ from peer.alerts.service import Alerts
 from peer.backup.configurator import BackupConfigurator
 from peer.backup.service import Backups
 from peer.base.addresses import covers, host_of, is_address, is_loopback, named_url, with_host
+from peer.base.stop_notice import StopNotice
 from peer.clusterkey.rotation import Rotation
 from peer.console.lab import Lab
 from peer.console.previews.service import Previews
@@ -131,6 +132,7 @@ class ApiContext(context.Context):
     """Makes the answer to GET /metrics for an Accept header: the page and its Content-Type."""
     shared: SharedPort | None = None
     """This port, if the peers of a machine share it."""
+    stop_notice: StopNotice = field(default_factory=StopNotice)
     metrics_public: bool = False
     """Whether GET /metrics needs no credentials."""
     has_public_url: bool = False

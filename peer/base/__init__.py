@@ -7,13 +7,14 @@ failures, logs       unexpected errors; the format of the log
 linewriter           appends lines to a shared file or stream without blocking
 lanes                the interface by which threads wait for rows that are not cached
 requestid            the client's request that a task works for
-tasks                cancels tasks and waits for them
+tasks                cancels tasks and waits for them; waits for a condition
 ticks                lets periodic work share its wake-ups
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks
 tcpinfo              the kernel's round trips and byte counts of a connection
 authorities          trust in the certificate authorities that an operator names
 machine              the sockets and the memory that the peers of one machine share
+stop_notice          whether load balancers poll, and how long they get to notice a stop
 caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
 denials              warnings about what the Deny statements of a policy leave open

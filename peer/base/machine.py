@@ -18,6 +18,7 @@ from typing import Final, Literal, NamedTuple
 
 from peer.base.accepting import resolve, unusable_port
 from peer.base.remedies import SERVICE_CONFIG
+from peer.base.stop_notice import StopNotice
 from peer.reports.disk_fault import DiskFault
 from peer.reports.report import UnusedDatabase
 
@@ -114,6 +115,9 @@ class Board:
         """One byte: whether peers of other machines name all receivers of this machine's alerts."""
         self.booked_s = memoryview(mmap.mmap(-1, 16)).cast("d")
         """`Bandwidth.booked_s` of all peers."""
+        self.draining = memoryview(mmap.mmap(-1, SLOTS))
+        """By slot: whether the peer stops, and may still have requests."""
+        self.stop_notice = StopNotice()
         self.id = secrets.token_hex(8)
 
     def enter(self, slot: int, member: str) -> None:
@@ -129,13 +133,22 @@ class Board:
         slots = (slot for slot, number in enumerate(self._columns[_MEMBER]) if number == int(member, 16))
         return next((self.standing[slot] for slot in slots), None)
 
+    def is_drained(self) -> bool:
+        """Whether no stopping peer needs its siblings any more. One with a fitness may not have seen its signal yet."""
+        return not (self.stop_notice.is_given and any(self.fitness)) and not any(self.draining)
+
     def resign(self, slot: int, hangs: bool = False) -> None:
         """The peer in this slot will do nothing more."""
         self.hangs[slot] = hangs
         self.fitness[slot], self.standing[slot] = Fitness.ABSENT, Standing.RESIGNED
 
+    def release(self, slot: int) -> None:
+        """The process in this slot has ended."""
+        self.clear(slot)
+        self.draining[slot] = False
+
     def clear(self, slot: int) -> None:
-        """The peer in this slot has ended."""
+        """The peer in this slot takes no more clients."""
         for column in (
             self.fitness,
             *self.connections,

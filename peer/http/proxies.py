@@ -42,7 +42,7 @@ class Proxies:
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         """`note` gets each warning besides the log."""
-        self._networks = networks
+        self.networks = networks
         self._note = note
         self._now = now
         self._quiet_until_s = now()
@@ -101,7 +101,7 @@ class Proxies:
             return UNKNOWN, False
         if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
             address = address.ipv4_mapped
-        return str(address), any(address in network for network in self._networks)
+        return str(address), any(address in network for network in self.networks)
 
 
 def _entries(request: web.BaseRequest, name: str) -> list[str]:

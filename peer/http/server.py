@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from email.utils import formatdate
 from functools import partial
-from time import perf_counter
+from time import monotonic, perf_counter
 from typing import Any, ClassVar, Generic, TypeVar
 
 from aiohttp import hdrs, web
@@ -23,6 +23,7 @@ from peer.base.addresses import address_text
 from peer.base.failures import caught, in_short
 from peer.base.logs import PEER
 from peer.base.requestid import CURRENT, is_sane
+from peer.base.tasks import poll_until
 from peer.errors import AtollError, Invalid, Lost, StartupError
 from peer.http.accesslog import ACCESS_LOG
 from peer.http.accounting import GONE, OTHER
@@ -46,6 +47,10 @@ times this size a hundred uploads took 130 MiB more memory and were no faster.""
 FAREWELL_S = 0.3
 """How long a stopping server waits for clients to close their connections (`HttpServer.farewell`). A client that sends
 requests at shorter intervals than this learns in time that the connection ends."""
+PROXY_FAREWELL_S = 1.5
+"""The same behind a proxy. With the files in deploy/, nginx and Apache do not reuse a connection that is idle for 1 s."""
+LAST_CALL_S = 1.0
+"""The time for a TLS handshake or a request that has just begun when a stopping server closes its port or connection."""
 BACKLOG = 1024
 MAX_SKIPPED_BYTES = 256 * 1024
 SKIP_S = 1.0
@@ -72,6 +77,7 @@ class Server(ABC, Generic[ContextT]):
         self._sweeper: asyncio.Task[None] | None = None
         self._request_prefix = request_prefix
         self._requests = 0
+        self._is_stopping = False
 
     @abstractmethod
     async def answer(self, call: Call[ContextT]) -> web.StreamResponse:
@@ -98,7 +104,7 @@ class Server(ABC, Generic[ContextT]):
             keepalive_timeout=limits.idle_connection_s,
         )
         self.context.transfers.outflows = self._server.outflows
-        self._runner = web.ServerRunner(self._server, shutdown_timeout=limits.drain_s)
+        self._runner = web.ServerRunner(self._server, shutdown_timeout=min(limits.drain_s, LAST_CALL_S))
         await self._runner.setup()
         site: web.BaseSite
         tls = None
@@ -124,15 +130,27 @@ class Server(ABC, Generic[ContextT]):
         return int((self._runner.addresses[0] if shared is None else shared.socket.getsockname())[1])
 
     async def stop(self) -> None:
-        """Stop listening, but answer requests that still come on open connections for up to FAREWELL_S. Then wait up to
-        `drain_s` for the requests in flight, and cancel the rest."""
+        """Stop listening, and serve the open connections until they are closed or idle (STOP-3). Requests that still
+        run after `drain_s` are cancelled."""
         if self._sweeper is not None:
             self._sweeper.cancel()
-        if self._runner is None or self._server is None:
+        if self._runner is None or (server := self._server) is None:
             return
+        deadline_s = monotonic() + self.context.limits.drain_s
+        self._is_stopping = server.sheds = True
         for site in list(self._runner.sites):
             await site.stop()
-        await self._server.farewell(min(FAREWELL_S, self.context.limits.drain_s))
+        requests = self.context.requests
+        pause_s = PROXY_FAREWELL_S if self.context.proxies.networks else FAREWELL_S
+
+        def is_idle() -> bool:
+            return not requests.in_flight and all(outflow.has_room for outflow in server.outflows)
+
+        begun = None
+        while begun != requests.begun and monotonic() < deadline_s:
+            await poll_until(is_idle, deadline_s - monotonic())
+            begun = requests.begun
+            await server.farewell(min(pause_s, deadline_s - monotonic()))
         await self._runner.cleanup()
 
     async def _sweep(self, server: HttpServer, shared: SharedPort | None) -> None:
@@ -214,6 +232,8 @@ class Server(ABC, Generic[ContextT]):
         if call.audited is not None:
             await self._audit(call, call.audited, ended)
         if not response.prepared:
+            if self._is_stopping:  # the request may have begun before
+                response.force_close()
             headers = response.headers
             for name in self.id_headers:
                 headers[name] = request_id
@@ -338,6 +358,7 @@ class SharedSite(web.BaseSite):
         """Leave new connections to the siblings."""
         self._port.close()
         if self._tls is not None:
+            await poll_until(lambda: not self._connecting, LAST_CALL_S)
             self._tls.close()
         await super().stop()
         await asyncio.gather(*self._connecting, return_exceptions=True)

@@ -11,11 +11,13 @@ import asyncio
 import errno
 import logging
 import socket
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from peer.base.accepting import EXHAUSTED_PAUSE_S
-from peer.base.machine import Board, Fitness, Port, Shared
+from peer.base.machine import BACKLOG, Board, Fitness, Port, Shared
 
 log = logging.getLogger(__name__)
 
@@ -152,11 +154,25 @@ class SharedPort:
         self._watch()
 
     def close(self) -> None:
-        """Take no more connections. The socket goes on listening."""
+        """Take no more connections. The socket goes on listening, unless the whole machine stops."""
         self._seat.leave()
         self._loop.remove_reader(self.socket.fileno())
+        notice = self._seat.shared.board.stop_notice
+        if notice.is_given and notice.left_s(time.monotonic()) < PATIENCE_S:  # a failing peer leaves earlier
+            self._shut()
         if self._pause is not None:
             self._pause.cancel()
+
+    def _shut(self) -> None:
+        with suppress(OSError):  # no connection waits any more (STOP-2)
+            for _ in range(BACKLOG):
+                self._take(*self.socket.accept())
+        with suppress(OSError):  # a sibling was first
+            self.socket.shutdown(socket.SHUT_RDWR)
+
+    def _take(self, sock: socket.socket, address: object) -> None:
+        sock.setblocking(False)
+        self._accepted(sock, address)
 
     def recount(self) -> None:
         """Tell the siblings that the number of connections has changed."""
@@ -191,11 +207,10 @@ class SharedPort:
             except (BlockingIOError, ConnectionAbortedError):
                 break
             except OSError as error:
-                if error.errno != errno.EINVAL:  # else the supervisor has shut the port, as it stops
+                if error.errno != errno.EINVAL:  # else the port was shut, as the machine stops
                     log.error("cannot accept on %s: %s", self.socket.getsockname(), error.strerror)
                 return self._rest(EXHAUSTED_PAUSE_S)  # without a look, so that the siblings take over
-            sock.setblocking(False)
-            self._accepted(sock, address)
+            self._take(sock, address)
         self._turns.looked()
 
     def _rest(self, delay_s: float) -> None:

@@ -25,6 +25,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -402,7 +403,7 @@ class MachineSupervisor:
         _, scan, slot = self._launches[path]
         if self._has_resigned(path):
             self._resignations[path] = bool(self._board.hangs[slot])
-        self._board.clear(slot)
+        self._board.release(slot)
         if child.code == EXIT_IO_ERROR and scan is not None:
             self._planner.failed[path] = scan
         # A peer that ends at once always gets a pause. Otherwise it would restart in a tight loop.
@@ -554,18 +555,20 @@ class MachineSupervisor:
     def _close_ports(self) -> None:
         for listener in self._client_sockets:
             # A shutdown also closes the port for a peer that is stuck and cannot be killed.
-            listener.shutdown(socket.SHUT_RDWR)
+            with suppress(OSError):  # a peer has done it
+                listener.shutdown(socket.SHUT_RDWR)
             listener.close()
         self._client_sockets = ()
 
     def stop(self) -> None:
         """Ask all children to stop, and kill those that take too long."""
         drain_s = max((launch.options.drain_s for launch in self._launches.values()), default=0.0)
+        self._board.stop_notice.give(time.monotonic(), drain_s)
         self._systemd.stopping(drain_s)
         for child in self._children:
             child.send_signal(signal.SIGTERM)
-        self._wait_for_all_children(TICK_S / 2)
-        self._close_ports()
+        self._wait_for_all_children(self._board.stop_notice.left_s(time.monotonic()) + 2 * TICK_S)
+        self._close_ports()  # in case no peer could (STOP-2)
         self._wait_for_all_children(drain_s + STOP_S)
         for child in self._children:
             log.error("process %d has not stopped in time, and is killed", child.pid)
@@ -579,6 +582,9 @@ class MachineSupervisor:
         deadline_s = time.monotonic() + timeout_s
         while any(self._children) and (left_s := deadline_s - time.monotonic()) > 0:
             self._children.wait(min(left_s, TICK_S))
+            for path, peer in self._peers.items():
+                if peer.pop_ended_child():  # if it has crashed, its siblings would wait for it
+                    self._board.release(self._launches[path].slot)
             self._systemd.report()
 
 

@@ -311,6 +311,8 @@ class Report(TypedDict, total=False):
     """Whether it could go on alone; None unless it and the only other member are disks of one `atoll serve`."""
     dispensable: bool
     """While its disk is read-only or hangs: whether the others have a majority and all its data."""
+    stopping: bool
+    """Only in the answer to a check of links: whether its process has begun to stop."""
     resigning: bool | None
     """Whether it will end by itself; None unless it has found its disk read-only or hanging."""
     arriving: dict[str, str]

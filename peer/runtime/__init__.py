@@ -2,6 +2,7 @@
 
 run             the process: checks, then a peer until a signal, or several in turn if it has to start again
 peer            the life of one peer: start, entering the ring, serving, stop
+drain           the first part of a stop: ends the service to clients
 assembly        builds all parts of a peer, in the order of the layers, and connects them
 network         how these parts find and call other peers
 changes         informs the parts when the ring, a member or the peer's own condition changes

@@ -28,6 +28,7 @@ from peer.base import erasure, logs, system
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
 from peer.base.memory import Budget, memory_bytes
+from peer.base.stop_notice import StopNotice
 from peer.clusterkey.held import NOTE, ClusterKeys
 from peer.clusterkey.rotation import Rotation
 from peer.console.lab import Lab
@@ -409,6 +410,7 @@ class Assembly:
 
     def _share_ports(self) -> None:
         self.api_port = self.s3_port = None
+        self.stop_notice = StopNotice() if self._shared is None else self._shared.board.stop_notice
         if self._shared is not None:
             seat = Seat(self._shared, self.me, self._fitness)
             self.changes.on_readiness.append(seat.changed)
@@ -535,6 +537,7 @@ class Assembly:
                 sender,
             ).render,
             shared=self.api_port,
+            stop_notice=self.stop_notice,
             metrics_public=config.metrics_public,
             has_public_url=bool(config.public_url),
             lab=Lab(dev_socket()),

@@ -32,6 +32,7 @@ from peer.runtime import advertise, join, rejoin, summary, tls_options
 from peer.runtime.assembly import Assembly
 from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.cluster_file import joined_at
+from peer.runtime.drain import close_ports, drain
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
@@ -82,6 +83,7 @@ class Peer:
         self._config = config
         self._directory = directory
         self._loop = loop
+        self._shared = shared
         self._adopting = False
         self._ran = False
         self._built = False  # until then the constructor itself reports a damaged database
@@ -422,8 +424,11 @@ class Peer:
         skipped."""
         parts, membership = self._parts, self._running.membership
         parts.reporter.process("stopping", "the process stops")
-        parts.events.close()  # before the API waits for its requests, because these streams do not end by themselves
-        await asyncio.gather(parts.s3.stop(), parts.api.stop())  # together they have `drain_s`
+        parts.cluster.polls.is_stopping = True
+        if self._ran and self.fatal is None:
+            await drain(parts, self._shared, self._config.drain_s)
+        else:
+            await close_ports(parts)
         if self._replica.identity.confirmed and self.fatal is None:
             await self._replica.identity.report_stop(
                 list(filter(self._replica.may_be_alive, self._replica.epoch.voters()))

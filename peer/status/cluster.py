@@ -264,7 +264,7 @@ class ClusterView:
     def safe_without(self, name: str) -> bool:
         """Whether the member or machine `name` (see `find_all`) can be stopped now without harm. Call
         `polls.check_and_refresh` first."""
-        stopped = tuple(member.id for member in self.find_all(name))
+        stopped = self.polls.stopping.union(member.id for member in self.find_all(name))
         return stopping.is_safe(self.snapshot(), self._partitions, stopped)
 
     async def can_spare_me(self) -> bool:

@@ -68,6 +68,9 @@ class ReportPoller:
         """The members that answered the last poll, directly or through another one."""
         self.silent: frozenset[str] = frozenset()
         """The members that were asked and did not answer. Dead members are not asked, so they are in neither set."""
+        self.is_stopping = False
+        self.stopping: frozenset[str] = frozenset()
+        """The members that still answered the last `check_and_refresh`, but had begun to stop."""
         self.offsets: dict[str, float] = {}
         """Seconds by which each member's clock is ahead of this peer's, if its last answer had a usable time."""
 
@@ -89,7 +92,7 @@ class ReportPoller:
             reply(InfoOk(answer.report, message.about) if isinstance(answer, InfoOk) else answer)
 
         async def check(reply: Reply[InfoOk]) -> None:
-            reply(InfoOk({"unreached": await self._check_links()}))
+            reply(InfoOk({"unreached": await self._check_links(), "stopping": self.is_stopping}))
 
         if message.watcher:
             self.on_watcher(message.watcher)
@@ -165,6 +168,8 @@ class ReportPoller:
             wait_s = FAR_STOP_CHECK_S if before_stop else FAR_CHECK_S
         poll = Poll(replica.env, replica.send, request, prompt, wait_s)
         has_passed, *_ = await asyncio.gather(self._own_links_pass(wait_s), *([poll.run()] if prompt else ()))
+        stopping = [member for member, reply in poll.oks if reply.report.get("stopping")]
+        self.stopping = frozenset([*stopping, replica.me] if self.is_stopping else stopping)
         passed = [
             member
             for member, reply in poll.oks

@@ -430,7 +430,7 @@ class DevCluster:
 
     async def _ready(self, peer: Peer) -> Readiness:
         """Ask a peer's `/ready`. A peer that does not answer counts as not ready."""
-        status, document = await self._get(peer, "/ready")
+        status, document = await self._get(peer, "/ready", {"User-Agent": "atoll"})  # no load balancer
         if status == 200:
             return Readiness(True)
         if status == 0:

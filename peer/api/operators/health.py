@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Annotated, Final, Literal
 
 from aiohttp import web
@@ -11,7 +12,7 @@ from peer.access.actions import Action
 from peer.api.context import ApiContext, Call
 from peer.api.declare import JSON, Answer, Reply, route
 from peer.base.shapes import about
-from peer.errors import NotFound
+from peer.errors import NotFound, Unavailable
 
 
 class Alive(Struct):
@@ -43,6 +44,7 @@ class NotSafe(Struct):
     safe: Annotated[bool, about(const=False)] = False
 
 
+_STOPPING: Final = "this server is stopping"
 _READY: Final = [Answer(200, "It is."), Answer(503, "Not now; the reasons say why.")]
 _MAJORITY: Final = [
     Answer(200, "It has, as far as this peer sees.", media={JSON: Majority}),
@@ -61,10 +63,12 @@ _PEM: Final = [Answer(200, "It, as PEM.", media={"application/x-pem-file": str})
 _TEXTS: Final = {"text/plain": str, "application/openmetrics-text": str}
 
 
-@route("HEAD /health", "health", Action.Anybody, id="healthHead", any_query=True)
-@route("GET /health", "health", Action.Anybody, any_query=True)
+@route("HEAD /health", "health", Action.Anybody, id="healthHead", errors=[503], any_query=True)
+@route("GET /health", "health", Action.Anybody, errors=[503], any_query=True)
 async def health(call: Call) -> Alive:
-    """Whether the process answers."""
+    """Whether the process answers, and is not about to close its ports."""
+    if call.context.stop_notice.is_given:
+        raise Unavailable(_STOPPING)
     return Alive(waking=call.context.replica.spin_ups.any_waking or UNSET)
 
 
@@ -80,6 +84,8 @@ async def ready(
     Under `atoll serve`: whether the machine has finished its start, and one of its peers is ready.
     """
     found = _readiness(call.context, reads)
+    if found.ready and call.request.headers.get("User-Agent") != "atoll":  # Atoll's tools route no requests
+        call.context.stop_notice.note_passed_check(time.monotonic(), by_balancer=reads)
     return Reply(found, 200 if found.ready else 503)
 
 
@@ -90,6 +96,8 @@ def _readiness(context: ApiContext, reads: bool = False) -> Ready:
         reasons, full = [], False
     waits = () if shared is None else shared.waits()
     reasons = [*waits, *reasons]
+    if context.stop_notice.is_given:
+        reasons = [_STOPPING, *reasons]
     return Ready(not reasons, reasons, full, bool(waits))
 
 
@@ -118,9 +126,10 @@ async def minio_status(context: ApiContext, check: str, maintenance: bool) -> in
     """The status of /minio/health/CHECK on the S3 port. `cluster` includes `ready`, because scripts wait for it before
     they use the buckets of `--apply`. `maintenance` asks whether this process, or its `atoll serve`, may stop."""
     cluster = context.cluster
-    if check in ("ready", "cluster") and not _readiness(context).ready:
+    if context.stop_notice.is_given or (check in ("ready", "cluster") and not _readiness(context).ready):
         return 503
     if check in ("live", "ready"):
+        context.stop_notice.note_passed_check(time.monotonic(), by_balancer=False)
         return 200
     await (cluster.polls.check_and_refresh(before_stop=True) if maintenance else cluster.refresh())
     if cluster.verdict()["verdict"] == "unavailable":

@@ -25,6 +25,7 @@ from peer.errors import AtollError, StartupError
 from peer.http import sharing
 from peer.http.accounting import OTHER, Requests
 from peer.http.limits import HttpLimits
+from peer.http.proxies import Proxies
 from peer.http.server import Server
 from peer.http.sharing import Seat, SharedPort
 from peer.runtime.realenv import LoopEnv
@@ -42,7 +43,7 @@ class Sibling(Server[Any]):
         cluster = SimpleNamespace(ready=self._ready, disk_full=False)
         context = SimpleNamespace(
             requests=Requests("api", {OTHER: ""}), limits=HttpLimits(), transfers=SimpleNamespace(cut_idle=lambda: None),
-            cluster=cluster, shared=SharedPort(self.seat, API),
+            cluster=cluster, shared=SharedPort(self.seat, API), stop_notice=shared.board.stop_notice, proxies=Proxies(),
             replica=SimpleNamespace(env=LoopEnv(asyncio.get_running_loop())),
         )  # fmt: skip
         super().__init__(context, "s")

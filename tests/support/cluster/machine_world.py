@@ -160,7 +160,8 @@ class Machine:
         else:
             connection = http.client.HTTPConnection(self.host, self.port + 1, timeout=timeout_s)
         try:
-            connection.request(method, path, body, {"Authorization": f"Bearer {ACCESS}:{SECRET}"})
+            agent = {"User-Agent": "atoll"} if path == "/ready" else {}  # no load balancer
+            connection.request(method, path, body, {"Authorization": f"Bearer {ACCESS}:{SECRET}", **agent})
             response = connection.getresponse()
             headers = {name.lower(): value for name, value in response.getheaders()}
             return Answer(response.status, headers, response.read())

@@ -397,7 +397,7 @@ class ClusterWorld:
         try:
             connection = self.connection(index, 2.0)
             try:
-                connection.request("GET", "/ready")
+                connection.request("GET", "/ready", headers={"User-Agent": "atoll"})  # no load balancer
                 response = connection.getresponse()
                 self._unready = response.read().decode(errors="replace")
                 return response.status == 200

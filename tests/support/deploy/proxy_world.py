@@ -22,12 +22,14 @@ import pytest
 from botocore.config import Config
 
 from tests import ROOT
-from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.world import FEW, Answer, ClusterWorld
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.ports import free_port
 from tests.support.s3 import programs
 from tests.support.waiting import wait_until
 from tools.dev.cluster import LAUNCHER
+from tools.dev.layout import Layout, Place
 
 DEPLOY = ROOT / "deploy"
 S3, FILES, DOMAIN = "127.0.0.1", "localhost", "s3.localhost"
@@ -82,12 +84,34 @@ class Backends(ClusterWorld):
         return http.client.HTTPConnection(f"127.0.0.{index + 1}", self.place(0).api_port, timeout=timeout_s)
 
 
+class MachineBackends(MachineWorld):
+    """Like `Backends`, with three machines under `atoll serve`."""
+
+    credentials = ACCESS, SECRET
+
+    def __init__(self, directory: Path, disks: int) -> None:
+        super().__init__(directory, machines=3, disks=disks)
+        port = self.machines[0].port
+        self.layout = Layout(data=directory, peers=3, port=port, replicas=3)
+        self.machines = [
+            Machine(machine.place, port, disks, machine.environment, f"127.0.0.{index + 1}")
+            for index, machine in enumerate(self.machines)
+        ]
+        self.join = ["--join", ",".join(machine.address for machine in self.machines)]
+        for machine in self.machines:
+            machine.options += [*FEW, *self.join, "--cluster-key-file", str(self.key_file)]
+            machine.options += ["--host", machine.host, "--trusted-proxies", "127.0.0.1"]
+
+    def place(self, index: int) -> Place:
+        return self.layout.places[index]
+
+
 @dataclass(frozen=True)
 class Proxy:
     """A running proxy. It keeps all of its files in `home`."""
 
     name: str
-    world: Backends
+    world: Backends | MachineBackends
     home: Path
     port: int
     edits: Mapping[str, str]
@@ -148,7 +172,9 @@ class Proxy:
 
 
 @contextmanager
-def proxy_for(world: Backends, name: str, more: str = "", edits: Mapping[str, str] = {}) -> Iterator[Proxy]:
+def proxy_for(
+    world: Backends | MachineBackends, name: str, more: str = "", edits: Mapping[str, str] = {}
+) -> Iterator[Proxy]:
     """Run one of PROXIES in front of the peers. In a cluster of fewer than three, the others count as dead.
     `more`: lines for the Caddyfile. With them, the page is at files.example.org, too.
     `edits`: patterns in the shipped files, and what replaces them."""

@@ -59,14 +59,18 @@ def world(worlds: Callable[[str], ClusterWorld], request: pytest.FixtureRequest)
 
 
 def ask_to_stop(world: ClusterWorld, peer: int) -> None:
-    """Send SIGTERM. Wait until the peer refuses new connections and has closed an idle one, so that it is certainly
-    stopping."""
-    idle = world.connection(peer, WAIT_S)
-    idle.request("GET", "/health")
-    assert idle.getresponse().read() and idle.sock is not None
+    """Send SIGTERM. Wait until the peer refuses new connections and has announced the end of an open one, so that it is
+    certainly stopping."""
+    other = world.connection(peer, WAIT_S)
+
+    def is_last_answer() -> bool:
+        other.request("GET", "/health")
+        with other.getresponse() as answer:
+            return bool(answer.read()) and answer.will_close
+
+    assert not is_last_answer()
     world.signal(peer, signal.SIGTERM)
-    assert idle.sock.recv(1) == b""
-    idle.close()
+    wait_until(is_last_answer, "the peer ends its connections", WAIT_S)
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", world.place(peer).api_port), WAIT_S)
     assert world.running(peer), "it does not wait for what is under way"

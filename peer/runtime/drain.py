@@ -1,0 +1,44 @@
+"""Ends a peer's service to clients without failing a request.
+
+STOP-1  If a load balancer polls, its checks fail for a while before the ports close.
+STOP-2  A shared port is closed by a peer that has just accepted all waiting connections. The kernel would reset them.
+STOP-3  Answers announce the end of their connections. An idle connection is closed only after a pause in all requests.
+STOP-4  Peers of a machine that stop together serve each other until the last one has drained.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+
+from peer.base.machine import Shared
+from peer.base.tasks import poll_until
+from peer.runtime.assembly import Assembly
+
+log = logging.getLogger("atoll.peer")
+
+SIGNALS_APART_S = 0.5
+"""Ctrl-C signals all processes at once, so a peer may learn of the stop before its supervisor does."""
+
+
+async def drain(parts: Assembly, shared: Shared | None, drain_s: float) -> None:
+    notice = parts.stop_notice
+    if shared is None:
+        notice.give(time.monotonic(), drain_s)
+    else:  # only the supervisor gives notice, because a machine stays ready if a single peer stops
+        shared.board.draining[shared.slot] = True
+        await poll_until(lambda: notice.is_given, SIGNALS_APART_S)
+    if left_s := notice.left_s(time.monotonic()):
+        log.info("the ports stay open for %.1f s, until load balancers have noticed the stop", left_s)
+        await asyncio.sleep(left_s)
+    deadline_s = time.monotonic() + drain_s
+    await close_ports(parts)
+    if shared is not None:
+        shared.board.draining[shared.slot] = False
+        await poll_until(shared.board.is_drained, deadline_s - time.monotonic())
+
+
+async def close_ports(parts: Assembly) -> None:
+    parts.events.close()  # these streams do not end by themselves
+    await asyncio.gather(parts.s3.stop(), parts.api.stop())

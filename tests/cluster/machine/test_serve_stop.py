@@ -1,0 +1,128 @@
+"""A clean stop of `atoll serve` fails no request."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import signal
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.tools import MIB, content
+from tests.support.effort import only
+from tests.support.waiting import wait_until
+
+LARGE = content(1, 24 * MIB)
+"""More than the sockets between a peer and a client buffer."""
+OBJECTS = "/v1/buckets/stop/objects"
+PATIENT = {"ATOLL_DRAIN": "50s", "ATOLL_CHUNK_SIZE": "1MiB"}
+NOTICE = "load balancers"
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MachineWorld]:
+    with MachineWorld(tmp_path_factory.mktemp("stop"), disks=4, environment=PATIENT) as world:
+        assert world.machines[0].call("PUT", "/v1/buckets/stop").status == 201
+        assert world.machines[0].call("PUT", f"{OBJECTS}/down", LARGE).status == 200
+        yield world
+
+
+@pytest.fixture
+def machine(world: MachineWorld) -> Iterator[Machine]:
+    (machine,) = world.machines
+    (machine.place / "log").write_text("")
+    yield machine if machine.running else machine.start().wait_ready()
+    machine.kill()
+
+
+def begin(machine: Machine, method: str, key: str, length: int = 0) -> http.client.HTTPConnection:
+    """Send the head of a request, on a connection that a peer has accepted."""
+    connection = http.client.HTTPConnection(machine.host, machine.port + 1, timeout=60)
+    connection.request("GET", "/health")
+    connection.getresponse().read()
+    headers = {"Authorization": f"Bearer {ACCESS}:{SECRET}", "Content-Length": str(length)}
+    connection.request(method, f"{OBJECTS}/{key}", headers=headers)
+    return connection
+
+
+def wait_until_closed(machine: Machine) -> None:
+    def refuses(port: int) -> bool:
+        with socket.socket() as client:
+            return client.connect_ex((machine.host, port)) != 0
+
+    wait_until(lambda: refuses(machine.port) and refuses(machine.port + 1), "the ports are closed")
+
+
+@pytest.mark.parametrize("to", only(["the supervisor"], ["all processes"]))
+def test_idle_peers_stay_for_the_transfers_of_their_siblings(machine: Machine, to: str) -> None:
+    """Goal (STOP-3, STOP-4): both transfers need other disks. The upload's answer announces the end of its connection."""
+    with (
+        closing(begin(machine, "PUT", "up", len(LARGE))) as upload,
+        closing(begin(machine, "GET", "down")) as download,
+    ):
+        upload.send(LARGE[:MIB])
+        body = download.getresponse()
+        (os.kill if to == "the supervisor" else os.killpg)(machine.process.pid, signal.SIGTERM)
+        wait_until_closed(machine)
+        time.sleep(1)  # gives idle peers the chance to end too early
+        assert body.read() == LARGE
+        upload.send(LARGE[MIB:])
+        answer = upload.getresponse()
+        assert (answer.status, answer.will_close) == (200, True), answer.read()
+    assert machine.exit_code() == 0
+    assert NOTICE not in machine.log, "waiting for the start is no health check"
+
+
+def test_health_checks_fail_while_the_ports_still_serve(machine: Machine) -> None:
+    """Goal (STOP-1): one peer has seen the check, and all of them keep accepting."""
+    assert machine.call("GET", "/ready?reads=true").status == 200
+    machine.signal(signal.SIGTERM)
+    wait_until(lambda: machine.call("GET", "/ready?reads=true").status == 503, "it is not ready")
+    assert machine.call("GET", "/health").status == 503
+    assert machine.call("PUT", f"{OBJECTS}/late", b"late").status == 200
+    assert machine.exit_code() == 0 and machine.log.count(NOTICE) == 4
+
+
+@pytest.mark.slow
+def test_a_peer_that_stops_alone_leaves_the_machine_ready(machine: Machine) -> None:
+    assert machine.call("GET", "/ready?reads=true").status == 200
+    machine.signal_peer(0, signal.SIGTERM)
+    starts = machine.log.count("identity confirmed")
+
+    def is_back() -> bool:
+        assert machine.call("GET", "/ready?reads=true").status == 200
+        return machine.log.count("identity confirmed") > starts
+
+    wait_until(is_back, "the peer has started again")
+    assert NOTICE not in machine.log
+
+
+@pytest.mark.slow
+def test_no_machine_may_stop_while_another_one_drains(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, machines=3, environment=PATIENT) as world:
+        first, second, _ = world.machines
+        question = "/health/cluster?maintenance=self"
+        assert first.call("PUT", "/v1/buckets/stop").status == 201
+        wait_until(lambda: second.call("GET", question).status == 200, "it may stop")
+        with closing(begin(first, "PUT", "up", 1)):
+            first.signal(signal.SIGTERM)
+            wait_until_closed(first)
+            assert second.call("GET", question).status == 412
+
+
+def test_sighup_does_not_end_a_machine_that_is_still_reading_its_options(tmp_path: Path) -> None:
+    os.mkfifo(config := tmp_path / "atoll.toml")
+    with MachineWorld(tmp_path, environment={"ATOLL_CONFIG": str(config)}, start=False) as world:
+        machine = world.machines[0].start()
+        with config.open("w"):  # returns once the command reads it
+            machine.signal(signal.SIGHUP)
+            config.unlink()
+            config.touch()
+        machine.wait_ready()
+        wait_until(lambda: "SIGHUP: looking at the disks again" in machine.log, "the reload is made up for")
