@@ -84,15 +84,23 @@ def may_stop(machine: Machine) -> bool:
     return machine.call("GET", "/health/cluster?maintenance=self").status == 200
 
 
-@pytest.mark.parametrize("name", ["nginx", "caddy", "apache2", "traefik"])
-def test_a_rolling_restart_fails_no_request(world: MachineBackends, name: str) -> None:
+@pytest.mark.parametrize(
+    ("name", "edits"),
+    [
+        *(pytest.param(name, {}, id=name) for name in ("nginx", "caddy", "apache2", "traefik")),
+        # Fast machines can all restart within the time for which the proxy avoids the first one.
+        pytest.param("nginx", {"fail_timeout=5s": "fail_timeout=600s"}, id="nginx-fast"),
+        pytest.param("apache2", {"retry=5": "retry=600"}, id="apache2-fast"),
+    ],
+)
+def test_a_rolling_restart_fails_no_request(world: MachineBackends, name: str, edits: dict[str, str]) -> None:
     """Goal: each machine stops as soon as it says that it may, so the proxy gets no extra time."""
     done, rounds, errors = threading.Event(), Counter[str](), []
 
     def repeat(client: str, work: Callable[[str], None]) -> None:
         while not done.wait(0.01):
             try:
-                work(f"{name}/{client}/{rounds[client]:06}")
+                work(f"{proxy.port}/{client}/{rounds[client]:06}")
             except Exception as error:  # noqa: BLE001 - each client has its own
                 errors.append(f"{client}, while {phase}: {str(error)[:500]!r}")
             rounds[client] += 1
@@ -101,7 +109,7 @@ def test_a_rolling_restart_fails_no_request(world: MachineBackends, name: str) -
         before = rounds.copy()
         wait_until(lambda: all(rounds[client] > before[client] for client in clients), "all have worked")
 
-    with proxy_for(world, name) as proxy, ThreadPoolExecutor(8) as pool:
+    with proxy_for(world, name, edits=edits) as proxy, ThreadPoolExecutor(8) as pool:
         clients, phase = clients_of(proxy), "all run"
         try:
             for client, work in clients.items():
