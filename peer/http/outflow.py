@@ -133,6 +133,12 @@ class Outflow:
         """Whether the client has all bytes, and only does not answer the end of TLS, as an idle one in a pool."""
         return self._transport.is_closing() and tcp_info(self._socket).is_delivered
 
+    @property
+    def is_sending(self) -> bool:
+        """Whether written bytes have yet to reach the client, as far as the kernel tells."""
+        info = tcp_info(self._socket)
+        return not self.has_room or (info.acknowledged > 0 and not info.is_delivered)
+
     def break_tls(self) -> None:
         """Make the client's next read fail. The `ssl` module of Python 3.11 takes a reset for a normal end."""
         if self._is_encrypted:

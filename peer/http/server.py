@@ -144,7 +144,7 @@ class Server(ABC, Generic[ContextT]):
         pause_s = PROXY_FAREWELL_S if self.context.proxies.networks else FAREWELL_S
 
         def is_idle() -> bool:
-            return not requests.in_flight and all(outflow.has_room for outflow in server.outflows)
+            return not requests.in_flight and not any(outflow.is_sending for outflow in server.outflows)
 
         begun = None
         while begun != requests.begun and monotonic() < deadline_s:

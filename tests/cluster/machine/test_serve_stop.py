@@ -44,6 +44,8 @@ def machine(world: MachineWorld) -> Iterator[Machine]:
 def begin(machine: Machine, method: str, key: str, length: int = 0) -> http.client.HTTPConnection:
     """Send the head of a request, on a connection that a peer has accepted."""
     connection = http.client.HTTPConnection(machine.host, machine.port + 1, timeout=60)
+    connection.connect()
+    connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
     connection.request("GET", "/health")
     connection.getresponse().read()
     headers = {"Authorization": f"Bearer {ACCESS}:{SECRET}", "Content-Length": str(length)}
@@ -87,6 +89,18 @@ def test_health_checks_fail_while_the_ports_still_serve(machine: Machine) -> Non
     assert machine.call("GET", "/health").status == 503
     assert machine.call("PUT", f"{OBJECTS}/late", b"late").status == 200
     assert machine.exit_code() == 0 and machine.log.count(NOTICE) == 4
+
+
+@pytest.mark.slow
+def test_a_download_runs_until_its_last_byte_has_arrived(machine: Machine) -> None:
+    """Goal (STOP-3): its handler has ended, but its connection is not idle."""
+    assert machine.call("PUT", f"{OBJECTS}/short", LARGE[:200_000]).status == 200
+    with closing(begin(machine, "GET", "short")) as download:
+        body = download.getresponse()
+        machine.signal(signal.SIGTERM)
+        time.sleep(3)  # gives it the chance to end too early
+        assert machine.running and body.read() == LARGE[:200_000]
+    assert machine.exit_code() == 0
 
 
 @pytest.mark.slow
