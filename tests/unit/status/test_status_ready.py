@@ -11,12 +11,14 @@ from typing import Any
 import pytest
 
 from peer.api.operators import health
+from peer.base.stop_notice import StopNotice
 from tests.support.status.machines import Machines
 
 
 def statuses(world: Machines, *waits: str) -> list[int]:
     shared = SimpleNamespace(sibling_is_ready=bool, waits=lambda: waits)
     call: Any = SimpleNamespace(context=SimpleNamespace(cluster=world.view, shared=shared))
+    call.request, call.context.stop_notice = SimpleNamespace(headers={}), StopNotice()
 
     async def ask() -> list[int]:
         return [(await health.ready(call, reads=reads)).status for reads in (False, True)]
