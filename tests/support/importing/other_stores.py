@@ -109,23 +109,64 @@ def secure_minio(home: Path, *drives: Path) -> Iterator[tuple[Account, int]]:
         yield root, server.pid
 
 
+class _Nodes:
+    """Servers that a test can stop, kill and freeze like the peers of a `ClusterWorld`."""
+
+    servers: dict[int, subprocess.Popen[bytes]]
+
+    def signal(self, node: int, number: int) -> None:
+        self.servers[node].send_signal(number)
+
+    def stop(self, node: int) -> None:
+        self.servers[node].terminate()
+        self.servers[node].wait(START_S)
+
+    def kill(self, node: int) -> None:
+        self.servers[node].kill()
+        self.servers[node].wait(START_S)
+
+
+class MinioNodes(_Nodes):
+    """A server with one drive at each address, with one parity fragment. MinIO takes no loopback addresses for that.
+    The servers end with `running`."""
+
+    def __init__(self, running: ExitStack, home: Path, hosts: Sequence[str]) -> None:
+        secret = secrets.token_hex(16)
+        self._running, self._homes = running, [home / host for host in hosts]
+        self.accounts = [
+            Account(f"http://{host}:{9000 + at}", "root", secret) for at, host in enumerate(hosts)
+        ]
+        self.servers = {}
+        for node, its in enumerate(self._homes):
+            (its / "drive").mkdir(parents=True)
+            self.start(node)
+        self.wait_healthy()
+
+    def start(self, node: int) -> None:
+        drives = [f"{root.url}{its}/drive" for root, its in zip(self.accounts, self._homes, strict=True)]
+        command, environment = _minio_server(self.accounts[node], *drives)
+        more = {"MINIO_STORAGE_CLASS_STANDARD": "EC:1", "MINIO_CI_CD": "on"}  # drives may be mere directories
+        self.servers[node] = self._running.enter_context(
+            _started(self._homes[node], *command, **environment, **more)
+        )
+
+    def wait_healthy(self) -> None:
+        """Wait until each server answers, and says that it may be stopped for maintenance."""
+        for node, server in self.servers.items():
+            _wait(server, self._homes[node], self.accounts[node])
+        question = "GET", "minio/health/cluster", {"maintenance": "true"}
+        wait_until(
+            lambda: all(root.send(*question, signed=False).status == 200 for root in self.accounts),
+            "each server of MinIO may stop",
+        )
+
+
 @contextmanager
 def minio_cluster(home: Path, hosts: Sequence[str]) -> Iterator[tuple[list[Account], list[int]]]:
-    """Start a server with one drive at each address, with one parity fragment; yield the root user of each, and their pids.
-    MinIO takes no loopback addresses for that."""
-    secret, homes = secrets.token_hex(16), [home / host for host in hosts]
-    roots = [Account(f"http://{host}:{9000 + at}", "root", secret) for at, host in enumerate(hosts)]
-    drives = [f"{root.url}{its}/drive" for root, its in zip(roots, homes, strict=True)]
-    more = {"MINIO_STORAGE_CLASS_STANDARD": "EC:1", "MINIO_CI_CD": "on"}  # drives may be mere directories
+    """Start `MinioNodes`; yield the root user of each, and their pids."""
     with ExitStack() as running:
-        servers = []
-        for root, its in zip(roots, homes, strict=True):
-            (its / "drive").mkdir(parents=True)
-            command, environment = _minio_server(root, *drives)
-            servers.append(running.enter_context(_started(its, *command, **environment, **more)))
-        for one in zip(servers, homes, roots, strict=True):
-            _wait(*one)
-        yield roots, [server.pid for server in servers]
+        nodes = MinioNodes(running, home, hosts)
+        yield nodes.accounts, [server.pid for server in nodes.servers.values()]
 
 
 @contextmanager
@@ -261,6 +302,73 @@ def garage_on_drives(home: Path, port: int, *drives: Path) -> Iterator[Account]:
             _run(home, *program, "key", "import", "--yes", "-n", "nas", key.access, key.secret)
             _run(home, *program, "key", "allow", "--create-bucket", "nas")
         yield key
+
+
+class GarageNodes(_Nodes):
+    """Three nodes in three zones, with three copies and fsync, which a fourth can join. They end with `running`."""
+
+    def __init__(self, running: ExitStack, home: Path) -> None:
+        self._running, self._home = running, home
+        self._port, self._secret = free_base(2), secrets.token_hex(32)
+        key = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
+        self.accounts = [
+            Account(f"http://127.0.0.1:{self._port + 2 * node}", *key, "garage") for node in range(4)
+        ]
+        self.servers = {}
+        self._addresses: dict[int, str] = {}  # ID@HOST:PORT
+        self._layouts = 0
+        for node in range(3):
+            self._add(node)
+        self._apply_layout()
+        self._garage(0, "key", "import", "--yes", "-n", "bench", *key)
+        self._garage(0, "key", "allow", "--create-bucket", "bench")
+
+    def start(self, node: int) -> None:
+        (home := self._home / str(node)).mkdir(parents=True, exist_ok=True)
+        api, rpc = (f"127.0.0.1:{self._port + 2 * node + step}" for step in range(2))
+        (home / "garage.toml").write_text(
+            f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\nreplication_factor = 3\n'
+            f'metadata_fsync = true\ndata_fsync = true\nrpc_secret = "{self._secret}"\nrpc_bind_addr = "{rpc}"\n'
+            f'rpc_public_addr = "{rpc}"\nbootstrap_peers = {json.dumps(list(self._addresses.values()))}\n'
+            f'[s3_api]\ns3_region = "garage"\napi_bind_addr = "{api}"\n'
+        )
+        command = _program("garage"), "-c", home / "garage.toml", "server"
+        self.servers[node] = self._running.enter_context(_started(home, *command, RUST_LOG="warn"))
+        _wait(self.servers[node], home, self.accounts[node], signed=False)
+
+    def wait_healthy(self) -> None:
+        def sees_all(node: int) -> bool:
+            healthy = self._garage(node, "status").partition("FAILED NODES")[0]
+            return all(self._id(other) in healthy for other in self.servers)
+
+        wait_until(lambda: all(map(sees_all, self.servers)), "all nodes of Garage see each other")
+
+    def join(self) -> None:
+        self._add(3)
+        self._apply_layout()
+
+    def leave(self) -> None:
+        """Remove the fourth node from the layout. It keeps running, because it hands over its blocks only later."""
+        self._garage(0, "layout", "remove", self._id(3))
+        self._apply_layout()
+
+    def _add(self, node: int) -> None:
+        self.start(node)
+        self._addresses[node] = self._garage(node, "node", "id", "-q").strip()
+        self.wait_healthy()
+        self._garage(0, "layout", "assign", "-z", f"zone-{node}", "-c", "10G", self._id(node))
+
+    def _apply_layout(self) -> None:
+        self._layouts += 1
+        self._garage(0, "layout", "apply", "--version", str(self._layouts))
+        wait_until(lambda: "stable state" in self._garage(0, "layout", "history"), "Garage has one layout")
+
+    def _id(self, node: int) -> str:
+        return self._addresses[node][:16]
+
+    def _garage(self, node: int, *words: str) -> str:
+        home = self._home / str(node)
+        return _run(home, _program("garage"), "-c", home / "garage.toml", *words)
 
 
 @contextmanager
