@@ -11,27 +11,40 @@ from __future__ import annotations
 import os
 import sys
 import time
+from pathlib import Path
 from urllib.parse import quote
 
-from tools.container.ask import ask
+from tools.container.ask import ask, endpoint
 
+LISTEN = "0A"  # the state of a socket in /proc/net/tcp
 EVERY_S = 1.0
 LINGER_S = 5.0
 """Services stop sending new clients meanwhile. And pods that are all deleted at once all ask before the first one stops."""
 
 
 def is_needed(machine: str) -> bool:
-    """Whether the cluster is available now, and would not be without the machine."""
-    not_known = {"safe": False, "verdict": ""}  # the answer is slow just when other machines or links fail
-    answer = ask(f"/health/cluster?maintenance={quote(machine)}", if_late=not_known) or {}
-    return answer.get("safe") is False and answer["verdict"] != "unavailable"
+    """Whether the cluster is available now, and would not be without the machine. True if a running peer does not say."""
+    answer = ask(f"/health/cluster?maintenance={quote(machine)}")
+    if answer is None:
+        return _has_listener(endpoint()[2])
+    is_removed = answer.get("error", {}).get("code") == "NoSuchNode"
+    return not (is_removed or answer.get("safe") or answer.get("verdict") == "unavailable")
+
+
+def _has_listener(port: int) -> bool:
+    rows = [
+        line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines()
+    ]
+    return any(local.endswith(f":{port:04X}") and state == LISTEN for _, local, _, state, *_ in rows)
 
 
 def main() -> None:
     until_s = time.monotonic() + float(sys.argv[1])
-    while time.monotonic() < until_s and is_needed(os.environ["ATOLL_ZONE"]):
+    while (needed := is_needed(os.environ["ATOLL_ZONE"])) and time.monotonic() < until_s:
         time.sleep(EVERY_S)
     time.sleep(LINGER_S)
+    if needed:  # Kubernetes stops the pod anyway, and records the event FailedPreStopHook
+        sys.exit("stopWaitSeconds is over, but the cluster has not confirmed that it can spare this pod")
 
 
 if __name__ == "__main__":

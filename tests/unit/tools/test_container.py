@@ -10,7 +10,7 @@ import pytest
 
 from peer.errors import Invalid
 from peer.storage.datadir import read_cluster_keys
-from tools.container import ask, healthy, may_stop
+from tools.container import healthy, may_stop
 from tools.container.keys import share
 
 GIVEN = {"ATOLL_ROOT_ACCESS_KEY": "admin", "ATOLL_ROOT_SECRET_KEY": 'a "secret"'}
@@ -69,19 +69,23 @@ def test_healthy_means_applied_and_answering(monkeypatch: pytest.MonkeyPatch, an
         ({"verdict": "degraded", "safe": True}, False),
         ({"verdict": "unavailable", "safe": False}, False),
         ({"error": {"code": "NoSuchNode"}}, False),
-        (None, False),
+        ({"error": {"code": "Unavailable"}}, True),
+        ({}, True),
     ],
 )
 def test_a_pod_waits_only_if_its_stop_would_make_the_cluster_unavailable(
     monkeypatch: pytest.MonkeyPatch, answer: Any, waits: bool
 ) -> None:
     answers = {"/health/cluster?maintenance=atoll-1": answer}
-    monkeypatch.setattr(may_stop, "ask", lambda path, if_late: answers[path])
+    monkeypatch.setattr(may_stop, "ask", lambda path: answers[path])
     assert may_stop.is_needed("atoll-1") is waits
 
 
-def test_a_late_answer_is_no_permission_to_stop(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ask, "_get", Mock(side_effect=TimeoutError))
-    assert may_stop.is_needed("atoll-1") and healthy.main() == 1
-    monkeypatch.setattr(ask, "_get", Mock(side_effect=ConnectionRefusedError))
-    assert not may_stop.is_needed("atoll-1")
+def test_the_hook_fails_if_the_pod_is_still_needed_at_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ATOLL_ZONE", "atoll-1")
+    monkeypatch.setattr("sys.argv", ["may_stop", "0"])
+    monkeypatch.setattr(may_stop, "LINGER_S", 0)
+    monkeypatch.setattr(may_stop, "is_needed", Mock(side_effect=[False, True]))
+    may_stop.main()
+    with pytest.raises(SystemExit, match="has not confirmed"):
+        may_stop.main()
