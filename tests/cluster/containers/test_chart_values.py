@@ -115,6 +115,29 @@ def test_the_service_monitor_selects_the_headless_service_and_has_a_key(tmp_path
     assert endpoint["basicAuth"]["password"] == {"name": "mine", "key": "root-secret-key"}
 
 
+@pytest.mark.parametrize(
+    ("value", "has_key"),
+    [
+        *(
+            (value, True)
+            for value in (False, "false", "No", "off", "0", "", {"configMapKeyRef": {"key": "a"}})
+        ),
+        *((value, False) for value in (True, "True", "yes", 1)),
+    ],
+)
+def test_the_service_monitor_has_a_key_unless_metrics_are_public(
+    tmp_path: Path, value: Any, has_key: bool
+) -> None:
+    found = rendered(tmp_path, serviceMonitor={"enabled": True}, env={"ATOLL_METRICS_PUBLIC": value})
+    assert ("basicAuth" in found["ServiceMonitor"]["spec"]["endpoints"][0]) is has_key
+
+
+@pytest.mark.parametrize(("env", "host"), [({}, "127.0.0.1"), ({"ATOLL_HOST": "::"}, "[::1]")])
+def test_commands_in_a_pod_ask_where_the_peer_listens(tmp_path: Path, env: dict[str, str], host: str) -> None:
+    (container,) = rendered(tmp_path, env=env)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "ATOLL_ENDPOINT", "value": f"http://{host}:7401"} in container["env"]
+
+
 def test_apply_reads_every_table_and_a_change_of_each_restarts_the_pods(tmp_path: Path) -> None:
     home = "arn:aws:s3:::homes/${aws:username}/*"
     policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": home}]}

@@ -1,7 +1,8 @@
 {{- if .Values.serviceMonitor.enabled }}
 {{- $secret := include "atoll.secret" . }}
 {{- $endpoint := dict "port" "api" "path" "/metrics" "scheme" (include "atoll.scheme" .) }}
-{{- if not (or (pick .Values.serviceMonitor.endpoint "authorization" "basicAuth") .Values.env.ATOLL_METRICS_PUBLIC) }}
+{{- $public := has (toString .Values.env.ATOLL_METRICS_PUBLIC | lower) (list "true" "t" "yes" "y" "on" "1") }}
+{{- if not (or (pick .Values.serviceMonitor.endpoint "authorization" "basicAuth") $public) }}
 {{- $user := dict "name" $secret "key" "root-access-key" }}
 {{- $_ := set $endpoint "basicAuth" (dict "username" $user "password" (dict "name" $secret "key" "root-secret-key")) }}
 {{- end }}

@@ -3,7 +3,8 @@
 {{- $scheme := include "atoll.scheme" . }}
 {{- $disks := untilStep 1 (add1 .Values.disks.count | int) 1 }}
 {{- $several := gt (int .Values.pods) 1 }}
-{{- $env := dict "ATOLL_HOST" "0.0.0.0" "ATOLL_ENDPOINT" (printf "%s://127.0.0.1:7401" $scheme) }}
+{{- $loopback := eq (toString .Values.env.ATOLL_HOST) "::" | ternary "[::1]" "127.0.0.1" }}
+{{- $env := dict "ATOLL_HOST" "0.0.0.0" "ATOLL_ENDPOINT" (printf "%s://%s:7401" $scheme $loopback) }}
 {{- if .Values.tls.auto }}
 {{- /* --domain puts the service's name into the certificates. */}}
 {{- $env = merge $env (dict "ATOLL_DOMAIN" (printf "%s.%s" $name $domain) "ATOLL_CA_FILE" "/disks/1/ca.pem") }}
