@@ -1,4 +1,4 @@
-# Alerts for a cluster of Atoll peers, scraped as prometheus.yaml beside this file does it (job "atoll", one cluster a job).
+# Alerts for a cluster of Atoll peers, scraped as prometheus.yaml or the Helm chart does it: with one job for each cluster.
 # Each names the section of the documentation that says what to do. Each peer reports its own view of the cluster. The
 # alerts use the worst view, so that they also fire if a single peer is cut off.
 groups:
@@ -61,7 +61,8 @@ groups:
           description: Its repair is blocked, or has much to copy. `atoll status` names the reasons.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollPeerDown
-        expr: up{job="atoll"} == 0
+        # The jobs of the example and of the chart count even if no scrape has ever succeeded.
+        expr: up{job=~"atoll|.*atoll.*-peers"} == 0 or (up == 0 and on (job) max_over_time(atoll_build_info[7d]))
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -101,7 +102,7 @@ groups:
           description: GET /ready of that peer says why.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollRestarts
-        expr: changes(process_start_time_seconds{job="atoll"}[1h]) > 3
+        expr: changes(process_start_time_seconds[1h]) > 3 and on (job, instance) max_over_time(atoll_build_info[1h])
         labels: {severity: warning}
         annotations:
           summary: "{{ or $labels.peer_name $labels.instance }} started {{ $value }} times in an hour"
@@ -206,7 +207,7 @@ groups:
           description: It did not answer for a second or more. Its log says where it hung. "stopped" means the whole process.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollFewDescriptors
-        expr: process_open_fds{job="atoll"} / process_max_fds{job="atoll"} > 0.8
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) atoll_build_info
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -23,6 +23,7 @@ from peer.metrics.healing import HINTS
 from tests import ROOT
 from tests.support.cluster.world import ClusterWorld
 from tests.support.deploy.containers import program
+from tests.support.deploy.kubernetes import helm
 from tests.support.documents import anchors
 from tests.support.waiting import wait_until
 
@@ -223,14 +224,14 @@ def test_dashboard_panels_are_complete_and_do_not_overlap() -> None:
 
 
 def test_the_example_configuration_matches_the_rules_and_job_name() -> None:
-    """Goal: the example scrapes /metrics with a bearer token, loads the rules beside it, and uses the job name that the
-    expressions select."""
+    """Goal: the example scrapes /metrics with a bearer token, loads the rules beside it, and no expression works only with
+    one name of the job."""
     example = yaml.safe_load(EXAMPLE.read_text())
     (job,) = example["scrape_configs"]
     assert job["metrics_path"] == "/metrics" and job["authorization"]["type"] == "Bearer"
     assert all((EXAMPLE.parent / name).is_file() for name in example["rule_files"])
     named = {value for _, expression in expressions() for value in re.findall(r'job="(\w+)"', expression)}
-    assert named <= {job["job_name"]}
+    assert not named
 
 
 @pytest.mark.outside
@@ -290,6 +291,13 @@ def database_disk(used: str) -> dict[str, str]:
 
 FULL = {'atoll_peer_flag{flag="full",peer_name="a"}': STEADY}
 RECODING = DEGRADED | conditions("reason", "fragments_moving", "chunks_moving")
+BUILD = "atoll_build_info{}"
+DOWN = {"up{}": "0+0x40"}
+STRAINED = {
+    "process_start_time_seconds{}": "0+300x40",
+    "process_open_fds{}": "9+0x40",
+    "process_max_fds{}": "10+0x40",
+}
 STORIES: list[tuple[dict[str, str], list[str]]] = [
     (RECODING | WAITING | {CODED: "0+9x40"}, []),
     (RECODING | WAITING | {CODED: "9+0x40"}, ["AtollCodingStalled"]),
@@ -303,6 +311,10 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
     (database_disk("0.9+0x40"), ["AtollDatabaseDiskFillsUp"]),
     (database_disk(STEADY) | FULL, ["AtollDatabaseDiskFull", "AtollDatabaseDiskFillsUp"]),
     (database_disk("0.5+0x40") | FULL, ["AtollDiskFull"]),
+    ({BUILD: STEADY, "up{}": STEADY}, []),
+    ({BUILD: "1+0x3"} | DOWN, ["AtollPeerDown"]),
+    ({BUILD: STEADY} | STRAINED, ["AtollRestarts", "AtollFewDescriptors"]),
+    (STRAINED, []),  # of another program
     (puts(100, 1), []),
     (puts(0, 0), []),
     (puts(50, 50), ["AtollStoredAsCopies"]),
@@ -329,15 +341,27 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
 """Series with a sample every five minutes, and the alerts that fire after three hours."""
 
 
+def job_of_chart(home: Path, release: str) -> str:
+    """Prometheus' operator names a job after the service that it scrapes, which is the headless one."""
+    values = {"image": {"repository": "atoll", "tag": "1"}, "insecure": True, "existingSecret": "keys"}
+    services = yaml.safe_load_all(
+        helm(home, values, "template", release, "--show-only=templates/services.yaml").stdout
+    )
+    return next(service["metadata"]["name"] for service in services if "clusterIP" in service["spec"])
+
+
 @pytest.mark.outside
-def test_recoding_alone_raises_no_alert_and_its_troubles_do(tmp_path: Path) -> None:
-    """Goal: Prometheus raises exactly the alerts of each of STORIES."""
+@pytest.mark.parametrize("job", ["atoll", "chart:atoll", "chart:files", "chart:atoll-2", "storage"])
+def test_each_story_raises_exactly_its_alerts_whatever_the_job(tmp_path: Path, job: str) -> None:
+    never_answered = DOWN, [] if job == "storage" else ["AtollPeerDown"]
+    if job.startswith("chart:"):
+        job = job_of_chart(tmp_path, job.removeprefix("chart:"))
     promtool = shutil.which("promtool") or program("promtool")
     tests = [
         {
             "interval": "5m",
             "input_series": [
-                {"series": name.replace("{", '{job="atoll",'), "values": values}
+                {"series": name.replace("{", f'{{job="{job}",'), "values": values}
                 for name, values in series.items()
             ],
             "promql_expr_test": [
@@ -348,7 +372,7 @@ def test_recoding_alone_raises_no_alert_and_its_troubles_do(tmp_path: Path) -> N
                 }
             ],
         }
-        for series, firing in STORIES
+        for series, firing in [*STORIES, never_answered]
     ]
     story = tmp_path / "stories.yaml"
     story.write_text(
