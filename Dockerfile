@@ -25,6 +25,8 @@ FROM python:3.14-slim-bookworm
 RUN groupadd --system --gid 10001 atoll \
     && useradd --system --uid 10001 --gid atoll --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin atoll \
     && install --directory --owner=atoll --group=atoll --mode=0700 /var/lib/atoll /secrets
+# The base image has no bytecode, so each health check would compile its part of the standard library anew.
+RUN python -m compileall -q -x site-packages "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/atoll /opt/atoll
 # No ATOLL_HOST: it would override what a volume remembers. ATOLL_IN_CONTAINER makes only a new store listen on all addresses.
 ENV PATH=/opt/atoll/bin:$PATH \

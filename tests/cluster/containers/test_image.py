@@ -83,6 +83,21 @@ def test_one_container_is_a_store_that_outlives_it(engine: Engine, choice: dict[
     assert "founded cluster" in log and SECRET not in log and cluster_key not in log
 
 
+def test_neither_the_probes_nor_the_server_compile_a_module(engine: Engine) -> None:
+    probes = ", ".join(f"tools.container.{name}" for name in ("healthy", "serving", "may_stop"))
+    code = f"import {probes}, peer.runtime.assembly"
+    done = engine.attempt("run", "--rm", "--network=none", "--entrypoint=python", IMAGE, "-v", "-c", code)
+    loaded = [line for line in done.stderr.splitlines() if line.startswith("# code object from")]
+    assert done.returncode == 0 and loaded, done.stderr[-2000:]
+    assert not [line for line in loaded if ".pyc" not in line]
+
+
+def test_a_container_that_listens_only_on_ipv6_is_healthy(engine: Engine) -> None:
+    variables = {"ATOLL_HOST": "::", "ATOLL_ADVERTISE": "::1", "ATOLL_INSECURE": "true"}
+    engine.run("six", GIVEN | variables, "--network=none", "--volume=data:/var/lib/atoll", IMAGE)
+    engine.wait_healthy("six")
+
+
 def test_a_new_store_needs_a_choice_about_tls_and_keeps_a_random_key_out_of_its_log(engine: Engine) -> None:
     refused = engine.attempt("run", "--rm", *ALONE, IMAGE)
     assert (

@@ -83,6 +83,12 @@ class Engine:
         for base in {line.split()[1] for line in lines if line.startswith("FROM ")}:
             if self.attempt("image", "exists", base).returncode:
                 self.podman("import", "--change=ENV PATH=/usr/sbin:/usr/bin", TOOLS / "base.tar", base)
+                # Python's official images have no bytecode.
+                self.podman(
+                    "run", "--name=base", "--network=none", base, "find", "/usr", "-name", "*.pyc", "-delete"
+                )
+                self.podman("commit", "base", base)
+                self.podman("rm", "base")
         self.podman(
             "build", "--format=docker", "--pull-never", "--network=none", f"--tag={tag}",
             f"--volume={TOOLS / 'wheels'}:/wheels:ro", f"--volume={self.home / 'pip.conf'}:/etc/pip.conf:ro", source,
