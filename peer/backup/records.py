@@ -160,6 +160,16 @@ class Progress(NamedTuple):
         return str((self.more or {}).get(IDENTITY, ""))
 
     @property
+    def unverified(self) -> tuple[int, ...]:
+        """(start, end) of the span from which an exchanged target may lack files unnoticed (EXCHANGE-1); else empty."""
+        return tuple((self.more or {}).get("unverified", ()))
+
+    @property
+    def former_targets(self) -> list[Any]:
+        """[identity, when it was found exchanged, its `unverified`] of each, oldest first."""
+        return list((self.more or {}).get("former_targets", ()))
+
+    @property
     def listing(self) -> list[int]:
         """[seconds, folders, keys] of the last comparison's listing of all areas."""
         return list((self.more or {}).get(LISTING_KEY, (0, 0, 0)))

@@ -26,7 +26,7 @@ from peer.backup.instance import BackupInstance, scope_of, settings_digest_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader.backlog import Failure
 from peer.backup.leader.comparison import display_name
-from peer.backup.leader.driver import Leader
+from peer.backup.leader.driver import LOOK_TIMEOUT_S, Leader
 from peer.backup.leader.failures import failure_from_error
 from peer.backup.leader.rounds import LeaderHost
 from peer.backup.omissions import Omission, copies_bucket, omission_of
@@ -179,6 +179,17 @@ class Backups:
         self._request_local_claims()
         await self._notify_others(claim=True)
 
+    async def look_at_targets(self, wait_s: float = LOOK_TIMEOUT_S + 1) -> None:
+        """Have each leader check for an exchanged target, so that its next report is true (EXCHANGE-1)."""
+        if leaders := sorted(
+            {leader for backup in self.known.values() if (leader := self._leader_of(backup))}
+        ):
+            message = messages.BackupWake(tag=0, changed=False, claim=False, look=True)
+            with suppress(TimeoutError):  # a message to this peer itself has no deadline
+                await asyncio.wait_for(
+                    Poll(self._env, self._replica.send, message, leaders, wait_s).run(), wait_s
+                )
+
     def _request_local_claims(self) -> None:
         for local in self._local.values():
             if local.leader is not None:
@@ -258,6 +269,7 @@ class Backups:
             claimed_us=0,  # the last claim that is also stored at the target, which only the leader knows
             unseen=not (leader.monitor.has_seen_target if leader else local.was_polled),
             repairing=leader.claims.is_repairing if leader else progress.is_repairing,
+            unverified_us=list(progress.unverified),
             left_out=list(progress.left_out),
             problem=failure.message,
             cause=failure.cause,
@@ -349,6 +361,14 @@ class Backups:
             await self._refresh()
             reply(ACK)
 
+        async def look(reply: Reply[Ack]) -> None:
+            await asyncio.gather(
+                *(local.leader.look_at_target() for local in self._local.values() if local.leader)
+            )
+            reply(ACK)
+
+        if message.look:
+            return answer_later(self._env, look, reply, "backups")
         if message.claim:
             self._request_local_claims()
         if self._has_begun and (message.changed or not self.known):

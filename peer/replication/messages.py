@@ -794,6 +794,7 @@ class BackupWake(Request[Ack], code=BACKUP_WAKE, grows=True):
     changed: f.Flag
     claim: f.Flag
     """Whether leaders shall write a claim to their targets."""
+    look: f.Flag = False  # from 0.33 on: leaders check for an exchanged target before the reply
 
 
 class BackupSetOk(Record, code=OK):

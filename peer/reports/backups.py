@@ -96,6 +96,8 @@ class BackupReport(TypedDict):
     """Whether this peer knows of no leader that has checked the target since the stored claim was loaded."""
     repairing: NotRequired[bool]
     """Whether the target has lost files since the last claim, or may have, because it was exchanged."""
+    unverified_us: NotRequired[list[int]]
+    """The start and end of the span from which an exchanged target may lack files unnoticed; or empty."""
     left_out: list[str]
     problem: str
     """Why the claim does not advance, in words; "" if nothing fails."""

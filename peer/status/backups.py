@@ -488,6 +488,10 @@ class BackupHealth:
             yield f"copies only {counted(len(settings['buckets']), 'bucket')}"
         if self.same_disk:
             yield _SAME_DISK
+        span_us = self.report.get("unverified_us")
+        if settings and span_us and span_us[1] and self._seconds_since(span_us[1]) < settings["keep_s"]:
+            start, end = (f"{iso_time(time_us)[:19]}Z" for time_us in span_us)
+            yield f"may lack files that existed only between {start} and {end}, as its target was exchanged"
 
     def _describe_claim(self) -> str:
         if self._former_claim_us:

@@ -40,7 +40,7 @@ def test_a_change_is_claimed_within_seconds_and_then_nothing_is_written() -> Non
             await ask(world, lambda _: world.backups[world.cluster.peers[0].name].table.progress(NAME))
             == stored
         )
-        assert (world.target.requests.total() - requests, len(world.target.log)) == (4, changes)
+        assert (world.target.requests.total() - requests, len(world.target.log)) == (3, changes)
         assert await world.until_complete(5.0)
 
     run(schedule)

@@ -12,6 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.comparison import Comparison
 from peer.backup.leader.comparison_tasks import ComparisonTasks
 from peer.backup.objects import BucketArea
 from peer.backup.records import IDENTITY, Progress
@@ -179,11 +180,74 @@ def test_a_half_copy_keeps_no_claim_until_it_has_everything(when: str) -> None:
         if when != "during a claim":
             go_back(world, copy_without_old_key(world))
         with patch.object(MemoryStore, "put", overtaken):
-            await (asyncio.sleep(30) if when == "idle" else waited_for(world))
+            await (asyncio.sleep(70) if when == "idle" else waited_for(world))
         assert contents(world, 0) and len(untrue) == (when == "during a claim")
         assert claims(world).isdisjoint(untrue)
 
     run(schedule, marker_poll_s=20.0 if when == "idle" else 300.0)
+
+
+def state(world: BackupWorld) -> str:
+    """As if the backup were encrypted, and so left nothing out."""
+    return BackupHealth(report(world) | {"left_out": []}, world._true_us()).state
+
+
+@pytest.mark.parametrize(
+    ("target", "expected"), [("copied", "copying"), ("slow", "copying"), ("empty", "failing")]
+)
+def test_whoever_asks_for_the_status_has_the_target_checked(target: str, expected: str) -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await put_old_key(world)
+        await asyncio.sleep(20)
+        asked = next(peer for peer in world.cluster.peers if peer is not world.leader())
+        look = world.backups[asked.name].look_at_targets
+        original, requests = dict(world.target.files), world.target.requests.total()
+        for _ in range(5):
+            await asked.request(look)
+        assert (state(world), world.target.requests.total() - requests) == ("complete", 1)
+        await asyncio.sleep(1)
+        go_back(world, {} if target == "empty" else copy_without_old_key(world))
+        read = leader(world)._target.read_identity
+
+        async def delayed() -> str:
+            await asyncio.sleep(20 if target == "slow" else 0)
+            return await read()
+
+        with patch.object(leader(world)._target, "read_identity", delayed):
+            await asked.request(look)
+        assert state(world) == expected
+        go_back(world, original)
+        await waited_for(world)
+        assert state(world) == "complete"
+
+    run(schedule)
+
+
+@pytest.mark.parametrize("deleted", ["before the exchange", "before its repair"])
+def test_a_copy_without_a_deleted_content_is_damaged_whenever_it_is_in_use(deleted: str) -> None:
+    read_sample = Comparison._read_sample
+
+    async def schedule(world: BackupWorld) -> None:
+        async def after_listing(comparison: Comparison) -> None:
+            await world.stores[world.leader().name].objects.delete(BUCKETS[0], b"0")
+            await read_sample(comparison)
+
+        await put_old_key(world)
+        if deleted == "before the exchange":
+            await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+            await waited_for(world)
+        other = world.target.files | copy_without_old_key(world)
+        del other[contents(world, 0)[0]]
+        for expected in ("damaged", "complete") * 2:
+            current = dict(world.target.files)
+            go_back(world, other)
+            other = current
+            with patch.object(Comparison, "_read_sample", after_listing):
+                await waited_for(world)
+            assert state(world) == expected
+            assert bool(report(world)["unverified_us"]) == (expected == "damaged")
+
+    run(schedule, damages=True)
 
 
 def test_a_comparison_of_another_copy_does_not_count() -> None:

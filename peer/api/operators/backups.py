@@ -52,6 +52,7 @@ async def list_backups(call: Call, *, at_target: AtTarget = False) -> records.Ba
     backups = await call.context.backups.table.all()
     if at_target and backups:
         await call.context.backups.want_claims()
+    await call.context.backups.look_at_targets()
     return {"backups": await _described(call, backups, at_target)}
 
 

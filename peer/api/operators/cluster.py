@@ -27,6 +27,7 @@ NodeName = Annotated[str, about("A peer's id or name, or self.")]
 @route("GET /v1/cluster", "view_cluster", Action.ViewCluster, id="cluster")
 async def overview(call: Call) -> records.Cluster:
     """The cluster as this peer sees it: verdict, epoch and peers."""
+    await call.context.backups.look_at_targets(wait_s=1.0)  # a frozen peer must not delay this for long
     told = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes() + await omission_notes(call)):
         told["notes"] = notes + told.get("notes", [])

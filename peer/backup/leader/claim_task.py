@@ -21,6 +21,7 @@ from peer.backup.leader.register import ProgressRegister
 from peer.backup.leader.rounds import LeaderHost
 from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.target import marks
+from peer.backup.target.interruptions import Interruption
 from peer.errors import AtollError
 
 CLAIM_CLEANUP_INTERVAL_S: Final = 3600.0
@@ -53,7 +54,7 @@ class ClaimTask:
             return
         failures = self.failures
         failures.update_from_backlog()
-        await self._store_withdrawal_or_failure()
+        await self.store_setbacks()
         failure = failures.current()
         if failures.persistent or self._waits_for_operator:
             self._interruptions.was_interrupted = True
@@ -76,6 +77,9 @@ class ClaimTask:
         # The first unfinished round is looked up again after each `await`, because keys are copied in the meantime.
         if claims.finished_rounds(self.backlog.first_open_round()):
             await self.load_cover()  # `coverage.advance` builds on it
+            if claims.is_repairing and any(span := self.monitor.unverified):
+                await self._interruptions.record_once(Interruption(*span))
+                coverage.cover = marks.Cover(coverage.cover.covered_us)  # restores trust an exact time
         # If the backup was interrupted since the last claim, a marker file for that time span must precede the next claim.
         # A restore to a time within the span then warns that changes may be missing.
         await self._interruptions.record_before_claim(self.backlog.first_open_round())
@@ -141,17 +145,18 @@ class ClaimTask:
     async def store_withdrawal(self) -> None:
         self._has_loaded_cover = False  # the target may have another cover now
         with suppress(AtollError):  # `step` retries
-            await self._store_withdrawal_or_failure()
+            await self.store_setbacks()
 
-    async def _store_withdrawal_or_failure(self) -> None:
-        """Store a withdrawal, or the start or end of a persistent failure, if the record does not show it yet."""
+    async def store_setbacks(self) -> None:
+        """Store a withdrawal, an unverified span, or the start or end of a persistent failure, if the record lacks it."""
         register, claims = self.register, self.claims
         async with register.lock:
             more = self._optional_fields(claims.was_complete_us, claims.is_repairing)
+            has_failure_changed = bool(register.progress.failing) != bool(self.failures.persistent)
             if register.lacks_withdrawal(claims):
                 # Without the positions in the journals (`cursors`), the next leader will compare all keys with the target.
                 await register.store(complete_us=0, cursors=(), damaged=claims.damaged, more=more)
-            elif bool(register.progress.failing) != bool(self.failures.persistent):
+            elif has_failure_changed or register.progress.unverified != self.monitor.unverified:
                 await register.store(more=more)
 
     def _optional_fields(self, was_complete_us: int, is_repairing: bool) -> dict[str, Any] | None:
@@ -166,4 +171,6 @@ class ClaimTask:
             failing=failing,
             mending=is_repairing,
             identity=self.monitor.identity,
+            unverified=list(self.monitor.unverified),
+            former_targets=self.monitor.former_targets,
         )

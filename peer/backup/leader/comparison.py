@@ -116,6 +116,9 @@ class LeaderView(PruningLeader, Protocol):
 
     async def wait_while_paused(self) -> None: ...
 
+    async def store_unverified(self, inventory_us: int) -> None:
+        """Call this before the inventory is replaced, with its time, or with 0 if it proves nothing (EXCHANGE-1)."""
+
     async def back_off(self, activity: str, error: AtollError, previous_s: float) -> None:
         """Show the error for a pause that is longer than `previous_s`. Then raise unless the target is present and ours."""
 
@@ -218,8 +221,16 @@ class Comparison:
         self._sample_candidates = 0
         self._unrecorded: list[str] = []
         """Folders with a content file that lacks its metadata file (COPIER-5). The checksums do not reveal them."""
+        self._audits = plan.fills_gap and not plan.areas and leader.is_repairing
+        """Whether the target may lack any file. Then all losses are reported, also known ones and earlier contents."""
         self._inventory = InventoryWriter(
-            self._env, options, target, self._yield_to_others, self._report_loss
+            self._env,
+            options,
+            target,
+            self._yield_to_others,
+            self._report_loss,
+            before_replacing=leader.store_unverified,
+            repeats_losses=self._audits,
         )
         self.pruner = Pruner(options, target, leader, self._inventory, remembered)
         self._folders_with_loss: set[str] = set()
@@ -268,11 +279,13 @@ class Comparison:
             self._blocked_round = self._leader.round_number
             self._leader.backlog.hold(self._blocked_round)
 
-    def progress_fields(self) -> dict[str, Any]:
+    def progress_fields(self, stored: Progress) -> dict[str, Any]:
         """Return what the leader stores in its `Progress` record after the comparison has ended."""
         now_us = self._env.wall_us()
         fields: dict[str, Any] = {} if self.plan.areas else {"compared_us": now_us}
-        if self.plan.why == "check" or self.check["found"]:
+        damaged_us = stored.checked["began_us"] if stored.checked and stored.checked["found"] else now_us
+        was_damage_elsewhere = any(damaged_us < left_us for _, left_us, _ in stored.former_targets)
+        if self.plan.why == "check" or self.check["found"] or (self._audits and was_damage_elsewhere):
             fields["checked"] = {**self.check, "ended_us": now_us}
         return fields
 
@@ -347,6 +360,9 @@ class Comparison:
         if pruning is not None:
             await retried(partial(self.pruner.finish, marks, pruning), self._wait_out)
         await self._wait_for_jobs(max_open=0)
+        for area in differing if self._audits else ():  # a key may have been deleted before its repair
+            async for folder in self._listing.list_touched(area):
+                await self._audit(folder)
         if unlisted := await self._listing_check.find_unlisted(self._listing.list_touched):
             await self._withdraw_claim()
             raise UnlistedKeys(display_name(unlisted[0]), other_count=len(unlisted) - 1)
@@ -497,6 +513,7 @@ class Comparison:
 
     async def _examine(self, folder: Listing, pruning: Pruning | None) -> bool:
         """Return whether the folder is to be read back or pruned."""
+        await self._audit(folder)
         if pruning is not None:
             await self.pruner.note_uncovered(folder, pruning)
         if await self._must_read(folder):
@@ -727,6 +744,13 @@ class Comparison:
             if folder:
                 description = f"{display_name(_order_for_folder(folder))}: {description}"
             self._add_finding(description)
+
+    async def _audit(self, folder: Listing) -> None:
+        if self._audits and await folder.total(lacks_an_earlier_state):
+            # The first listing may have been taken while the folder was written or pruned.
+            fresh = await self._target.copier.lister.read(folder.name, self._wait_out)
+            if await fresh.total(lacks_an_earlier_state):
+                self._report_loss(folder.name, "an earlier state of it is missing or cut short at the target")
 
     async def _withdraw_claim(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         self._block_claims()

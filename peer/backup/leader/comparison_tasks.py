@@ -189,7 +189,7 @@ class ComparisonTasks:
             await self.wait_for_journals()
         # Clean up the unfinished multipart uploads that killed peers have left at the target.
         await comparison.abort_uploads(is_only_comparison=lambda: len(self.running) == 1)
-        await self.remember(comparison.to_remember(), **comparison.progress_fields())
+        await self.remember(comparison.to_remember(), **comparison.progress_fields(self.register.progress))
 
     # --- what a running comparison calls (the `LeaderView` protocol)
 
@@ -206,6 +206,10 @@ class ComparisonTasks:
 
     def witnesses(self) -> list[str]:
         return self.claim_task.witnesses()
+
+    async def store_unverified(self, inventory_us: int) -> None:
+        await self.claim_task.monitor.determine_unverified(inventory_us)
+        await self.claim_task.store_setbacks()
 
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         await self.dispatch(events.FileLost(folder, damaged))

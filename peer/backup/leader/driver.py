@@ -6,9 +6,11 @@ seconds. The leader's other tasks are `ClaimTask` and `ComparisonTasks`.
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import math
 from collections.abc import Collection, Sequence
-from typing import Self, assert_never
+from typing import Final, Self, assert_never
 
 from peer.backup.instance import BackupInstance
 from peer.backup.leader import events
@@ -28,10 +30,14 @@ from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.records import Progress
 from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of
 from peer.backup.worker import Order, OrderDone, paused_text
+from peer.errors import AtollError
 from peer.replication.ballot import counter_of
 from peer.replication.keys import partition_in
 
 log = logging.getLogger(__name__)
+
+LOOK_TIMEOUT_S: Final = 5.0
+S3_LOOK_INTERVAL_S: Final = 1.0
 
 
 class Leader:
@@ -58,6 +64,8 @@ class Leader:
         self._replica, self._env = host.replica, host.replica.env
         self._target = target
         self._round_began_us = 0
+        self._look: asyncio.Task[None] | None = None
+        self._next_look_s = -math.inf
         self.changes = changes
         self.claims = ClaimTracker(host.options, stored, reported_us)
         self._schedule = self.claims.schedule
@@ -145,6 +153,23 @@ class Leader:
         """Have the next round's claim written to the target without delay, because a user is waiting for it."""
         self._schedule.request(self.claims.round + 1)
         self._retries.retry_now()
+
+    async def look_at_target(self) -> None:
+        """Check for an exchange, if the status that a user is asking for would show a valid claim."""
+        if not self.claims.complete_us or not self.monitor.has_seen_target or self.failures.current():
+            return
+        if self._look is None or (self._look.done() and self._env.now() >= self._next_look_s):
+            self._next_look_s = self._env.now() + (0 if self._target.backup.machine else S3_LOOK_INTERVAL_S)
+            self._look = self._env.spawn(self._check_identity(), "backup identity")
+        _, pending = await asyncio.wait([self._look], timeout=LOOK_TIMEOUT_S)
+        if pending:
+            self.monitor.has_seen_target = False
+
+    async def _check_identity(self) -> None:
+        try:
+            await self.monitor.check_identity()
+        except AtollError as error:
+            self.failures.record_error("claim", error)  # the claim task clears it
 
     async def _dispatch(self, event: events.Event) -> None:
         for action in self.claims.on(event):

@@ -11,7 +11,7 @@ from typing import Final
 
 from peer.backup.instance import BackupInstance
 from peer.backup.leader.claims import ClaimTracker
-from peer.backup.target.interruptions import Interruption
+from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.marks import read_claimed_us
 from peer.base.times import SECOND_US
 
@@ -49,6 +49,12 @@ class InterruptionRecorder:
             await self._write_marker(start_us, end_us)
             self._recorded_until_us, self.was_interrupted = end_us, False
         self._last_claimed_round = finished[-1].number
+
+    async def record_once(self, span: Interruption) -> None:
+        await self._target.require_writable(self._guard_s)
+        recorded = await interruption_at(self._target.store, span.after_us + 1)
+        if recorded is None or recorded.before_us < span.before_us:
+            await self._target.store.put(span.name, b"")
 
     def _known_start_us(self) -> int:
         """Return the time up to which this leader knows the backup to have a claim or a marker, or 0."""

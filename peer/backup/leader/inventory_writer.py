@@ -41,15 +41,19 @@ class InventoryWriter:
         target: BackupInstance,
         pause: Callable[[], Awaitable[None]],
         report_loss: Callable[[str, str], None],
+        before_replacing: Callable[[int], Awaitable[None]],
+        repeats_losses: bool,
     ) -> None:
         """`pause` is awaited between small steps. `report_loss(folder, description)` is called for each new loss that
-        copying cannot repair, with an empty folder for a damaged inventory."""
+        copying cannot repair, with an empty folder for a damaged inventory; with `repeats_losses`, for known ones too."""
         self._env = env
         self._options = options
         self._target = target
         """Despite its name, this reads both sides: `store` is the target, and `area(name)` has keys in the cluster."""
         self._pause = pause
         self._report_loss = report_loss
+        self._before_replacing = before_replacing
+        self._repeats_losses = repeats_losses
         self.keys_lost_earlier, self._last_lost_folder = 0, ""  # losses that were reported before
         self._clock_offset_us = 0
         """The new inventory's time minus the monotonic clock. It lets `_line_for_loss` continue on the inventory's clock."""
@@ -87,6 +91,7 @@ class InventoryWriter:
         self._clock_offset_us = time_us - round(self._env.now() * SECOND_US)
         check = InventoryCheck(store, pause=self._pause, lister=self._target.copier.lister)
         await check.open()
+        await self._before_replacing(check.inventory.time_us if check.inventory and not check.is_stale else 0)
         for error in check.unreadable:
             if error.cause == "damaged":
                 self._report_loss("", str(error))
@@ -151,7 +156,7 @@ class InventoryWriter:
         was_copied_again = loss.repeated
         # While the span is open, the cluster can still supply the state.
         is_lost_for_good = until_us != 0 and not was_copied_again
-        was_reported = line.lost and line.until_us != 0
+        was_reported = line.lost and line.until_us != 0 and not self._repeats_losses
         if is_lost_for_good and not was_reported:
             description = (
                 f"the target has lost its state of {iso_time(line.time_us)}, which cannot be copied again"

@@ -6,6 +6,7 @@ reverse: a cluster that is older than its backup (LINEAGE-1).
 EXCHANGE-1  A claim holds only for the target that was compared. A copy that broke off may have the marker and all witnesses,
     and lack any other file. So the target's identity is stored with the claim, and checked before each comparison and with
     the witnesses. If it differs, or the claim has none, the leader withdraws the claim and compares everything.
+    Nothing shows whether a copy lacks files that came and went after its inventory, so that span is **unverified**.
 """
 
 from __future__ import annotations
@@ -15,16 +16,19 @@ import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import Final
 
 from peer.backup.instance import BackupInstance, cause_of
 from peer.backup.leader import events, tripwire
 from peer.backup.leader.claim_schedule import CLAIM_INTERVAL_S
+from peer.backup.leader.interruptions import MAX_NORMAL_LAG_US
 from peer.backup.leader.rollback_witnesses import NEWEST_KEPT, WitnessSet, file_exists
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.backup.target import marks
 from peer.backup.target.folders import read_folder
+from peer.base.times import SECOND_US
 from peer.errors import AtollError
 from peer.replication.replica import Replica
 
@@ -33,6 +37,8 @@ log = logging.getLogger("peer.backup.leader.watch")  # the name appears in logs,
 IDLE_POLLS_PER_WITNESS_CHECK: Final = 3
 OVERDUE_CLAIM_S: Final = 1.25 * CLAIM_INTERVAL_S
 CHECK_CONCURRENCY: Final = 8
+MAX_FORMER_TARGETS: Final = 8
+_UNDETERMINED: Final = (0, 0)
 _TARGET_GONE_CAUSES: Final = (
     "marker",  # the file that identifies the backup is missing, or is that of another backup
     "writer",  # another cluster writes the target
@@ -56,6 +62,7 @@ class TargetMonitor:
         self._dispatch = dispatch
         self.witnesses = WitnessSet(stored.witnesses)
         self.identity = stored.identity
+        self.unverified, self.former_targets = stored.unverified, stored.former_targets
         self._inherits_claim = bool(stored.complete_us)
         self.has_seen_target = False
         self._identity_read_s = -math.inf
@@ -114,7 +121,8 @@ class TargetMonitor:
         await self._check_ownership(
             options.guard_s if failure_cause in _TARGET_GONE_CAUSES else options.marker_poll_s
         )
-        await self._poll_identity()
+        if not self.has_seen_target or await self._is_another_folder():
+            await self.check_identity()
         await self._check_tripwire()
         # The next claim will check new witnesses anyway, so they are checked here only if it is overdue.
         due_s = min(
@@ -130,17 +138,14 @@ class TargetMonitor:
             await self._check_ownership(options.guard_s)
             await self._write_serial()
 
-    async def _poll_identity(self) -> None:
-        """A folder is checked in every round, because the kernel answers from its cache. S3 stores charge for requests."""
-        options, now_s = self._options, self._env.now()
-        interval_s = options.round_s / 2 if self._target.backup.machine else options.marker_poll_s
-        if not self.has_seen_target:
-            await self.check_identity()
-        elif now_s - self._identity_read_s >= interval_s:
-            identity = await self._read_identity()
-            # Absence is left to `_check_ownership`, so that a quick remount costs no comparison.
-            if identity and identity != self.identity:
-                await self.check_identity()
+    async def _is_another_folder(self) -> bool:
+        """The kernel answers from its cache. Absence is left to `_check_ownership`, so a quick remount costs nothing."""
+        is_due = self._env.now() - self._identity_read_s >= self._options.round_s / 2
+        return (
+            is_due
+            and bool(self._target.backup.machine)
+            and await self._read_identity() not in ("", self.identity)
+        )
 
     async def _read_identity(self) -> str:
         """Return "" if it cannot be read."""
@@ -157,6 +162,10 @@ class TargetMonitor:
             identity = await self._target.read_identity()
         is_first = not self.identity and not self._inherits_claim  # everything is yet to be compared
         is_same = identity == self.identity or is_first
+        if self.identity and not is_same:
+            former = [self.identity, self._env.wall_us(), self.unverified]
+            self.former_targets = [*self.former_targets, former][-MAX_FORMER_TARGETS:]
+            self.unverified = _UNDETERMINED
         self.identity, self.has_seen_target = identity, True
         if not is_same:
             self.witnesses.forget(self.witnesses.names())
@@ -166,6 +175,22 @@ class TargetMonitor:
             )
             await self._dispatch(events.TargetRolledBack())
         return is_same
+
+    async def determine_unverified(self, inventory_us: int) -> None:
+        """Set `unverified` once after an exchange, from the time of the target's inventory."""
+        await self.check_identity()
+        if self.unverified != _UNDETERMINED:
+            return
+        identity, now_us = self.identity, self._env.wall_us()
+        created = datetime.fromisoformat((await self._target.read_marks()).marker.created)
+        span = (max(int(created.timestamp()) * SECOND_US, inventory_us - MAX_NORMAL_LAG_US), now_us)
+        claimed_us = await marks.read_claimed_us(self._target.store, now_us)
+        for former, left_us, former_span in self.former_targets:
+            # A former target is as good as it was, unless a later claim shows that it was copied over since.
+            if former == identity and claimed_us <= left_us and tuple(former_span) != _UNDETERMINED:
+                span = tuple(former_span)
+        if identity == self.identity:
+            self.unverified = span
 
     async def _check_tripwire(self) -> None:
         """Withdraw the stored claim if an older version has led since (LINEAGE-5)."""

@@ -50,10 +50,14 @@ class Site:
                 self.objects[key] = os.urandom(1000)
                 client.put("docs", key, self.objects[key])
 
-    def assert_complete(self, *at: str) -> None:
+    def claimed(self) -> str:
+        return self.world.json_of("/v1/backups?at_target=true")["backups"][0]["copied_up_to"]
+
+    def assert_complete(self, *at: str, warns: bool = False) -> None:
         self.run("backup", "status", "--wait")
         folder = self.target.home / secrets.token_hex(4)
-        self.run("backup", "get", *self.target.restore[2:], *at, "-r", "docs/", str(folder))
+        ran = self.atoll("backup", "get", *self.target.restore[2:], *at, "-r", "docs/", str(folder))
+        assert (ran.code, "exchanged" in ran.err) == (7 if warns else 0, warns), ran
         assert {file.name: file.read_bytes() for file in folder.rglob("*") if file.is_file()} == self.objects
 
     def backup(self) -> dict[str, str]:
@@ -94,13 +98,40 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
 
 @pytest.mark.parametrize("end", ["stop", pytest.param("kill", marks=slow)])
 def test_a_half_copy_is_filled_up_after_a_start(site: Site, end: str) -> None:
-    before = site.world.json_of("/v1/backups?at_target=true")["backups"][0]["copied_up_to"]
+    before = site.claimed()
     getattr(site.world, end)(0)
     site.exchange(site.half_copy())
     site.world.restart(0)
     wait_until(lambda: site.backup()["state"] == "complete", "the backup is complete")
     assert len(list((site.disk / "docs").iterdir())) == 41
-    site.assert_complete("--at", before)  # the files have their former times
+    site.assert_complete("--at", before, warns=True)  # the files have their former times
+    assert "may lack files that existed only between" in site.backup()["message"]
+
+
+@slow
+@pytest.mark.parametrize("inventory", ["older", "missing"])
+def test_a_file_that_no_inventory_has_is_in_doubt_until_the_former_disk_is_back(
+    site: Site, inventory: str
+) -> None:
+    site.put(1)
+    site.assert_complete()
+    before, (key, data) = site.claimed(), site.objects.popitem()
+    with site.world.client() as client:
+        client.delete("docs", key)
+    site.assert_complete()
+    other = shutil.copytree(site.disk, site.disk.with_name("copy"))
+    shutil.rmtree(other / "docs" / f"{key}@")
+    if inventory == "missing":
+        shutil.rmtree(other / ".atoll/inventory")
+    site.exchange(other)
+    assert site.backup()["state"] == "copying" or "may lack files" in site.backup()["message"]
+    site.assert_complete("--at", before, warns=True)
+    replace_code(site.world, 0, None)
+    assert "may lack files" in site.run("backup", "status", "--wait")
+    site.exchange(other)
+    site.objects[key] = data
+    site.assert_complete("--at", before)
+    assert "may lack files" not in site.run("backup", "status")
 
 
 @slow
@@ -176,8 +207,9 @@ def test_a_copy_that_lacks_a_deleted_file_is_damaged_until_the_former_disk_is_ba
     site.exchange(other := site.half_copy())
     assert site.atoll("backup", "status", "--wait").code == 10 and site.backup()["state"] == "damaged"
     site.exchange(other)
-    site.run("backup", "check", "offsite", "--all")
     site.assert_complete()
+    site.exchange(other)
+    assert site.atoll("backup", "status", "--wait").code == 10 and site.backup()["state"] == "damaged"
 
 
 @slow
@@ -191,6 +223,7 @@ def test_a_bucket_that_was_copied_half_is_filled_up(tmp_path: Path, monkeypatch:
             s3.put_object(**marker, Body=s3.get_object(**marker)["Body"].read())
             for file in s3.list_objects_v2(Bucket="copy", Prefix="docs/")["Contents"][2 * 28 :]:
                 s3.delete_object(Bucket="copy", Key=file["Key"])
+            wait_until(lambda: "may lack files" in site.atoll("status").out, "status has the target checked")
             site.assert_complete()
             compared = site.backup()["compared"]
             replace_code(site.world, 0, None)

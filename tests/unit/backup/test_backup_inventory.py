@@ -54,6 +54,8 @@ class InventorySim(CopierWorld):
             cast(Any, self.target),
             self._pause,
             lambda *what: self.findings.append(" ".join(what)),
+            AsyncMock(),
+            repeats_losses=False,
         )
 
     async def _pause(self) -> None:

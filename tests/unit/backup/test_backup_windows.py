@@ -99,7 +99,13 @@ class WindowSim(CopierWorld):
         facts = listing.files, await listing.size(), await listing.newest(), await listing.has_unused()
         verified = await self.copier.verify(listing)
         inventory_writer = InventoryWriter(
-            cast(Any, self), DEFAULT, self.target, _nothing, lambda *what: self.findings.add(what)
+            cast(Any, self),
+            DEFAULT,
+            self.target,
+            _nothing,
+            lambda *what: self.findings.add(what),
+            AsyncMock(),
+            repeats_losses=False,
         )
         await inventory_writer.write()
         pages = inventory.read(self.store, (await inventory.list_inventories(self.store))[0], ("",))
@@ -168,7 +174,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(tmp_path: Path) -> None
     async def scenario() -> None:
         assert [(await world.sync(world.key)).files for _ in range(2)] == [2 * versions, 0]
         replica: Any = SimpleNamespace(env=world, throttle=AsyncMock())
-        lead: Any = SimpleNamespace(backlog=SimpleNamespace(orders=list))
+        lead = AsyncMock(backlog=SimpleNamespace(orders=list))
         await Comparison(
             replica, DEFAULT, world.target, lead, ComparisonPlan("check", frozenset({world.name}))
         ).run()

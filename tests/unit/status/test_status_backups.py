@@ -272,3 +272,10 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
 def test_a_held_backup_without_its_machine_is_replaced_and_not_confirmed() -> None:
     failing, held = BackupHealth(report(machine="gone", held=True), NOW, ["nas"]).warnings()
     assert failing["steps"] == held["steps"] and "restore from them" in held["remedy"]
+
+
+@pytest.mark.parametrize(("keep_s", "is_named"), [(101, True), (99, False)])
+def test_an_unverified_span_is_named_while_the_backup_keeps_it(keep_s: int, is_named: bool) -> None:
+    settings = {"folder": "", "buckets": [], "recipient": "", "keep_s": keep_s}
+    health = BackupHealth(report(settings=settings, unverified_us=[NOW - 200 * S, NOW - 100 * S]), NOW)
+    assert ("may lack files" in health.summary()["message"]) == is_named
