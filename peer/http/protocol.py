@@ -72,6 +72,8 @@ def _without_h2c(data: bytes) -> bytes:
 
 def _in_origin_form(message: RawRequestMessage) -> RawRequestMessage:
     """Split an absolute target into a path and the Host header, which it overrides (RFC 9112, 3.2.2)."""
+    if message.url.absolute:  # aiohttp would decode its host, and never answer if that is invalid Punycode
+        message = message._replace(url=message.url.relative())
     if (target := _ABSOLUTE_TARGET.fullmatch(message.path)) is None:
         return message
     scheme, host, path = target.groups()
@@ -99,7 +101,7 @@ class _Request(web.BaseRequest):
     @property
     def keep_alive(self) -> bool:
         """aiohttp reads this when it makes the head of the answer, which may be long before the handler ends."""
-        return cast(Connection, self.protocol).takes_more_after(self) and not self._message.should_close
+        return cast(Connection, self.protocol).takes_more_after(self) and super().keep_alive
 
 
 class HttpServer(web.Server):

@@ -153,6 +153,11 @@ def test_a_target_in_absolute_form_is_served(
     assert ask(place.api_port, f"GET {world.api_url()}/health HTTP/1.1\r\nHost: ignored")[0] == 200
 
 
+@pytest.mark.parametrize("line", ["GET http://xn--/box", "GET ftp://xn--a/box", "CONNECT xn--:80"])
+def test_a_target_with_an_invalid_host_is_answered(world: Backends, line: str) -> None:
+    assert 400 <= ask(world.place(0).port, f"{line} HTTP/1.1\r\nHost: ignored")[0] < 500
+
+
 @pytest.mark.parametrize(
     ("headers", "cause"),
     [
