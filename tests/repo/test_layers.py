@@ -326,6 +326,7 @@ GATE = {
             "backup/target_checks.py",
         ),  # whether a bucket or a trial's file exists, for operators
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
+        "objects/multipart/completion.py",  # it cleans up after what the gate has allowed
         "runtime/peer.py",  # workers
         *("accounts/quotas/enforcement.py", "accounts/quotas/reports.py"),  # limits and sums of buckets
     ),

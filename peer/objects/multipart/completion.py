@@ -21,15 +21,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from blake3 import blake3
 
 from peer.base.etag import etag_of_parts
 from peer.errors import AtollError, Corrupt, Invalid, Unavailable, UnknownOutcome
 from peer.objects import fields
+from peer.objects.callers import as_system
 from peer.objects.commit import Cancelled, CommitResult, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
@@ -60,6 +61,8 @@ RENEW_S: Final = 20.0
 STALE_S: Final = 60.0
 PAGE: Final = 1000
 MAX_SEARCHED: Final = 100
+
+T = TypeVar("T")
 
 
 class RequestedPart(NamedTuple):
@@ -113,7 +116,7 @@ class Completion:
         self._record: UploadRecord
         self._claiming: asyncio.Task[None]
         self._alone = False
-        """Whether this peer began the completion, and no other one joined."""
+        """Whether this peer began the completion, no other one joined, and it is not done yet."""
         self._renewed_s = 0.0
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
@@ -129,7 +132,7 @@ class Completion:
             async with self._claimed(state):
                 return await self._make(state.known, chosen)
         except Cancelled:
-            if not await self._writes.in_bucket(self._bucket, self._reopen_cancelled):
+            if not await self.follow_up(self._reopen_cancelled):
                 return await self._writes.in_bucket(self._bucket, self._find_result)
             raise Unavailable("another peer took the completion over; try again") from None
         except UnknownOutcome:
@@ -137,12 +140,17 @@ class Completion:
         except AtollError as error:
             with contextlib.suppress(AtollError):
                 if self._alone:
-                    await self._writes.in_bucket(self._bucket, self._reopen)
+                    await self.follow_up(self._reopen)
                 if not isinstance(
                     error, Unavailable
                 ):  # another request may have made it, and removed the parts
                     return await self._writes.in_bucket(self._bucket, self._find_result)
             raise
+
+    async def follow_up(self, act: Callable[[Bucket], Awaitable[T]]) -> T:
+        """Run a step that follows the completion's success or failure, even if the sender has lost its rights."""
+        with as_system():
+            return await self._writes.in_bucket(self._bucket, act)
 
     async def _find_result(self, known: Bucket) -> Head:
         """Return the object that another request has created from the upload."""
@@ -314,15 +322,14 @@ class Completion:
                 )  # fmt: skip
                 await self._renew()
                 done = await self._commit(known, head, attempts)
+                self._alone = False  # it is done, so no later error may reopen the upload (COMPLETE-1)
                 accepted = done.head if done.accepted else None
             finally:
                 if accepted is None or accepted.attempt != attempt:
                     writes.abandon(attempt, back, [*lists.names(), (fields.PART_LISTS.of(listed) or b"", 0)])
         if accepted is not None and accepted.upload == self._upload:
             return accepted
-        made = await writes.in_bucket(
-            self._bucket, lambda known: made_by(writes, known, self._key, self._upload)
-        )
+        made = await self.follow_up(lambda known: made_by(writes, known, self._key, self._upload))
         return made or (done.head or head)._replace(upload=b"")
 
     async def _commit(self, known: Bucket, head: Head, attempts: contextlib.ExitStack) -> CommitResult:

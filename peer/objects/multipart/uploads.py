@@ -61,6 +61,7 @@ from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
+from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.seek import FOLDER
 from ring.levels import CONTENT_LEVEL, PARTS_LEVEL
 
@@ -396,13 +397,15 @@ class Multipart:
         )
         head = await completion.run(wanted)
         with contextlib.suppress(AtollError):  # the object is there: upkeep removes what is left
-            await self._in_upload(bucket, key, place, self._end)
+            await completion.follow_up(lambda known: self._end(self._rows(known, key, place)))
         return head
 
     async def _end(self, rows: UploadRows) -> None:
         """Remove a completed upload's rows. Failures are left to upkeep."""
         try:
             await rows.remove()
+        except GateRefused:
+            raise  # the caller tries again with the bucket's new record
         except AtollError as error:
             log.debug("an upload is removed later: %s", error)
             return
