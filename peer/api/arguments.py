@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import re
 from contextlib import suppress
-from dataclasses import replace
 from datetime import datetime
 from functools import cache
 from types import NoneType, UnionType
@@ -19,9 +18,7 @@ from peer.api.context import Call
 from peer.base.documents import parse_json
 from peer.errors import Invalid, UnknownArgument, invalid_argument
 from peer.http.bodies import Body
-from peer.http.context import SLOW_BODY_S, need_same
 from peer.http.urls import parse_int
-from peer.objects.callers import NOBODY
 
 
 async def read_body(call: Call, most: int) -> bytes:
@@ -37,22 +34,10 @@ async def read_body(call: Call, most: int) -> bytes:
     return bytes(data)
 
 
-async def check_again_if_slow(call: Call, began_s: float) -> None:
-    """Authenticate the sender again if its JSON took SLOW_BODY_S to arrive. Raises Denied or Refused."""
-    if (
-        call.context.replica.env.now() - began_s >= SLOW_BODY_S
-        and (earlier := call.principal).caller != NOBODY
-    ):
-        now = await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
-        need_same(earlier, replace(now, caller=earlier.caller) if now.operator else now)  # as with ?tenant=
-
-
 async def read_json(call: Call, most: int = 0) -> dict[str, Any]:
     """Return the body, which has to be a JSON object; {} if there is none. Its size is limited to `most` bytes or the
-    port's limit for JSON, whichever is larger. Raises Invalid, and Denied or Refused (SLOW_BODY_S)."""
-    began_s = call.context.replica.env.now()
-    data = await read_body(call, max(most, call.context.limits.json_bytes))
-    await check_again_if_slow(call, began_s)
+    port's limit for JSON, whichever is larger. Raises Invalid."""
+    data = await call.read_once(lambda: read_body(call, max(most, call.context.limits.json_bytes)))
     if not data.strip():
         return {}
     parsed = parse_json(data, "the body")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Generic, TypeVar
 
@@ -15,7 +15,7 @@ from peer.access.received import gate_with_shares
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import ANONYMOUS, Principal
 from peer.accounts.service import Accounts
-from peer.errors import AtollError, Refused, UnknownArgument
+from peer.errors import AtollError, UnknownArgument
 from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
@@ -52,7 +52,7 @@ class Context:
 
 
 SLOW_BODY_S = 1.0
-"""After a JSON or XML body that took this long, the sender is authenticated again. Such a body can be dragged out for
+"""After a JSON or XML body that took this long, the request is judged again. Such a body can be dragged out for
 months, and the request would outlive a revoked key."""
 FROM_HEADERS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
 OF_CONNECTION = {name.lower(): name for name in ("aws:SourceIp", "aws:SecureTransport", "s3:TlsVersion")}
@@ -61,10 +61,8 @@ Subject = tuple[str, bytes, str | None]
 ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
 
 
-def need_same(earlier: Principal, now: Principal) -> None:
-    """Raise Refused if a sender's rights have changed while its body came (SLOW_BODY_S)."""
-    if earlier != now:
-        raise Refused("your rights have changed while the request was on its way; send it again")
+class SlowBody(Exception):
+    """Makes the server start a request again, with the body that it has read (SLOW_BODY_S)."""
 
 
 @dataclass(slots=True)
@@ -93,6 +91,8 @@ class Call(Generic[ContextT_co]):
     forwarded: bool = False
     """Whether a trusted proxy has said who the client is, or how it has connected."""
     received: dict[bytes, Any] = field(default_factory=dict)
+    whole_body: bytes | None = None
+    """What `read_once` has read."""
 
     # Only the access log reads the rest.
     action: Action | str | None = None
@@ -120,6 +120,17 @@ class Call(Generic[ContextT_co]):
         if self.subject is None and bucket:
             self.subject = bucket, key, version
         return self.context.gate.permit(self.principal, action, bucket, key, version, self, params)
+
+    async def read_once(self, read: Callable[[], Awaitable[bytes]]) -> bytes:
+        """Return the body from `read`, and keep it in case the request starts again. Raises SlowBody, so a handler must
+        call this before it changes anything."""
+        if self.whole_body is None:
+            env = self.context.replica.env
+            began_s = env.now()
+            self.whole_body = await read()
+            if env.now() - began_s >= SLOW_BODY_S:
+                raise SlowBody
+        return self.whole_body
 
     @property
     def objects(self) -> Objects:

@@ -18,6 +18,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 from aiohttp import hdrs, web
 from multidict import istr
 
+from peer.access.gate import separate_permits
 from peer.accounts.audit import OK
 from peer.base.addresses import address_text
 from peer.base.failures import caught, in_short
@@ -28,7 +29,7 @@ from peer.errors import AtollError, Invalid, Lost, StartupError
 from peer.http.accesslog import ACCESS_LOG
 from peer.http.accounting import GONE, OTHER
 from peer.http.bodies import BODY_ERRORS
-from peer.http.context import Call, Context
+from peer.http.context import Call, Context, SlowBody
 from peer.http.protocol import HttpServer, encoded
 from peer.http.sharing import SharedPort
 from peer.http.urls import without_secrets
@@ -199,7 +200,12 @@ class Server(ABC, Generic[ContextT]):
             if clocks.is_held_back and not clocks.corrects:  # the clock has jumped since the last comparison
                 with suppress(AtollError):  # only a write must not go on without
                     await clocks.confirm()
-            response = await self.answer(call)
+            try:
+                response = await self.answer(call)
+            except SlowBody:
+                call.received.clear()
+                with separate_permits():
+                    response = await self.answer(call)
             code = response.status
         except ConnectionError:
             requests.clients_gone += 1

@@ -91,7 +91,7 @@ async def create(call: S3Call) -> web.StreamResponse:
     Any well-formed region is accepted and ignored. Object lock, ACL, ownership and tags are set after the bucket is
     created; if that fails, the bucket remains. Object lock also enables versioning."""
     tags = None
-    if call.request.can_read_body:
+    if call.whole_body or call.request.can_read_body:
         wanted = await call.read_xml("CreateBucketConfiguration")
         wanted.only("LocationConstraint", "Tags")
         if (listed := wanted.one("Tags")) is not None:

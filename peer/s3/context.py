@@ -18,8 +18,7 @@ from peer.notifications.targets import Targets
 from peer.objects.encryption.masters import missing_master
 from peer.objects.store import Objects
 from peer.objects.versions.locks import Lock
-from peer.s3.auth.senders import known_sender
-from peer.s3.auth.signature import Headers, Signed, authenticate
+from peer.s3.auth.signature import Headers, Signed
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.payload import S3Body
@@ -68,8 +67,8 @@ class S3Call(context.Call[S3Context]):
     signed: Signed = field(init=False)
     bucket: str = field(init=False)
     key: bytes = field(init=False)
-    _whole: bytes | None = None
-    """The body that `_read` has read, for a handler that starts again."""
+    arrived_s: float = 0.0
+    """The time by which the signature's age is checked, even if the request starts again."""
 
     is_s3: ClassVar[bool] = True
 
@@ -128,7 +127,7 @@ class S3Call(context.Call[S3Context]):
         """Return the body as XML whose root has this name. Without `checked`, ignore the `x-amz-checksum-` headers,
         because they are not about the body; Content-MD5 and the signed SHA-256 are still checked. Raises S3Error or
         Invalid if the body is empty, malformed or larger than MAX_BYTES, and as `S3Body.read`."""
-        text = await self._read(MAX_BYTES, checked)
+        text = await self.read_once(lambda: self._read(MAX_BYTES, checked))
         if not text:
             raise S3Error("MalformedXML")
         return read(text, root)
@@ -137,31 +136,22 @@ class S3Call(context.Call[S3Context]):
         """Return the body as text. Raises S3Error if it has more than `most` bytes or is not UTF-8, and as
         `S3Body.read`."""
         try:
-            return (await self._read(most, True)).decode()
+            return (await self.read_once(lambda: self._read(most, True))).decode()
         except UnicodeDecodeError:
             raise S3Error("InvalidRequest", "The body of the request is not UTF-8.") from None
 
     async def _read(self, most: int, checked: bool) -> bytes:
         """Return the whole body. Without `checked`, ignore the `x-amz-checksum-` headers. Raises S3Error for more than
         `most` bytes, and as `S3Body.read`."""
-        if self._whole is not None:
-            return self._whole
         signed = self.signed
         if not checked:
             others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]
             signed = replace(signed, headers=CIMultiDict(others))
-        body, env = S3Body(self, signed), self.context.replica.env
-        began_s, then_s = env.now(), env.wall_us() / 1e6
+        body = S3Body(self, signed)
         try:
-            whole = await body.whole(most)
+            return await body.whole(most)
         finally:
             body.done()
-        if env.now() - began_s >= context.SLOW_BODY_S and signed.access_key is not None:
-            earlier, bucket = self.principal, self.context.bucket_at(self.request.headers.get("Host", ""))
-            await known_sender(self, lambda secret_of: authenticate(self, secret_of, then_s, bucket))
-            context.need_same(earlier, self.principal)
-        self._whole = whole
-        return whole
 
     def flag(self, name: str) -> bool:
         """Return a query parameter or header as a boolean; False if it is missing or empty. Raises S3Error unless it is

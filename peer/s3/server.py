@@ -73,10 +73,10 @@ class S3Server(Server[S3Context]):
                 call.extra_headers |= await cors.headers_for(
                     context, call.bucket, request.headers, call.method
                 )
-        now_s = context.replica.env.wall_us() / SECOND_US
+        call.arrived_s = call.arrived_s or context.replica.env.wall_us() / SECOND_US
         try:
             call.signed = await known_sender(
-                call, lambda secret_of: authenticate(call, secret_of, now_s, host_bucket)
+                call, lambda secret_of: authenticate(call, secret_of, call.arrived_s, host_bucket)
             )
         except AtollError:
             with suppress(AtollError):

@@ -14,11 +14,9 @@ from aiohttp import web
 
 from peer.api.arguments import read_body
 from peer.api.context import Call
-from peer.api.dav.signin import sender
 from peer.base.documents import MAX_DEPTH
 from peer.errors import Invalid
 from peer.http.bodies import Transfer
-from peer.http.context import SLOW_BODY_S, need_same
 
 DAV: Final = "{DAV:}"
 MAX_BYTES: Final = 64 * 1024
@@ -35,13 +33,7 @@ _NOT_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uff
 
 
 async def read_short_body(call: Call) -> bytes:
-    """Authenticates the sender again if the body was slow to arrive."""
-    env = call.context.replica.env
-    began_s = env.now()
-    body = await read_body(call, MAX_BYTES)
-    if env.now() - began_s >= SLOW_BODY_S:
-        need_same(call.principal, await sender(call))
-    return body
+    return await call.read_once(lambda: read_body(call, MAX_BYTES))
 
 
 async def read_document(call: Call, root: str) -> ElementTree.Element | None:

@@ -21,6 +21,7 @@ from peer.api.dav.signin import sender
 from peer.api.errors import error_fields, member_names
 from peer.console.headers import STORED
 from peer.errors import AtollError
+from peer.http.context import SlowBody
 from peer.http.errors import MethodNotAllowed, error_headers
 
 HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]]] = {
@@ -52,8 +53,10 @@ async def answer(call: Call, path: str) -> web.StreamResponse:
     try:
         async with failures.noted(call):
             return await _handle(call, path)
+    except (AtollError, ConnectionError, SlowBody):
+        raise
     except Exception as error:
-        if isinstance(error, AtollError | ConnectionError) or not quirks.MISREADS_ERRORS.applies(call):
+        if not quirks.MISREADS_ERRORS.applies(call):
             raise
         raise call.context.replica.env.failed(
             "a WebDAV request", error

@@ -18,6 +18,7 @@ from peer.base.bandwidths import MAX_BYTES_PER_S, MIN_BYTES_PER_S, bandwidth_tex
 from peer.base.shapes import about
 from peer.base.words import size_text
 from peer.errors import AtollError, Unavailable, invalid_argument
+from peer.http.context import SlowBody
 from peer.reports.records import RingChange, Workers
 from peer.status.timeline.journal import ADMIN, INFO, WARNING
 from peer.status.workers import ALL, VERBS
@@ -222,6 +223,8 @@ def noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
 
     try:
         yield
+    except SlowBody:
+        raise  # nothing was tried yet
     except Unavailable as error:
         warn("unknown", f"; it failed, but may still take effect: {error}")
         raise

@@ -11,7 +11,7 @@ from typing import Final
 from peer.access.actions import Action
 from peer.accounts.quotas.usage import NOTHING, Amount
 from peer.accounts.tables import in_batches
-from peer.api.arguments import check_again_if_slow, decode
+from peer.api.arguments import decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
 from peer.api.operators.encryption import need_masters
@@ -22,6 +22,7 @@ from peer.base.documents import parse_json
 from peer.base.tasks import cancel_all
 from peer.errors import Invalid, NotFound, invalid_argument
 from peer.http.bodies import Body
+from peer.http.context import SLOW_BODY_S
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.customer import STORED
 from peer.objects.fields import USER
@@ -51,7 +52,11 @@ async def restore(call: Call) -> Outcomes:
     with Body(call.request, call.context.transfers) as body:
         rest, began_s = _Rest(body), call.context.replica.env.now()
         step = await rest.step()
-        await check_again_if_slow(call, began_s)
+        if call.context.replica.env.now() - began_s >= SLOW_BODY_S:
+            # Content may follow the step, so this request cannot start again as others do.
+            given = call.request.headers.get("Authorization")
+            call.act_for(await call.context.accounts.credentials.check(given))
+            call.permit = await call.need(Action.Operate)
         _audit(call, step)
         written: dict[tuple[str, bytes], Amount] = {}
         with call.permit.everywhere():

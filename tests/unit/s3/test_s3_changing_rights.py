@@ -12,9 +12,12 @@ from typing import Any
 import pytest
 
 from peer.access.rules import ENFORCED, OWNERSHIP, POLICY
+from peer.errors import Unavailable
 from peer.objects.callers import JUDGED, as_system
+from peer.objects.commit import CommitResult
 from peer.objects.conditions import undecided
 from peer.objects.heads import ACL
+from peer.objects.multipart.completion import Completion
 from peer.objects.rights import NONE
 from peer.objects.store import Objects
 from peer.s3.routes import BUCKET, OBJECT, Operation
@@ -111,10 +114,73 @@ def test_a_write_whose_right_is_withdrawn_is_either_refused_or_done(operation: O
     for step in itertools.count():
         changes = {step: denied}
         seen = outcome(operation, changes)
-        # Upkeep removes an upload whose completion could no longer do that.
-        assert seen == refused or (step and seen[:3] == done[:3]), step
+        assert seen == refused or (step and seen == done), step
         if changes:
             break
+
+
+COMPLETE = next(op for op in OBJECT if op.method == "POST" and "uploadId" in op.needs)
+
+
+@pytest.mark.parametrize(
+    ("step", "accepted", "statuses"),
+    [("_listed", False, (403, 204)), ("_commit", True, (200, 404)), ("_commit", False, (200, 404))],
+    ids=["refused", "done", "done by an earlier try"],
+)
+def test_a_completion_cleans_up_after_its_right_is_withdrawn(
+    step: str, statuses: tuple[int, int], accepted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An abort shows whether the upload is open (204), gone (404) or still claimed (503)."""
+    original = getattr(Completion, step)
+
+    async def then_withdraw(completion: Completion, *args: Any) -> Any:
+        result = await original(completion, *args)
+        await completion._claiming
+        with as_system():
+            await elsewhere(port).rights.change("box", policy("Deny", "PutObject"))
+        return CommitResult(result.head, None, accepted=accepted) if step == "_commit" else result
+
+    with S3Port() as place:
+        port, request = place.port, place.real(valid(COMPLETE))
+        monkeypatch.setattr(Completion, step, then_withdraw)
+        answer = port.ask("POST", request.target, dict(request.headers), request.body)
+        assert (answer.status, port.ask("DELETE", request.target).status) == statuses
+
+
+def test_an_error_after_the_commit_does_not_reopen_the_upload(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the client's retry would make a second version."""
+    commit = Completion._commit
+
+    async def done_before(*args: Any) -> CommitResult:
+        return CommitResult((await commit(*args)).head, None, accepted=False)
+
+    async def no_majority(*_: object) -> None:
+        raise Unavailable("no majority")
+
+    with S3Port() as place:
+        port, request = place.port, place.real(valid(COMPLETE))
+        with monkeypatch.context() as patch:
+            patch.setattr(Completion, "_commit", done_before)
+            patch.setattr("peer.objects.multipart.completion.made_by", no_majority)
+            assert port.ask("POST", request.target, dict(request.headers), request.body).status == 503
+        versions = port.ask("GET", "/box?versions").body
+        assert port.ask("POST", request.target, dict(request.headers), request.body).status == 200
+        assert port.ask("GET", "/box?versions").body == versions
+
+
+@pytest.mark.parametrize("operation", [*WRITES, *OTHERS], ids=name_of)
+def test_a_slow_body_changes_no_outcome(operation: Operation, monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = outcome(operation, {})
+    monkeypatch.setattr("peer.http.context.SLOW_BODY_S", 0)
+    assert outcome(operation, {}) == usual
+
+
+def test_a_bucket_gets_the_tags_in_a_slow_body(port: SimS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.http.context.SLOW_BODY_S", 0)
+    tags = b"<Tags><Tag><Key>team</Key><Value>blue</Value></Tag></Tags>"
+    body = b"<CreateBucketConfiguration>%s</CreateBucketConfiguration>" % tags
+    assert port.ask("PUT", "/tagged", body=body).status == 200
+    assert b"blue" in port.ask("GET", "/tagged?tagging").body
 
 
 @pytest.mark.parametrize("copies", [False, True], ids=["put", "copy"])
