@@ -228,7 +228,10 @@ class Buckets:
 
         After Unavailable it may stay marked DELETING. `find` or `create` finishes the deletion after STALE_DELETING_US.
         """
-        bucket = await self.find(name, fresh=True)
+        await self.update(name, self._delete)
+
+    async def _delete(self, bucket: Bucket) -> None:
+        name = bucket.name
         if await self._has_versions(bucket):
             raise _not_empty(name)
         marked = replace(bucket, state=DELETING, deleting_us=self._env.wall_us())
@@ -236,7 +239,9 @@ class Buckets:
             self._row(name), judges.replace(bucket.encode(), marked.encode())
         )
         if result.payload != marked.encode():
-            raise Unavailable(f"bucket {name!r} changed meanwhile; try again")
+            raise (Unavailable if result.done else _Overtaken)(
+                f"bucket {name!r} changed meanwhile; try again"
+            )
         self._cache.pop(name, None)
         if await self._decide(marked) is not None:
             raise _not_empty(name)

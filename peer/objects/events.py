@@ -63,7 +63,7 @@ ANNOUNCED, DONE = 1, 2
 TRIES: Final = 32
 """How often an event is announced again because other peers change the key."""
 WRITE_S: Final = 10.0
-"""The deadline for writing a row; the sender might miss a later one. A register change takes less, even with LINK-6."""
+"""The deadline for writing a row; the sender might miss a later one. A change of a new row takes less, even with LINK-6."""
 MAX_CLOSING: Final = 256
 """How many rows may be updated at a time after their clients were answered. Beyond that, requests wait for the update."""
 
@@ -209,7 +209,7 @@ class Announcement:
         try:
             done = await change()
         except AtollError as error:
-            # Otherwise the row is settled later, as if this peer had died.
+            # If the change may have happened, the row is settled later, as if this peer had died.
             if isinstance(error, Forgotten) or not isinstance(error, UnknownOutcome):
                 await self.close(False)
             raise

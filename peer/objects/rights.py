@@ -33,7 +33,6 @@ from ring.levels import RIGHTS_LEVEL
 
 LEVEL: Final = RIGHTS_LEVEL  # released name
 CACHE_SIZE: Final = 1000
-TRIES: Final = MAX_CHANGES
 NONE: Final[Mapping[str, str]] = {}
 
 
@@ -55,7 +54,7 @@ class Rights:
 
     async def judging(self, name: str, *, fresh: bool = False) -> tuple[Bucket, Mapping[str, str]]:
         """Look up a bucket as `Buckets.find` does, and return it with its rights."""
-        for tries in range(TRIES):
+        for tries in range(MAX_CHANGES):
             bucket = await self._buckets.find(name, fresh=fresh or tries > 0)
             if (rights := await self.of(bucket)) is not None:
                 return bucket, rights
@@ -76,7 +75,7 @@ class Rights:
         need(self._replica.epoch, RIGHTS_LEVEL)
         if (judged := (JUDGED.get() or {}).get(name)) is not None:
             judged.rights_id = None  # so that this request does not fail because of its own change
-        for _ in range(TRIES):
+        for _ in range(MAX_CHANGES):
             bucket, rights = await self.judging(name, fresh=True)
             merged = {part: text for part, text in ({**rights, **changes}).items() if text is not None}
             if merged == rights:

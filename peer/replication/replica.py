@@ -81,6 +81,13 @@ class Listeners:
     """`Epochs.level` has risen: the peer must cut its connections with peers that read only lower levels (EPOCH-7)."""
 
 
+def _refuse(postponed: list[tuple[Message, Reply[Any], messages.Refusal]]) -> None:
+    due = postponed.copy()
+    postponed.clear()
+    for _, reply, refusal in due:
+        reply(refusal)
+
+
 class Replica:
     """The registers, scans, epochs and identity of one peer.
 
@@ -521,20 +528,16 @@ class Replica:
     def _postpone(self, message: Message, reply: Reply[Any], refusal: messages.Refusal) -> None:
         """Handle a message after a commit that is due. After a refusal, its sender would wait for any frozen owner."""
         if not self._postponed:
-            self.env.call_later(POSTPONE_S, self._refuse_postponed)
+            self.env.call_later(POSTPONE_S, partial(_refuse, self._postponed))
         self._postponed.append((message, reply, refusal))
         if len(self._postponed) >= WAITING_MOST:
-            self._refuse_postponed()
+            _refuse(self._postponed)
 
     def _resume_postponed(self) -> None:
         postponed, self._postponed = self._postponed, []
         for message, reply, _ in postponed:
             self.handle(self.me, message, reply)
-
-    def _refuse_postponed(self) -> None:
-        postponed, self._postponed = self._postponed, []
-        for _, reply, refusal in postponed:
-            reply(refusal)
+        postponed.clear()  # for its timer
 
     def _on_get(self, message: Message, reply: Reply[messages.EpochOk]) -> None:
         if self.epochs.current is None:

@@ -107,11 +107,9 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
 
 def reaches_back_to(value: bytes, base: bytes) -> bool:
     """Whether the history of `value` would still name an operation that was made on top of `base`. `base` need not have
-    been chosen: two of its operations in a row show just as well that nothing later was dropped."""
+    been chosen: two of its operations in a row show that nothing later was dropped. A single one might have been retried."""
     ids = _history(value)
-    if len(ids) < OP_IDS_KEPT or newest_operation(base) in ids:
-        return True
-    return not set(pairwise(ids)).isdisjoint(pairwise(_history(base)))
+    return len(ids) < OP_IDS_KEPT or not set(pairwise(ids)).isdisjoint(pairwise(_history(base)))
 
 
 def last_operations(value: bytes) -> bytes:

@@ -22,10 +22,9 @@ from peer.backup.target.store import Retry
 from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS
 from peer.errors import Unavailable
-from peer.objects.buckets import RIGHTS
+from peer.objects.buckets import MAX_CHANGES, RIGHTS
 from peer.objects.heads import CLOSED_FOR_RESTORE, Bucket, bucket_names
 from peer.objects.lifecycle import rules
-from peer.objects.rights import TRIES
 from peer.objects.settings import settings_space
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
@@ -76,7 +75,7 @@ class BucketSettingsArea:
         """Return the bucket's state as one item, or nothing if the backup does not cover such a bucket."""
         reader, name = RowReader(self._replica), key.decode(errors="replace")
         await reader.settle(noted)
-        for _ in range(TRIES):
+        for _ in range(MAX_CHANGES):
             bucket = await reader.bucket(name)
             if bucket is None or not self._covers(bucket):
                 return []

@@ -166,15 +166,15 @@ class Completion:
 
     async def _look(self, known: Bucket) -> _Snapshot | None:
         rows = self._rows(known)
-        follows = self._env.spawn(_newest_operation(self._replica, rows), "completion")
+        head = self._env.spawn(_read_head(self._replica, rows), "completion")
         parts = self._env.spawn(self._read_parts(rows), "completion")
         try:
             record = await rows.read()
-            return None if record is None else _Snapshot(known, record, await follows, await parts)
+            return None if record is None else _Snapshot(known, record, (await head).newest, await parts)
         finally:
-            follows.cancel()
+            head.cancel()
             parts.cancel()
-            await asyncio.gather(follows, parts, return_exceptions=True)
+            await asyncio.gather(head, parts, return_exceptions=True)
 
     @contextlib.asynccontextmanager
     async def _claimed(self, state: _Snapshot) -> AsyncIterator[None]:
@@ -349,7 +349,10 @@ class Completion:
         """On a busy key, the head soon forgets `follows`. If no other request has joined, nobody has proposed the head
         so far (COMPLETE-1), and the newest operation can take its place. Return whether it has."""
         rows = self._rows(known)
-        record = self._record._replace(follows=await _newest_operation(self._replica, rows))
+        head = await _read_head(self._replica, rows)
+        if head.names(_operation(self._upload, self._record.tried, b"cancel")):
+            raise Cancelled()  # the history must not lose a cancellation before `follows` (COMPLETE-2)
+        record = self._record._replace(follows=head.newest, renewed=self._replica.registers.clock.next())
         self._alone = await rows.swap(self._record, record)
         if self._alone:
             self._record = record
@@ -436,16 +439,16 @@ def _find_part(wanted: RequestedPart, stored: dict[int, PartRecord], key: Custom
 # --- the object's head
 
 
-async def _newest_operation(replica: Replica, rows: UploadRows) -> bytes:
-    newest = b""
+async def _read_head(replica: Replica, rows: UploadRows) -> Current:
+    """The head's chosen value, with its history."""
+    seen: list[Current] = []
 
     def judge(current: Current) -> type[Keep]:
-        nonlocal newest
-        newest = current.newest
+        seen.append(current)
         return Keep
 
     await replica.registers.change(rows.head_row, judge, gate=rows.known.generation)
-    return newest
+    return seen[-1]
 
 
 async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:

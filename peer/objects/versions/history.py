@@ -104,7 +104,7 @@ Verdict = Assign | str | bytes
 UNCHANGED, CURRENT, OTHER = "stands", "current", "other"
 
 
-class _Overtaken(Unavailable):
+class _Contended(Unavailable):
     code = "SlowDown"
 
 
@@ -171,8 +171,8 @@ class History:
             if self.head_ballot == since:
                 return None
             # Meanwhile a null version may have come into the head, and the older one in history may have been tidied away.
-            if tries == TRIES:
-                await self._read_head(self.head_ballot)  # unlike a read, this makes other writers wait
+            if tries > QUICK_TRIES:
+                await self._read_head(self.head_ballot)  # in a turn, this makes other writers wait
         raise contended()
 
     async def newest(self) -> Head | None:
@@ -463,7 +463,7 @@ class History:
 
     async def _patiently(self, operation: Callable[[int], Awaitable[T]]) -> T:
         """Run `operation(tries)`. If writers keep overtaking it, run it again in one turn, so that it cannot starve."""
-        with contextlib.suppress(_Overtaken):
+        with contextlib.suppress(_Contended):
             return await operation(QUICK_TRIES)
         async with self._registers.turn(self.row):
             return await operation(TRIES)
@@ -638,4 +638,4 @@ def decoded(current: Current) -> Head | Unsettled | None:
 
 
 def contended() -> Unavailable:
-    return _Overtaken("other requests keep changing the versions of this object; try again")
+    return _Contended("other requests keep changing the versions of this object; try again")

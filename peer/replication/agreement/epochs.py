@@ -302,7 +302,7 @@ class Epochs:
         return [cast(PastEpoch, dict(zip(fields, msgpack.unpackb(value), strict=False))) for value in rows]
 
     async def catch_up(self, tag: int, first: str = "") -> None:
-        """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others in turn until one
+        """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others until one
         sends it. It is no error if none is found. If another call is fetching already, only wait for that one, whatever
         its tag. Does nothing if the current epoch is as new, or before this peer has joined.
 

@@ -81,7 +81,7 @@ class OtherEpoch(Refused):
     """The sender used an epoch that is not in force here. `tag` is that of the epoch in force."""
 
     def __init__(self, tag: int) -> None:
-        super().__init__("it is in a newer epoch")
+        super().__init__("it is in a newer epoch", code="StaleEpoch")
         self.tag = tag
 
 

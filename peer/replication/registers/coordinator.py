@@ -68,12 +68,12 @@ from peer.replication.value import (
 )
 
 BUDGET_S = 4.5
-"""A change or read ends within this time, so that a client gets its answer within 5 s; but see WAITING-1, LINK-6 and SPIN-1."""
+"""A change or read ends within this time, so that a client has its answer in 5 s; but see WAITING-1, LINK-6 and SPIN-1."""
 ROUND_S = 2.0  # deadline of one round of messages
 RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
 IN_FLIGHT_US = 1_000_000
 """Owners that differ on a younger ballot are asked again before a read repairs: a repair would outbid the writer."""
-MAX_READS = 8
+MAX_READS = 5
 LOOK_S = 0.5  # deadline of a read for the outcome of an accept
 DISK_ANSWER_S = 0.5
 """How long to wait for an owner to report whether its disk is full. Longer than a hedge, because the write is refused
@@ -237,15 +237,13 @@ class Registers:
 
     async def _read(self, key: bytes, gate: int, want_side: bool) -> Current:
         until_s = self._env.now() + BUDGET_S
-        newest = NONE
         for _ in range(MAX_READS):
             answer = await self._shared.read_once(key, gate, want_side, until_s)
             if isinstance(answer, ReadOk):
                 return _current(answer)
-            is_in_flight = answer > newest and counter_of(answer) > self._env.wall_us() - IN_FLIGHT_US
+            is_in_flight = counter_of(answer) > self._env.wall_us() - IN_FLIGHT_US
             if not is_in_flight or self._env.now() > until_s - BUDGET_S + ROUND_S / 2:
                 break
-            newest = answer
         self.counts["identities"] += 1
         left_s = max(0.2, until_s - self._env.now())
         try:

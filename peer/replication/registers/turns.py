@@ -54,7 +54,7 @@ class Turn:
                 if self.lost_s > MAX_LOST_S:
                     self._pass_on()
                     raise Unavailable(
-                        "no majority of the owners of this key answered an earlier request; try again"
+                        "no majority of the needed peers answered an earlier request for this key; try again"
                     )
             self._turns[self._key] = self
             self._task, self.until_s = task, arrived_s + MAX_WAIT_S
@@ -62,7 +62,9 @@ class Turn:
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if not isinstance(error, Unavailable) or error.code == "SlowDown":
+        if isinstance(error, asyncio.CancelledError):
+            self._progress_s = max(self._progress_s, self.ticket.heard_s if self.ticket else 0.0)
+        elif not isinstance(error, Unavailable) or error.code == "SlowDown":
             self._progress_s, self.lost_s = self._env.now(), 0.0
         self._depth -= 1
         if not self._depth:

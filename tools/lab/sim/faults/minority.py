@@ -16,7 +16,7 @@ from tools.lab.sim.machine.network import LOST
 
 OUTAGES = ("killed", "frozen", "cut off", "cut off one way", "on a bad link", "frozen and removed")
 BESIDES = {
-    "busy key": 4, "peer joins": 8, "peer drains": 8, "false suspicion": 3, "clock jump": 2,
+    "busy key": 4, "gates raised": 8, "peer joins": 8, "peer drains": 8, "false suspicion": 3, "clock jump": 2,
 }  # fmt: skip
 """These may overlap with an outage and with each other."""
 EXPECTED_FAULTS = (*OUTAGES, *BESIDES)
@@ -38,13 +38,11 @@ class MinorityNemesis(Nemesis):
         super().__init__(cluster, rng, Climate(every_s=1.0))
         self._use_busy_key = use_busy_key
         cluster.clients_repeat = False
-        self._judge = Availability(cluster)
+        self.judge = Availability(cluster)
         self._has_outage = self._has_busy_key = False
 
     def _weights(self) -> dict[str, int]:
         weights = BESIDES | {"outage": 30}
-        if self.raise_gates is not None:
-            weights["gates raised"] = 10
         if self.cluster.disks > 1:
             weights["machine drains"] = 4
         if self.cluster.coding:
@@ -52,8 +50,8 @@ class MinorityNemesis(Nemesis):
         return weights
 
     async def run(self) -> None:
-        self.cluster.on_answer = self._judge.check
-        self.cluster.loop.create_task(self._judge.watch(), name="majorities")
+        self.cluster.on_answer = self.judge.check
+        self.cluster.loop.create_task(self.judge.watch(), name="majorities")
         await super().run()
 
     async def busy_key(self) -> None:
@@ -75,10 +73,10 @@ class MinorityNemesis(Nemesis):
         """Strike a peer or a machine, unless the others need it for a majority or for some chunk."""
         kind = self.rng.choice(OUTAGES)
         peers = self._machine() if self.rng.random() < 0.5 else [self.peer()]
-        if self._has_outage or not self._judge.has_majorities(peers) or not self.survives(*peers):
+        if self._has_outage or not self.judge.has_majorities(peers) or not self.survives(*peers):
             return
         self._has_outage = True
-        self._judge.strike(peers)
+        self.judge.strike(peers)
         self.note(kind, None, " ".join(peer.name for peer in peers))
         self._begin(kind, peers)
         await asyncio.sleep(0.2 + self.short_s(15))
@@ -88,7 +86,7 @@ class MinorityNemesis(Nemesis):
         self.cluster.story.event("world", "the outage is over")
         await self.until(lambda: all(peer.serving or peer.removed for peer in peers), 60)
         await asyncio.sleep(REST_S)
-        self._judge.strike([])
+        self.judge.strike([])
         self._has_outage = False
 
     def _begin(self, kind: str, peers: list[SimPeer]) -> None:

@@ -10,13 +10,12 @@ from peer.errors import AtollError
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
 
 LOOK_EVERY_S = 0.05
-ALLOWED_CODES = ("ObjectReplaced",)
-"""A download outlasted the grace period of a replaced object. `ObjectRun` checks that."""
 
 
 class Availability:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
+        self.allowed_codes = {"ObjectReplaced"}  # `ObjectRun` checks that its grace period was over
         self._struck: Sequence[SimPeer] = ()
         self._struck_until_s: dict[SimPeer, float] = {}
         self._no_majority_s = -math.inf
@@ -50,6 +49,6 @@ class Availability:
             return
         cluster.story.safeguards["served during an outage"] += bool(self._struck) and error is None
         is_failure = error is not None and (error.status >= 500 or error.code == "ConditionalRequestConflict")
-        if error is not None and is_failure and error.code not in ALLOWED_CODES:
+        if error is not None and is_failure and error.code not in self.allowed_codes:
             times = f"{begun_s:.3f} to {cluster.loop.time():.3f}"
             cluster.failures.append(f"P9 broken through {peer.name}, {times}: {error.code}: {error}")

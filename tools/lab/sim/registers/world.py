@@ -68,9 +68,12 @@ class World(Run):
             self.cluster.level = SEEKS_LEVEL - 1
         self.workload = Workload(self.cluster, self.stream("workload"), options.habits)
         self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
-        self.nemesis.raise_gates = self.workload.raise_gates
         if options.minority:
             self.nemesis = MinorityNemesis(self.cluster, self.stream("nemesis"), self.workload.use_busy_key)
+            self.nemesis.judge.allowed_codes.add(
+                "BucketChanged"
+            )  # no object layer fetches the new generation
+        self.nemesis.raise_gates = self.workload.raise_gates
         self.rng = self.stream("schedule")
 
     def run(self) -> Result:
