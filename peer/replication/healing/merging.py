@@ -74,7 +74,7 @@ class Merging:
 
     async def floors(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[Write]:
         """Take over the sources' highest purge promise and floor of each partition (MERGE-5). Return the writes that
-        store them, which the caller commits. Raises CopyFailed."""
+        store them, which the caller commits. Raises CopyFailed, or Unavailable if the epoch has ended."""
         others = [source for source in sources if source != self._me]
         if not others:
             return []
@@ -82,6 +82,7 @@ class Merging:
         if not await poll.run():
             failed = next(source for source in others if source not in {member for member, _ in poll.oks})
             raise CopyFailed(failed, poll.summary())
+        self._need_epoch(tag)
         mine = self._acceptor.floors
         writes: list[Write] = []
         for at, partition in enumerate(partitions):
@@ -201,9 +202,12 @@ class Merging:
 
     async def store(self, tag: int, rows: Sequence[Row]) -> None:
         """Store chosen rows durably. Raises Unavailable, also if the epoch `tag` has ended."""
+        self._need_epoch(tag)
+        await self._dataset.learn(rows, {row[0]: row[1] for row in rows}, Pulled())
+
+    def _need_epoch(self, tag: int) -> None:
         if self._replica.tag != tag or self._replica.epochs.fenced:
             raise Unavailable("the ring changed while rows were merged; trying again")
-        await self._dataset.learn(rows, {row[0]: row[1] for row in rows}, Pulled())
 
     async def _settle(self, keys: list[bytes], pulled: Pulled) -> None:
         """Have the values of these registers accepted anew (MERGE-2). The first error is raised when its batch has

@@ -18,10 +18,12 @@ FRAG-7  A leaving member is removed only when it says that it holds no fragment.
 
 from __future__ import annotations
 
+import asyncio
 import math
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -86,7 +88,8 @@ class Transition(Worker):
         self._to_fetch = to_fetch
         self._holding = holding
         self._merging = Merging(replica)
-        self._tag = -1
+        self._tag = self._woken_tag = -1
+        self._cleaning = asyncio.Lock()
         self._voters: tuple[str, ...] = ()
         self._todo: deque[int] = deque()
         self._others: list[str] = []  # new owners of changing partitions besides this peer
@@ -148,21 +151,35 @@ class Transition(Worker):
                 return True
             await self._continue_change(epoch)
             return False
-        if await self._clean():
+        if await self.step_while_paused() or self._replica.epoch is not epoch:
             return True
         if self._todo:
             return await self._merge(epoch)
         await self._finish()
         return False
 
+    def wake(self) -> None:
+        """Clients wait until new partitions are clean. So clean them at once, even if the worker is throttled, or
+        waits for a dead peer."""
+        super().wake()
+        if self._woken_tag != self._replica.tag:
+            self._woken_tag = self._replica.tag
+            self.env.spawn(self._clean_all(), "clean new partitions")
+
+    async def _clean_all(self) -> None:
+        with suppress(AtollError):  # the next step meets it again, and reports it
+            while await self.step_while_paused():
+                await self.env.sleep(0)
+
     async def step_while_paused(self) -> bool:
         """Delete old rows of new partitions (PROGRESS-1). Until then this peer refuses requests, which may fail."""
-        epoch = self._replica.epochs.current
-        if epoch is None or epoch.kind == "final":
-            return False
-        if not self._has_planned():
-            self._plan(epoch)
-        return await self._clean()
+        async with self._cleaning:  # a second cleaner would delete the rows that arrive after the first
+            epoch = self._replica.epochs.current
+            if epoch is None or epoch.kind == "final":
+                return False
+            if not self._has_planned():
+                self._plan(epoch)
+            return await self._clean()
 
     def _has_planned(self) -> bool:
         """Whether this worker has planned its work for the present epoch."""

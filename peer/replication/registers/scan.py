@@ -337,7 +337,7 @@ class Scans:
                         return page
                 return await self._page(space, start, end, most, gate, shard)
             except _NoMajority as failed:
-                took_s = self._env.now() - began_s
+                took_s = self._env.now() - began_s if retries else 0.0
                 has_time = self._env.now() + took_s < until_s
                 may_retry = has_time or (retries < MIN_RETRIES and _are_outdated(failed.rounds))
                 if not (may_retry and await wait_to_retry(self._env, self._ring, tag, failed.rounds)):
@@ -353,10 +353,10 @@ class Scans:
             for member in _awaited(seek.rounds):
                 self._ring.was_late(member)
             seek.ask_the_others()
-            if not await self._patiently(seek.rounds, seek.has_majorities):
-                if seek.lacks_index():
-                    return None
+            if not await self._patiently(seek.rounds, lambda: seek.has_majorities() or seek.lacks_index()):
                 raise _NoMajority(seek.rounds)
+            if not (seek.has_majorities() or await self._promptly(seek.rounds, seek.has_majorities)):
+                return None
         proven = seek.judge()
         if (proven is None or proven.unsure) and not seek.has_all():
             seek.ask_the_others()
@@ -423,7 +423,9 @@ class Scans:
                     spares.setdefault((shard.order[shard.asked], one.mode), []).append(shard)
                     shard.asked += 1
         asked += self._ask_all(spares, ask)
-        await self._gather(asked, shards, self._complete)
+        # A shard with a refusal goes to the second round, so it need not wait here for an owner that may be frozen.
+        refused = {shard.prefix for one in asked if one.round.refusals for shard in one.batch}
+        await self._gather(asked, shards, lambda shard: shard.prefix in refused or self._complete(shard))
 
     async def _second_round(self, shards: list[_Shard], ask: _Range) -> None:
         """Ask every owner of the doubtful shards for rows, which go to `answers` of each shard; its `rows` are cleared.
