@@ -16,9 +16,9 @@ from peer.replication.env import read_rows
 from peer.replication.healing import transition as module
 from peer.replication.healing.transition import RETRY_S, SHUN_S, Transition
 from peer.replication.keys import TABLES, ranges_of
-from ring.changes import joint_of
+from ring.changes import joint_of, removed
 from ring.members import LEAVING
-from tests.support.replication.world import Peer, SimPeers, grown, member, ring_of, simulate
+from tests.support.replication.world import KEY, Peer, SimPeers, grown, member, ring_of, simulate
 from tests.support.waiting import until
 
 
@@ -147,3 +147,30 @@ def test_leaving_members_stay_while_they_may_have_the_only_copy(obstacle: str) -
         assert a.replica.epoch.members == members
 
     simulate(scenario, 5, founded=False)
+
+
+def test_a_new_owner_cleans_at_once_and_keeps_the_rows_that_arrive_afterwards(monkeypatch) -> None:
+    """Goal: cleaning needs no step of the worker, and a slow step beside it deletes nothing."""
+
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        gateway, _, leaving = owners = world.owners(KEY)
+        (new,) = set(peers).difference(owners)
+        joint = joint_of(new.replica.epoch, removed(new.replica.epoch, leaving.id))
+        for peer in peers:
+            await peer.replica.epochs.install(joint)
+
+        async def read_slowly_in_the_step(*arguments):
+            await asyncio.sleep(0.5 if asyncio.current_task() is step and not new.holds() else 0)
+            return await read_rows(*arguments)
+
+        monkeypatch.setattr(module, "read_rows", read_slowly_in_the_step)
+        transition = Transition(new.replica, new.rows, lambda gone: 0)
+        transition.wake()
+        step = asyncio.ensure_future(transition.step_while_paused())
+        await gateway.put(b"value")
+        await asyncio.sleep(0.3)
+        assert new.holds() == b"value"
+        await step
+        assert new.holds() == b"value"
+
+    simulate(scenario, 4)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -12,6 +13,7 @@ from peer.errors import Unavailable
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, TICKET
 from peer.replication.registers.coordinator import Assign
+from peer.replication.registers.seek import View
 from peer.replication.registers.tickets import LEASE_S
 from peer.replication.value import OP_IDS_KEPT, names_operation, reaches_back_to, wrap
 from ring.changes import joint_of, removed
@@ -195,3 +197,31 @@ def test_a_history_that_reaches_back_names_the_change_if_it_was_made(before, unc
     made, lost = extended(wrap(b"", base, b"this one"), b"a", after), extended(common, b"a", after)
     assert names_operation(made, b"this one") or not reaches_back_to(made, base)
     assert reaches_back_to(lost, base) or after > OP_IDS_KEPT - 2
+
+
+def test_a_retried_operation_does_not_make_a_history_look_complete():
+    base = value = wrap(b"", wrap(b"", b"", b"the old "), b"retried!")
+    for number in range(OP_IDS_KEPT):
+        value = wrap(b"", value, b"%08d" % number)
+    assert not reaches_back_to(wrap(b"", value, b"retried!"), base)
+
+
+def test_cancelled_requests_do_not_prolong_the_wait_without_a_majority():
+    async def scenario(world, a, b, c):
+        world.isolate(a)
+        for number in range(1, 8):
+            ahead = asyncio.ensure_future(error_of(a.put(b"ahead")))
+            world.loop.call_later(1.5 * number, ahead.cancel)
+        await asyncio.sleep(0)
+        assert max(await timed(world, lambda: error_of(a.put(b"v")))) < 5
+
+    simulate(scenario)
+
+
+def test_a_listing_does_not_wait_for_a_frozen_owner_if_another_has_no_index():
+    async def scenario(world, a, b, c):
+        c.env.pause()
+        page = partial(a.replica.scans.page, SPACE, b"", b"", 10, NO_GATE, view=View())
+        assert max(await timed(world, page)) < 1
+
+    simulate(scenario)
