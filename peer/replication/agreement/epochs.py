@@ -303,8 +303,8 @@ class Epochs:
 
     async def catch_up(self, tag: int, first: str = "") -> None:
         """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others until one
-        sends it. It is no error if none is found. If another call is fetching already, only wait for that one, whatever
-        its tag. Does nothing if the current epoch is as new, or before this peer has joined.
+        sends it. It is no error if none is found. If another call is fetching already, wait for that one first.
+        Does nothing if the current epoch is as new, or before this peer has joined.
 
         If this peer's disk cannot store the epoch, no error is raised. The caller may have sent accepts, and such an
         error would mean that nothing changed (REG-3).
@@ -314,7 +314,10 @@ class Epochs:
         waiter = self._env.future()
         self._catching_up.append(waiter)
         if len(self._catching_up) > 1:
+            before = self.tag
             await waiter
+            if self.tag > before:  # that call may have wanted an older epoch
+                await self.catch_up(tag, first)
             return
         try:
             others = [m.id for m in self.current.everybody if m.id not in (self._me, first)]

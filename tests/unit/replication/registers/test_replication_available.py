@@ -225,3 +225,13 @@ def test_a_listing_does_not_wait_for_a_frozen_owner_if_another_has_no_index():
         assert max(await timed(world, page)) < 1
 
     simulate(scenario)
+
+
+def test_a_fetch_of_an_epoch_goes_on_after_waiting_for_that_of_an_older_one():
+    async def scenario(world, a, b, c):
+        await b.replica.epochs.install(renumbered(a.replica.epoch))
+        await c.replica.epochs.install(renumbered(b.replica.epoch))
+        await asyncio.gather(*(a.replica.catch_up(peer.replica.tag, peer.id) for peer in (b, c)))
+        assert a.replica.tag == c.replica.tag
+
+    simulate(scenario)
