@@ -51,6 +51,8 @@ from peer.replication.replica import Replica
 
 MAX_SEARCHED = 32
 """How many history rows are searched for an earlier try's version; more than the operations that a register remembers."""
+MIN_STEPS = 8
+"""A commit may take this many steps even after its deadline, because new references to a large object take long."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
 
 QuotaScope = Literal["all", "bucket", "none", "rewind"]
@@ -155,7 +157,7 @@ class Commit:
             head = await self._renew(head, known, NONE, attempts)  # the bucket was deleted and created again
         kept: bytes | None = None
         above = NONE
-        steps: set[str] = set()
+        steps = 0
         while True:
             if head is not None and known.versioning != NEVER:
                 above = max(above, head.place)
@@ -165,9 +167,9 @@ class Commit:
             if result.done:
                 return await self._finish(versions, result, head, kept)
             step, read = self._next_step
-            if step in steps and self._replica.env.now() > until_s:  # a slow step alone is no contention
+            steps += 1
+            if steps > MIN_STEPS and self._replica.env.now() > until_s:
                 raise contended()
-            steps.add(step)
             if step == ANNOUNCE:
                 continue
             if step == SETTLE:

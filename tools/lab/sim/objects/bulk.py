@@ -116,7 +116,7 @@ class SimBulk:
     def listen(self, store: ChunkStore) -> None:
         """Serve the transfers of other peers."""
         serve: Callable[..., None] = self._peer.live_replica.serve  # these are no messages of real peers
-        serve(Bulk, partial(self.serve, store))
+        serve(Bulk, partial(self.serve, store), votes=False)
         serve(BulkPut, partial(self._put, store))
         serve(GetFragment, partial(self._get_fragment, store), votes=False)
         serve(GetRange, partial(self._get_range, store), votes=False)
