@@ -9,6 +9,7 @@ WATERMARK-2  A watermark that is missing, damaged, behind or of an unrelated mem
     not write it, and a full or read-only disk may refuse to.
 WATERMARK-3  After a crash, a copy that lacks only the last seconds looks like the right database. So nothing is freed in the
     segments of those seconds for a while, and the right database still finds its chunks if it is put back.
+    No segment is spared for a second period, or repeated crashes would keep deleted data for ever.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Watermark(msgspec.Struct, frozen=True):
     spared: tuple[int, int] = (0, 0)
     """The range of segments that were being written at the last crash (WATERMARK-3)."""
     spared_s: int = 0
-    """The Unix time of the start after that crash."""
+    """The Unix time since which they are spared."""
 
     def is_ahead_of(self, member: str, history: StartHistory) -> bool:
         """Whether the database with this member id and history lacks changes that were made with these segments."""
@@ -71,9 +72,9 @@ class Watermark(msgspec.Struct, frozen=True):
         """The watermark for a start that finds segments up to `newest`. After a crash, it spares the last ones."""
         if self.newest is None:
             return self
-        first = self.newest + 1 - ACTIVE_SEGMENTS
-        if self.is_sparing(now_s, period_s):
-            first = min(first, self.spared[0])
+        if self.is_sparing(now_s, period_s / 2):
+            return replace(self, spared=(self.spared[0], newest + 1))
+        first = max(self.newest + 1 - ACTIVE_SEGMENTS, self.spared[1])  # earlier ones were sealed by then
         return replace(self, spared=(first, newest + 1), spared_s=now_s)
 
 

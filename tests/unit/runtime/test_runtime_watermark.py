@@ -148,3 +148,15 @@ def test_a_second_crash_or_a_new_id_keeps_the_segments_of_the_first_crash_spared
     assert first.spared == first.restarted_as(OTHER).spared == (8, 13)
     assert replace(first, newest=20).reopened(20, NOW_S + 1, SPARE_S).spared == (8, 21)
     assert replace(first, newest=20).reopened(20, NOW_S + SPARE_S, SPARE_S).spared == (18, 21)
+
+
+@given(st.lists(st.tuples(st.integers(0, SPARE_S), st.integers(0, 4))))
+def test_repeated_crashes_never_postpone_the_erasing_of_a_segment_again(runs: list[tuple[int, int]]) -> None:
+    mark, now_s, newest, since_s = Watermark(ME), NOW_S, 5, dict[int, int]()
+    for seconds, created in runs:
+        now_s, newest = now_s + seconds, newest + created
+        mark = replace(mark, newest=newest).reopened(newest, now_s, SPARE_S)
+        assert mark.is_sparing(now_s + SPARE_S // 2, SPARE_S)
+        assert newest in range(*mark.spared) or not created
+        for segment in range(*mark.spared):
+            assert not mark.is_sparing(since_s.setdefault(segment, now_s) + SPARE_S, SPARE_S)
