@@ -170,6 +170,11 @@ class Progress(NamedTuple):
         return list((self.more or {}).get("former_targets", ()))
 
     @property
+    def interruptions(self) -> list[Any]:
+        """[start, end] of the interruptions that the target had recorded at the last claim."""
+        return list((self.more or {}).get("interruptions", ()))
+
+    @property
     def listing(self) -> list[int]:
         """[seconds, folders, keys] of the last comparison's listing of all areas."""
         return list((self.more or {}).get(LISTING_KEY, (0, 0, 0)))

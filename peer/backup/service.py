@@ -179,16 +179,11 @@ class Backups:
         self._request_local_claims()
         await self._notify_others(claim=True)
 
-    async def look_at_targets(self, wait_s: float = LOOK_TIMEOUT_S + 1) -> None:
+    async def look_at_targets(self) -> None:
         """Have each leader check for an exchanged target, so that its next report is true (EXCHANGE-1)."""
-        if leaders := sorted(
-            {leader for backup in self.known.values() if (leader := self._leader_of(backup))}
-        ):
+        if leaders := sorted(set(filter(None, map(self._leader_of, self.known.values())))):
             message = messages.BackupWake(tag=0, changed=False, claim=False, look=True)
-            with suppress(TimeoutError):  # a message to this peer itself has no deadline
-                await asyncio.wait_for(
-                    Poll(self._env, self._replica.send, message, leaders, wait_s).run(), wait_s
-                )
+            await Poll(self._env, self._replica.send, message, leaders, LOOK_TIMEOUT_S + 1).run()
 
     def _request_local_claims(self) -> None:
         for local in self._local.values():

@@ -5,17 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import count, pairwise
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
+from peer.api.operators.cluster import overview
 from peer.backup.leader.backlog import Backlog
 from peer.backup.leader.comparison import Comparison
 from peer.backup.leader.comparison_tasks import ComparisonTasks
 from peer.backup.objects import BucketArea
 from peer.backup.records import IDENTITY, Progress
+from peer.backup.target.interruptions import INTERRUPTIONS, interruption_at, list_interruptions
 from peer.backup.target.marks import MARKER, TRIAL, thin_claims
 from peer.backup.target.names import time_to_name
 from peer.backup.target.store import Entry, TargetError
@@ -200,7 +203,10 @@ def test_whoever_asks_for_the_status_has_the_target_checked(target: str, expecte
         await put_old_key(world)
         await asyncio.sleep(20)
         asked = next(peer for peer in world.cluster.peers if peer is not world.leader())
-        look = world.backups[asked.name].look_at_targets
+        call = Mock(context=Mock(backups=world.backups[asked.name]), principal=Mock(operator=False))
+        call.context.cluster = AsyncMock()
+        call.context.endpoints.all = [Mock(url="http://127.0.0.1")]
+        look = partial(overview, call)
         original, requests = dict(world.target.files), world.target.requests.total()
         for _ in range(5):
             await asked.request(look)
@@ -216,6 +222,7 @@ def test_whoever_asks_for_the_status_has_the_target_checked(target: str, expecte
         with patch.object(leader(world)._target, "read_identity", delayed):
             await asked.request(look)
         assert state(world) == expected
+        call.context.cluster.poll_reports.assert_awaited_with(force=True)
         go_back(world, original)
         await waited_for(world)
         assert state(world) == "complete"
@@ -248,6 +255,35 @@ def test_a_copy_without_a_deleted_content_is_damaged_whenever_it_is_in_use(delet
             assert bool(report(world)["unverified_us"]) == (expected == "damaged")
 
     run(schedule, damages=True)
+
+
+@pytest.mark.parametrize(("lacks_one", "remembered"), [(True, 32), (True, 1), (False, 32)])
+def test_a_copy_keeps_the_warnings_of_old_interruptions(lacks_one: bool, remembered: int) -> None:
+    async def schedule(world: BackupWorld) -> None:
+        for _ in range(3):
+            await waited_for(world)
+            leader(world)._claim_task._interruptions.was_interrupted = True
+        await waited_for(world)
+        store = leader(world)._target.store
+        name = sorted(name for name in world.target.files if name.startswith(INTERRUPTIONS))[1]
+        span = await anext(span async for span in list_interruptions(store) if span.name == name)
+        compared_us = report(world)["compared_us"]
+        await world.nemesis.until(lambda: report(world)["compared_us"] > compared_us, 200.0)
+        for peer in world.cluster.peers:
+            peer.crash()
+        go_back(world, copy_without_old_key(world))
+        if lacks_one:
+            del world.target.files[name]
+        for peer in world.cluster.peers:
+            peer.start()
+        await waited_for(world)
+        assert await interruption_at(leader(world)._target.store, (span.after_us + span.before_us) // 2)
+        assert (report(world)["unverified_us"][0] <= span.after_us) == lacks_one
+
+    with patch.multiple(
+        "peer.backup.leader.target_monitor", MAX_NORMAL_LAG_US=0, MAX_INTERRUPTIONS=remembered
+    ):
+        run(schedule, compare_s=40.0)
 
 
 def test_a_comparison_of_another_copy_does_not_count() -> None:

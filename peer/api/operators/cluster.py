@@ -27,7 +27,9 @@ NodeName = Annotated[str, about("A peer's id or name, or self.")]
 @route("GET /v1/cluster", "view_cluster", Action.ViewCluster, id="cluster")
 async def overview(call: Call) -> records.Cluster:
     """The cluster as this peer sees it: verdict, epoch and peers."""
-    await call.context.backups.look_at_targets(wait_s=1.0)  # a frozen peer must not delay this for long
+    if call.context.backups.known:
+        await call.context.backups.look_at_targets()
+        await call.context.cluster.poll_reports(force=True)  # an earlier poll would lack the result
     told = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes() + await omission_notes(call)):
         told["notes"] = notes + told.get("notes", [])

@@ -82,7 +82,8 @@ class ClaimTask:
                 coverage.cover = marks.Cover(coverage.cover.covered_us)  # restores trust an exact time
         # If the backup was interrupted since the last claim, a marker file for that time span must precede the next claim.
         # A restore to a time within the span then warns that changes may be missing.
-        await self._interruptions.record_before_claim(self.backlog.first_open_round())
+        if await self._interruptions.record_before_claim(self.backlog.first_open_round()):
+            self.monitor.has_new_interruptions = True
         open_round = self.backlog.first_open_round()
         finished = claims.finished_rounds(open_round)
         is_user_waiting = claims.schedule.is_requested  # for the backup to be complete
@@ -173,4 +174,5 @@ class ClaimTask:
             identity=self.monitor.identity,
             unverified=list(self.monitor.unverified),
             former_targets=self.monitor.former_targets,
+            interruptions=self.monitor.interruptions,
         )

@@ -31,12 +31,14 @@ class InterruptionRecorder:
         """The end of the last span that this leader has dealt with."""
         self._last_claimed_round = 1
 
-    async def record_before_claim(self, open_round: int | None) -> None:
-        """Write a marker if the time since the last claim needs one. `open_round` is the first round with uncopied keys."""
+    async def record_before_claim(self, open_round: int | None) -> bool:
+        """Write a marker if the time since the last claim needs one, and return whether it does.
+
+        `open_round` is the first round with uncopied keys."""
         claims = self._claims
         finished = claims.finished_rounds(open_round)
         if not finished:  # no claim will follow
-            return
+            return False
         # The span includes the unfinished rounds, because their changes are delayed by the same queue.
         start_us, end_us = self._known_start_us(), claims.unclaimed_rounds()[-1].time_us
         # A long span is harmless if no key was copied in it. The last claimed round is included, because a key may have
@@ -45,10 +47,11 @@ class InterruptionRecorder:
         is_behind = has_copied and end_us - start_us > MAX_NORMAL_LAG_US
         # Without a valid claim, the backup is new, or its target has been absent or has lost files.
         has_valid_claim = claims.complete_us != 0
-        if self.was_interrupted or is_behind or not has_valid_claim:
+        if is_due := self.was_interrupted or is_behind or not has_valid_claim:
             await self._write_marker(start_us, end_us)
             self._recorded_until_us, self.was_interrupted = end_us, False
         self._last_claimed_round = finished[-1].number
+        return is_due
 
     async def record_once(self, span: Interruption) -> None:
         await self._target.require_writable(self._guard_s)

@@ -7,6 +7,7 @@ EXCHANGE-1  A claim holds only for the target that was compared. A copy that bro
     and lack any other file. So the target's identity is stored with the claim, and checked before each comparison and with
     the witnesses. If it differs, or the claim has none, the leader withdraws the claim and compares everything.
     Nothing shows whether a copy lacks files that came and went after its inventory, so that span is **unverified**.
+    It reaches back to the first interruption whose marker the copy lacks.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.backup.target import marks
 from peer.backup.target.folders import read_folder
+from peer.backup.target.interruptions import list_interruptions
 from peer.base.times import SECOND_US
 from peer.errors import AtollError
 from peer.replication.replica import Replica
@@ -38,6 +40,7 @@ IDLE_POLLS_PER_WITNESS_CHECK: Final = 3
 OVERDUE_CLAIM_S: Final = 1.25 * CLAIM_INTERVAL_S
 CHECK_CONCURRENCY: Final = 8
 MAX_FORMER_TARGETS: Final = 8
+MAX_INTERRUPTIONS: Final = 32
 _UNDETERMINED: Final = (0, 0)
 _TARGET_GONE_CAUSES: Final = (
     "marker",  # the file that identifies the backup is missing, or is that of another backup
@@ -63,6 +66,7 @@ class TargetMonitor:
         self.witnesses = WitnessSet(stored.witnesses)
         self.identity = stored.identity
         self.unverified, self.former_targets = stored.unverified, stored.former_targets
+        self.interruptions, self.has_new_interruptions = stored.interruptions, True
         self._inherits_claim = bool(stored.complete_us)
         self.has_seen_target = False
         self._identity_read_s = -math.inf
@@ -103,6 +107,7 @@ class TargetMonitor:
         if not await self.check_witnesses():
             return False
         earlier_witnesses = self.witnesses.names()
+        spans = await self._read_interruptions() if self.has_new_interruptions else self.interruptions
         await self._write_serial(time_us)
         claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.check_witnesses() or self.identity != identity:
@@ -112,7 +117,13 @@ class TargetMonitor:
             return False
         self.witnesses.forget(earlier_witnesses)
         self.witnesses.add(claim_file, self._env.now())
+        if older := spans[:-MAX_INTERRUPTIONS]:  # merged, they count as missing from any copy
+            spans = [[older[0][0], max(end for _, end in older)], *spans[-MAX_INTERRUPTIONS:]]
+        self.interruptions, self.has_new_interruptions = spans, False
         return True
+
+    async def _read_interruptions(self) -> list[list[int]]:
+        return sorted([list(span) async for span in list_interruptions(self._target.store)])
 
     async def poll(self, failure_cause: str) -> None:
         """Check the target if that is due, even while no claims are written. `failure_cause` is "" if nothing fails."""
@@ -182,8 +193,13 @@ class TargetMonitor:
         if self.unverified != _UNDETERMINED:
             return
         identity, now_us = self.identity, self._env.wall_us()
-        created = datetime.fromisoformat((await self._target.read_marks()).marker.created)
-        span = (max(int(created.timestamp()) * SECOND_US, inventory_us - MAX_NORMAL_LAG_US), now_us)
+        found, recorded = await self._target.read_marks(), await self._read_interruptions()
+        created_us = int(datetime.fromisoformat(found.marker.created).timestamp()) * SECOND_US
+        start_us = max(created_us, inventory_us - MAX_NORMAL_LAG_US)
+        for after_us, before_us in self.interruptions:
+            if before_us >= found.pruned_us and [after_us, before_us] not in recorded:
+                start_us = min(start_us, after_us)
+        span = (start_us, now_us)
         claimed_us = await marks.read_claimed_us(self._target.store, now_us)
         for former, left_us, former_span in self.former_targets:
             # A former target is as good as it was, unless a later claim shows that it was copied over since.

@@ -28,7 +28,7 @@ class Interruption(NamedTuple):
 async def interruption_at(store: Store, time_us: int) -> Interruption | None:
     """Return the interruption that contains a time, merged with all that overlap it."""
     merged: list[Interruption] = []
-    for span in sorted([span async for span in _list_interruptions(store)]):
+    for span in sorted([span async for span in list_interruptions(store)]):
         if merged and span.after_us < merged[-1].before_us:
             merged[-1] = merged[-1]._replace(before_us=max(span.before_us, merged[-1].before_us))
         else:
@@ -40,11 +40,11 @@ async def prune_interruptions(store: Store, pruned_us: int) -> None:
     """Delete the interruptions that ended before `pruned_us`, the time up to which the backup has been pruned."""
     if pruned_us:
         await delete_all(
-            store, [span.name async for span in _list_interruptions(store) if span.before_us < pruned_us]
+            store, [span.name async for span in list_interruptions(store) if span.before_us < pruned_us]
         )
 
 
-async def _list_interruptions(store: Store) -> AsyncIterator[Interruption]:
+async def list_interruptions(store: Store) -> AsyncIterator[Interruption]:
     async for page in store.list(INTERRUPTIONS):
         for entry in page:
             times = re.fullmatch(
