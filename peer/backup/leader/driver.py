@@ -36,7 +36,7 @@ from peer.replication.keys import partition_in
 
 log = logging.getLogger(__name__)
 
-LOOK_TIMEOUT_S: Final = 5.0
+LOOK_TIMEOUT_S: Final = 3.0  # the whole status must be ready before a client gives up, after 7 s
 S3_LOOK_INTERVAL_S: Final = 1.0
 
 
