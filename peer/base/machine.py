@@ -44,9 +44,10 @@ class Fitness(IntEnum):
     ABSENT = 0
     WAITING = 1
     """It takes no part in the ring yet."""
-    SLOW_DISK = 2
-    NOT_READY = 3
-    READY = 4
+    LEAVING = 2
+    SLOW_DISK = 3
+    NOT_READY = 4
+    READY = 5
 
 
 class Standing(IntEnum):

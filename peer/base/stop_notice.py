@@ -27,8 +27,12 @@ class StopNotice:
 
     def give(self, now_s: float, drain_s: float) -> None:
         """Make health checks fail from now on."""
+        self._times_s[_CLOSING] = now_s + self.needed_s(now_s, drain_s)
+
+    def needed_s(self, now_s: float, drain_s: float) -> float:
+        """How long load balancers need to notice that their checks fail."""
         is_polled = self._times_s[_EARLIER_CHECK] > max(0.0, now_s - MAX_AGE_S)
-        self._times_s[_CLOSING] = now_s + (min(NOTICE_S, drain_s) if is_polled else 0.0)
+        return min(NOTICE_S, drain_s) if is_polled else 0.0
 
     @property
     def is_given(self) -> bool:

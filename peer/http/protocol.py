@@ -121,7 +121,6 @@ class HttpServer(web.Server):
         """Set while there is a connection."""
         self.sheds = False
         """Whether each answer closes its connection."""
-        self._leaving = False
         self._all_closed = asyncio.Event()
         self._options = options | {
             "auto_decompress": False,
@@ -173,10 +172,16 @@ class HttpServer(web.Server):
         could not know whether it was done. So the clients close the connections that they use. Connections that are
         idle afterwards may be closed by the server.
         """
-        self._leaving = True
+        self.sheds = True
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s if self.open else 0):
                 await self._all_closed.wait()
+
+    def close_idle(self) -> None:
+        """Close the connections that have no request."""
+        for connection in cast(list[Connection], self.connections):
+            if connection.owed is None and not connection._messages and not connection.outflow.is_sending:
+                connection.force_close()
 
 
 class Connection(RequestHandler):
@@ -343,7 +348,7 @@ class Connection(RequestHandler):
     def takes_more_after(self, request: web.BaseRequest) -> bool:
         """Whether another request may follow. It may not while the server stops or sheds, after an incomplete
         body, or after a trailer, which aiohttp would make a header of the next request."""
-        if self._server._leaving or self._server.sheds:
+        if self._server.sheds:
             return False
         is_complete = request.content.is_eof() and request.content.exception() is None
         return is_complete and not self._may_have_trailer(request)

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import select
 import socket
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from contextlib import suppress
 from email.utils import formatdate
 from functools import partial
@@ -78,7 +80,6 @@ class Server(ABC, Generic[ContextT]):
         self._sweeper: asyncio.Task[None] | None = None
         self._request_prefix = request_prefix
         self._requests = 0
-        self._is_stopping = False
 
     @abstractmethod
     async def answer(self, call: Call[ContextT]) -> web.StreamResponse:
@@ -114,7 +115,7 @@ class Server(ABC, Generic[ContextT]):
         if shared is not None:
             site = SharedSite(self._runner, self._server, shared, tls)
         elif tls is None:
-            site = web.TCPSite(self._runner, host, port, backlog=BACKLOG)
+            site = PlainSite(self._runner, host, port, backlog=BACKLOG)
         else:
             site = TlsSite(self._runner, host, port, tls)
         try:
@@ -138,9 +139,21 @@ class Server(ABC, Generic[ContextT]):
         if self._runner is None or (server := self._server) is None:
             return
         deadline_s = monotonic() + self.context.limits.drain_s
-        self._is_stopping = server.sheds = True
+        server.sheds = True
         for site in list(self._runner.sites):
             await site.stop()
+        await self._wait_for_pause(server, deadline_s)
+        await self._runner.cleanup()
+
+    async def dismiss_clients(self, shared: SharedPort | None) -> None:
+        """Wait up to `drain_s` for the requests to end, then close idle connections if a sibling can take them."""
+        if (server := self._server) is not None:
+            server.sheds = True
+            await self._wait_for_pause(server, monotonic() + self.context.limits.drain_s)
+            if shared is not None and shared.is_outdone():
+                server.close_idle()
+
+    async def _wait_for_pause(self, server: HttpServer, deadline_s: float) -> None:
         requests = self.context.requests
         pause_s = PROXY_FAREWELL_S if self.context.proxies.networks else FAREWELL_S
 
@@ -152,7 +165,6 @@ class Server(ABC, Generic[ContextT]):
             await poll_until(is_idle, deadline_s - monotonic())
             begun = requests.begun
             await server.farewell(min(pause_s, deadline_s - monotonic()))
-        await self._runner.cleanup()
 
     async def _sweep(self, server: HttpServer, shared: SharedPort | None) -> None:
         """Every SWEEP_S while there are connections, cut off the clients that stall, and send the others to a fitter
@@ -162,8 +174,8 @@ class Server(ABC, Generic[ContextT]):
             await server.in_use.wait()
             await asyncio.sleep(SWEEP_S)
             self.context.transfers.cut_idle()
-            if shared is not None and begun != requests.begun:
-                server.sheds, begun = shared.is_outdone(), requests.begun
+            if begun != requests.begun:
+                server.sheds, begun = shared is not None and shared.is_outdone(), requests.begun
 
     # --- requests
 
@@ -238,8 +250,6 @@ class Server(ABC, Generic[ContextT]):
         if call.audited is not None:
             await self._audit(call, call.audited, ended)
         if not response.prepared:
-            if self._is_stopping:  # the request may have begun before
-                response.force_close()
             headers = response.headers
             for name in self.id_headers:
                 headers[name] = request_id
@@ -315,6 +325,20 @@ def _check_codings(codings: str) -> None:
         )
 
 
+async def _wait_until_accepted(ports: Iterable[socket.socket]) -> None:
+    """Closing a port would reset the connections that still wait at it (STOP-2)."""
+    waiting = select.poll()
+    for port in ports:
+        waiting.register(port, select.POLLIN)
+    await poll_until(lambda: not waiting.poll(0), LAST_CALL_S)
+
+
+class PlainSite(web.TCPSite):
+    async def stop(self) -> None:
+        await _wait_until_accepted(getattr(self._server, "sockets", ()))  # none after a failed start
+        await super().stop()
+
+
 class TlsSite(web.BaseSite):
     """A site of aiohttp that takes its connections from a `TlsListener`, after their handshakes."""
 
@@ -334,6 +358,13 @@ class TlsSite(web.BaseSite):
         await super().start()
         await self._listener.open(*self._where, self._backlog)
         self._server = self._listener  # type: ignore[assignment]  # aiohttp closes it, and looks at its sockets
+
+    async def stop(self) -> None:
+        """Close the port, but complete the handshakes that have begun."""
+        await _wait_until_accepted(self._listener.sockets)
+        self._listener.close_port()
+        await poll_until(lambda: not self._listener.half_open, LAST_CALL_S)
+        await super().stop()
 
 
 class SharedSite(web.BaseSite):

@@ -52,6 +52,7 @@ from ring.circle import Circle
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 from ring.levels import CONFIRM_WIRE, RANGE_WIRE, SEEKS_LEVEL
+from ring.members import LEAVING
 from ring.zones import fallbacks_among
 
 _MERGED = b"merged"
@@ -250,6 +251,12 @@ class Replica:
         """Whether this peer is a member of the ring that it knows; in a joint epoch, an old or a new one. If not, it
         coordinates no changes."""
         return self.me in self._zones
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether this peer hands over its data in order to be removed."""
+        me = None if self.epochs.current is None else self.epoch.member(self.me)
+        return me is not None and me.state == LEAVING
 
     def owners_of_row(self, row_key: bytes) -> Owners:
         """The owners of a row. Raises Unavailable before this peer has joined a cluster."""

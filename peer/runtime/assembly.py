@@ -404,6 +404,8 @@ class Assembly:
     def _fitness(self) -> Fitness:
         if self.cluster.inactive_reasons():
             return Fitness.WAITING
+        if self.replica.is_leaving:
+            return Fitness.LEAVING
         if SLOW in self.vitals.flags:
             return Fitness.SLOW_DISK
         return Fitness.READY if self.cluster.ready()[0] else Fitness.NOT_READY

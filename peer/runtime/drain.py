@@ -1,9 +1,10 @@
 """Ends a peer's service to clients without failing a request.
 
 STOP-1  If a load balancer polls, its checks fail for a while before the ports close.
-STOP-2  A shared port is closed by a peer that has just accepted all waiting connections. The kernel would reset them.
+STOP-2  A port is closed by a peer that has just accepted all waiting connections. The kernel would reset them.
 STOP-3  Answers announce the end of their connections. An idle connection is closed only after a pause in all requests.
 STOP-4  Peers of a machine that stop together serve each other until the last one has drained.
+STOP-5  A leaving peer is not ready, and stays in the ring until it has drained. Afterwards it could not write.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import time
 
 from peer.base.machine import Shared
 from peer.base.tasks import poll_until
+from peer.http.sharing import CHANGED_S
 from peer.runtime.assembly import Assembly
 
 log = logging.getLogger("atoll.peer")
@@ -37,6 +39,28 @@ async def drain(parts: Assembly, shared: Shared | None, drain_s: float) -> None:
     if shared is not None:
         shared.board.draining[shared.slot] = False
         await poll_until(shared.board.is_drained, deadline_s - time.monotonic())
+
+
+async def drain_before_removal(parts: Assembly, drain_s: float) -> None:
+    """Drain whenever this peer begins to leave (STOP-5). The ports stay open, as the removal may be aborted."""
+    transition, changed = parts.healing.transition, asyncio.Event()
+    parts.changes.on_readiness.append(changed.set)
+
+    async def wait_until(*, is_leaving: bool) -> None:
+        while parts.replica.is_leaving != is_leaving:
+            await changed.wait()
+            changed.clear()
+
+    while True:
+        transition.has_clients = True
+        await wait_until(is_leaving=True)
+        # First the siblings and the load balancers must notice.
+        await asyncio.sleep(2 * CHANGED_S + parts.stop_notice.needed_s(time.monotonic(), drain_s))
+        await asyncio.gather(
+            parts.s3.dismiss_clients(parts.s3_port), parts.api.dismiss_clients(parts.api_port)
+        )
+        transition.has_clients = False
+        await wait_until(is_leaving=False)
 
 
 async def close_ports(parts: Assembly) -> None:

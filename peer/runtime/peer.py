@@ -32,7 +32,7 @@ from peer.runtime import advertise, join, rejoin, summary, tls_options
 from peer.runtime.assembly import Assembly
 from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.cluster_file import joined_at
-from peer.runtime.drain import close_ports, drain
+from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
@@ -277,6 +277,7 @@ class Peer:
             spawn_loop(self._watch_address, "own address")
         spawn_loop(parts.watch_keys, "master keys")
         spawn_loop(self._resignation.watch, "resignation")
+        spawn_loop(partial(drain_before_removal, parts, self._config.drain_s), "drain before removal")
         if self._twin is not None:
             spawn_loop(self._twin.watch, "twin")
         if (board := parts.sources.board) is not None:

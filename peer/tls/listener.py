@@ -86,7 +86,12 @@ class TlsListener:
 
     def close(self) -> None:
         """Stop listening, and drop handshakes that are not done. Established connections stay open. Idempotent."""
-        for task in (*self._accepting, *self._half_open):
+        self.close_port()
+        for task in self._half_open:
+            task.cancel()
+
+    def close_port(self) -> None:
+        for task in self._accepting:
             task.cancel()
         for sock in self.sockets:
             sock.close()

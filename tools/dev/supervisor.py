@@ -63,7 +63,7 @@ class ForkedCluster:
             self._running[index] = self._children.job(partial(self._run_peer, index))
         has_majority = 2 * len(self._running) > self._layout.peers
         wanted = Fitness.READY if has_majority else Fitness.WAITING
-        while any(self._board.fitness[index] < wanted for index in self._running):
+        while any(Fitness.LEAVING != self._board.fitness[index] < wanted for index in self._running):
             self._wait()
             for index, child in self._running.items():
                 if child.code is not None:

@@ -92,6 +92,8 @@ async def ready(
 def _readiness(context: ApiContext, reads: bool = False) -> Ready:
     cluster, shared = context.cluster, context.shared
     reasons, full = cluster.ready(for_reads=reads)[1], cluster.disk_full
+    if context.replica.is_leaving:  # no fault, so status and metrics do not report it as one
+        reasons = [*reasons, "leaving the ring"]
     if reasons and shared is not None and shared.sibling_is_ready():
         reasons, full = [], False
     waits = () if shared is None else shared.waits()

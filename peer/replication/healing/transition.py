@@ -87,6 +87,8 @@ class Transition(Worker):
         self._rows = rows
         self._to_fetch = to_fetch
         self._holding = holding
+        self.has_clients = False
+        """Delays this peer's removal, after which their requests would fail (STOP-5)."""
         self._merging = Merging(replica)
         self._tag = self._woken_tag = -1
         self._cleaning = asyncio.Lock()
@@ -377,10 +379,10 @@ class Transition(Worker):
             reply(MergedOk(self._left_here(epoch, message.gone)))
 
     def _left_here(self, epoch: Epoch, gone: Collection[str]) -> int:
-        """`to_fetch(gone)`, plus 1 while this peer fetches fragments, or is leaving and holds some (FRAG-7)."""
-        me = epoch.member(self._replica.me)
-        if me is not None and me.state == LEAVING:
-            return self._to_fetch(gone) + self._holding().some
+        """`to_fetch(gone)`, plus 1 while this peer fetches fragments, or is leaving and holds some (FRAG-7), and 1
+        while it is leaving and has clients."""
+        if self._replica.is_leaving:
+            return self._to_fetch(gone) + self._holding().some + self.has_clients
         return self._to_fetch(gone) + (epoch.unsettled and self._holding().fetching)
 
     def _on_floors(self, message: messages.Floors, reply: Reply[Items[tuple[bytes, bytes]]]) -> None:

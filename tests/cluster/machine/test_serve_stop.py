@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import http.client
 import os
+import select
 import signal
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -16,12 +17,15 @@ import pytest
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.tools import MIB, content
 from tests.support.effort import only
+from tests.support.s3.comparison import Account
+from tests.support.s3.unretried import BUCKET, clients, use_new_key
 from tests.support.waiting import wait_until
 
 LARGE = content(1, 24 * MIB)
 """More than the sockets between a peer and a client buffer."""
 OBJECTS = "/v1/buckets/stop/objects"
 PATIENT = {"ATOLL_DRAIN": "50s", "ATOLL_CHUNK_SIZE": "1MiB"}
+ROOT = {"Authorization": f"Bearer {ACCESS}:{SECRET}"}
 NOTICE = "load balancers"
 
 
@@ -48,9 +52,13 @@ def begin(machine: Machine, method: str, key: str, length: int = 0) -> http.clie
     connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
     connection.request("GET", "/health")
     connection.getresponse().read()
-    headers = {"Authorization": f"Bearer {ACCESS}:{SECRET}", "Content-Length": str(length)}
+    headers = ROOT | {"Content-Length": str(length)}
     connection.request(method, f"{OBJECTS}/{key}", headers=headers)
     return connection
+
+
+def members(machine: Machine) -> int:
+    return len(machine.json_of("/v1/cluster/ring")["members"])
 
 
 def wait_until_closed(machine: Machine) -> None:
@@ -81,14 +89,26 @@ def test_idle_peers_stay_for_the_transfers_of_their_siblings(machine: Machine, t
     assert NOTICE not in machine.log, "waiting for the start is no health check"
 
 
-def test_health_checks_fail_while_the_ports_still_serve(machine: Machine) -> None:
+def test_health_checks_fail_while_the_ports_still_serve(
+    world: MachineWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal (STOP-1): one peer has seen the check, and all of them keep accepting."""
+    (machine,) = world.machines
+    machine.kill()
+    monkeypatch.setattr(machine, "module", "tests.support.cluster.long_notice")
+    machine.start().wait_ready()
     assert machine.call("GET", "/ready?reads=true").status == 200
     machine.signal(signal.SIGTERM)
     wait_until(lambda: machine.call("GET", "/ready?reads=true").status == 503, "it is not ready")
     assert machine.call("GET", "/health").status == 503
     assert machine.call("PUT", f"{OBJECTS}/late", b"late").status == 200
-    assert machine.exit_code() == 0 and machine.log.count(NOTICE) == 4
+    wait_until(lambda: machine.log.count(NOTICE) == 4, "all peers wait")
+    machine.kill()
+
+
+def test_a_machine_ends_after_its_notice(machine: Machine) -> None:
+    assert machine.call("GET", "/ready?reads=true").status == 200
+    assert machine.stop() == 0 and NOTICE in machine.log
 
 
 @pytest.mark.slow
@@ -128,6 +148,42 @@ def test_no_machine_may_stop_while_another_one_drains(tmp_path: Path) -> None:
             first.signal(signal.SIGTERM)
             wait_until_closed(first)
             assert second.call("GET", question).status == 412
+
+
+@pytest.mark.slow
+def test_removing_a_disk_fails_no_request(tmp_path: Path) -> None:
+    """Goal (STOP-5): nor does the removed peer keep an idle connection, on which it would refuse the next request."""
+    with MachineWorld(tmp_path, disks=4, environment=PATIENT) as world, ExitStack() as stack:
+        (machine,) = world.machines
+        account = Account(f"http://{machine.host}:{machine.port}", ACCESS, SECRET)
+        account.do("PUT", BUCKET)
+        idle = [stack.enter_context(closing(begin(machine, "GET", "none"))) for _ in range(12)]
+        for connection in idle:
+            connection.getresponse().read()
+        with clients([account], [use_new_key] * 6, 0.02) as traffic:
+            assert world.atoll("node", "remove", "m1-disk4", "--confirm", "m1-disk4").returncode == 0
+            wait_until(lambda: members(machine) == 3, "the disk is removed", 120)
+            for connection in idle:
+                if not select.select([connection.sock], [], [], 0)[0]:  # as a pool checks it
+                    connection.request("PUT", f"/v1/buckets/{BUCKET}/objects/late", b"late", ROOT)
+                    assert (answer := connection.getresponse()).status == 200, answer.read()
+            traffic.wait_for(3)
+        assert not traffic.failures, str(traffic)
+
+
+@pytest.mark.slow
+def test_a_leaving_machine_fails_its_check_and_completes_its_requests(tmp_path: Path) -> None:
+    """Goal (STOP-5)."""
+    with MachineWorld(tmp_path, machines=4, environment=PATIENT) as world:
+        first, *_, last = world.machines
+        assert last.call("PUT", "/v1/buckets/stop").status == 201
+        with closing(begin(last, "PUT", "up", 1)) as upload:
+            assert world.atoll("node", "remove", "m4", "--confirm", "m4").returncode == 0
+            wait_until(lambda: last.call("GET", "/ready?reads=true").status == 503, "it is not ready")
+            time.sleep(12)  # gives the others the chance to remove it too early
+            upload.send(b"x")
+            assert (answer := upload.getresponse()).status == 200, answer.read()
+        wait_until(lambda: members(first) == 3, "the machine is removed", 120)
 
 
 def test_sighup_does_not_end_a_machine_that_is_still_reading_its_options(tmp_path: Path) -> None:

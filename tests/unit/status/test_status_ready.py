@@ -19,6 +19,7 @@ def statuses(world: Machines, *waits: str) -> list[int]:
     shared = SimpleNamespace(sibling_is_ready=bool, waits=lambda: waits)
     call: Any = SimpleNamespace(context=SimpleNamespace(cluster=world.view, shared=shared))
     call.request, call.context.stop_notice = SimpleNamespace(headers={}), StopNotice()
+    call.context.replica = SimpleNamespace(is_leaving=False)
 
     async def ask() -> list[int]:
         return [(await health.ready(call, reads=reads)).status for reads in (False, True)]

@@ -114,6 +114,27 @@ def test_a_download_under_way_is_completed(world: ClusterWorld) -> None:
     assert world.stop(0) == 0
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("world", ["", "auto"], ids=["plain", "tls"], indirect=True)
+def test_connections_that_wait_at_the_port_are_served(world: ClusterWorld) -> None:
+    """Goal (STOP-2): also if their TLS handshakes have not begun."""
+    trust = world.trust()
+
+    def ask(client: socket.socket) -> bytes:
+        with trust.wrap_socket(client, server_hostname="127.0.0.1") if trust else client as stream:
+            stream.sendall(b"GET /health HTTP/1.0\r\n\r\n")
+            return stream.recv(4)
+
+    world.signal(0, signal.SIGSTOP)
+    waiting = [socket.create_connection(("127.0.0.1", world.place(0).api_port), WAIT_S) for _ in range(30)]
+    with ThreadPoolExecutor(len(waiting)) as pool:
+        answers = pool.map(ask, waiting)
+        world.signal(0, signal.SIGTERM)
+        world.signal(0, signal.SIGCONT)
+        assert set(answers) == {b"HTTP"}
+    assert world.stop(0) == 0
+
+
 @pytest.mark.parametrize("again", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_a_further_signal_does_not_kill_a_stopping_peer(world: ClusterWorld, again: signal.Signals) -> None:
     """Goal: a peer that is stopping exits with 0 although it gets further SIGTERM, SIGINT or SIGHUP."""
