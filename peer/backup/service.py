@@ -29,6 +29,7 @@ from peer.backup.leader.comparison import display_name
 from peer.backup.leader.driver import LOOK_TIMEOUT_S, Leader
 from peer.backup.leader.failures import failure_from_error
 from peer.backup.leader.rounds import LeaderHost
+from peer.backup.leader.target_monitor import span_of_exchanges
 from peer.backup.omissions import Omission, copies_bucket, omission_of
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is_heartbeat_row, unseal
@@ -38,6 +39,7 @@ from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.identity import identity_reader
 from peer.backup.target.store import Address, Credentials, Store, certificate_expiry_s
 from peer.backup.worker import BackupWorker
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket, bucket_names
 from peer.objects.store import Objects
@@ -264,7 +266,7 @@ class Backups:
             claimed_us=0,  # the last claim that is also stored at the target, which only the leader knows
             unseen=not (leader.monitor.has_seen_target if leader else local.was_polled),
             repairing=leader.claims.is_repairing if leader else progress.is_repairing,
-            unverified_us=list(progress.unverified),
+            unverified_us=span_of_exchanges(progress, self._env.wall_us() - backup.keep_s * SECOND_US),
             left_out=list(progress.left_out),
             problem=failure.message,
             cause=failure.cause,

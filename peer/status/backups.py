@@ -488,6 +488,8 @@ class BackupHealth:
             yield f"copies only {counted(len(settings['buckets']), 'bucket')}"
         if self.same_disk:
             yield _SAME_DISK
+        if (checked := self.report["checked"]) and (known := checked.get("known")):
+            yield f"has lost an earlier state of at least {counted(known, 'key')}"
         span_us = self.report.get("unverified_us")
         if settings and span_us and span_us[1] and self._seconds_since(span_us[1]) < settings["keep_s"]:
             start, end = (f"{iso_time(time_us)[:19]}Z" for time_us in span_us)

@@ -245,16 +245,49 @@ def test_a_copy_without_a_deleted_content_is_damaged_whenever_it_is_in_use(delet
             await waited_for(world)
         other = world.target.files | copy_without_old_key(world)
         del other[contents(world, 0)[0]]
+        first_claim_us = report(world)["claimed_us"]
         for expected in ("damaged", "complete") * 2:
-            current = dict(world.target.files)
+            current, left_us = dict(world.target.files), report(world)["claimed_us"]
             go_back(world, other)
             other = current
             with patch.object(Comparison, "_read_sample", after_listing):
                 await waited_for(world)
             assert state(world) == expected
-            assert bool(report(world)["unverified_us"]) == (expected == "damaged")
+            start_us, end_us = report(world)["unverified_us"]
+            assert start_us <= left_us < end_us, "it includes the time in which the other was in use"
+            assert (start_us < first_claim_us) == (expected == "damaged")
 
     run(schedule, damages=True)
+
+
+@pytest.mark.parametrize("damage", ["missing", "changed"])
+def test_status_names_an_acknowledged_loss_while_that_target_is_in_use(damage: str) -> None:
+    def names_loss(world: BackupWorld) -> bool:
+        return "lost an earlier state" in BackupHealth(report(world), world._true_us()).summary()["message"]
+
+    async def check(world: BackupWorld, reads_all: bool) -> None:
+        asked_us = await ask(world, lambda _: world.backups[world.leader().name].check(NAME, reads_all))
+        await world.nemesis.until(lambda: (report(world)["checked"] or {}).get("asked_us") == asked_us, 60.0)
+
+    async def schedule(world: BackupWorld) -> None:
+        await put_old_key(world)
+        await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+        await waited_for(world)
+        original, copy = dict(world.target.files), world.target.files | copy_without_old_key(world)
+        file = copy.pop(name := contents(world, 0)[0])
+        if damage == "changed":
+            copy[name] = file._replace(data=bytes(byte ^ 1 for byte in file.data))
+        go_back(world, copy)
+        await waited_for(world)
+        await check(world, reads_all=damage == "changed")
+        await check(world, reads_all=False)
+        assert state(world) == "complete" and names_loss(world)
+        for files in (original, dict(world.target.files), original):
+            go_back(world, files)
+            await waited_for(world)
+            assert (names_loss(world) or state(world) == "damaged") == (files is not original)
+
+    run(schedule, damages=True, sample=0)
 
 
 @pytest.mark.parametrize(("lacks_one", "remembered"), [(True, 32), (True, 1), (False, 32)])

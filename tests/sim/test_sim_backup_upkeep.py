@@ -170,7 +170,7 @@ def test_a_refused_upload_stays_in_status_and_is_repeated_only_daily_and_by_a_ch
 
 
 def test_rot_in_an_earlier_state_is_reported_once_and_new_rot_again() -> None:
-    """Goal: also by another leader, and after a check whose sample has missed it."""
+    """Goal: also by another leader, and a check counts it even if its sample misses it."""
 
     async def check(world: BackupWorld, everything: bool = True) -> tuple[int, int]:
         asked_us = await ask(world, lambda _: world.backups[world.leader().name].check(NAME, everything))
@@ -187,7 +187,7 @@ def test_rot_in_an_earlier_state_is_reported_once_and_new_rot_again() -> None:
         sound = {name: files[name] for name in sorted(contents(world, 0))[:2]}
         first, second = ({name: file._replace(data=b"x" * len(file.data))} for name, file in sound.items())
         files |= first
-        assert [await check(world), await check(world, False)] == [(1, 0), (0, 0)]
+        assert [await check(world), await check(world, False)] == [(1, 0), (0, 1)]
         (leader := world.leader()).crash()
         leader.start()
         assert await world.until_complete() and await check(world) == (0, 1)

@@ -34,6 +34,7 @@ from peer.backup.leader.listing_check import ListingCheck, UnlistedKeys
 from peer.backup.leader.pruner import Pruner, PruningLeader, has_prunable_files, target_full_failure
 from peer.backup.options import Options
 from peer.backup.records import LISTING_KEY, Backup, Progress
+from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES, Listing
 from peer.backup.target.marks import ROOT, Pruning
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse_name
@@ -283,9 +284,11 @@ class Comparison:
         """Return what the leader stores in its `Progress` record after the comparison has ended."""
         now_us = self._env.wall_us()
         fields: dict[str, Any] = {} if self.plan.areas else {"compared_us": now_us}
-        damaged_us = stored.checked["began_us"] if stored.checked and stored.checked["found"] else now_us
+        last = stored.checked or {}
+        damaged_us = last["began_us"] if last.get("found") or last.get("known") else now_us
         was_damage_elsewhere = any(damaged_us < left_us for _, left_us, _ in stored.former_targets)
-        if self.plan.why == "check" or self.check["found"] or (self._audits and was_damage_elsewhere):
+        is_outdated = self._audits and (was_damage_elsewhere or self.check["known"])
+        if self.plan.why == "check" or self.check["found"] or is_outdated:
             fields["checked"] = {**self.check, "ended_us": now_us}
         return fields
 
@@ -762,10 +765,14 @@ class Comparison:
         """Whether the folder is read back even if it is not in the sample.
 
         The checksums reveal only losses in a key's current contents. So every check also reads the folders whose listing
-        shows that a file with older contents is missing."""
-        return self.plan.reads_all or (
-            self.plan.why == "check" and await folder.total(lacks_an_earlier_state) > 0
-        )
+        shows that a file with older contents is missing. Reported damage is read again, so that status keeps naming it."""
+        is_check = self.plan.why == "check"
+        if self._reported_before and (is_check or self._audits) and await folder.total(self._was_reported):
+            return True
+        return self.plan.reads_all or (is_check and await folder.total(lacks_an_earlier_state) > 0)
+
+    def _was_reported(self, folder: Folder) -> bool:
+        return any(crc32(file.name.encode()) in self._reported_before for file in folder.entries)
 
     async def _offer_to_sample(self, folder: Listing) -> None:
         """Keep a uniform sample of the folders that are not too large, by reservoir sampling."""

@@ -50,6 +50,18 @@ _TARGET_GONE_CAUSES: Final = (
 )
 
 
+def span_of_exchanges(stored: Progress, kept_since_us: int) -> list[int]:
+    """Return one span around the unverified one and all interruptions in which the target was exchanged; or []."""
+    exchanges_us = [left_us for _, left_us, _ in stored.former_targets]
+    forgotten_until_us = exchanges_us[0] if len(exchanges_us) == MAX_FORMER_TARGETS else 0
+    spans = [stored.unverified] if any(stored.unverified) else []
+    for start_us, end_us in stored.interruptions:
+        if start_us < forgotten_until_us or any(start_us <= time_us <= end_us for time_us in exchanges_us):
+            spans.append((start_us, end_us))
+    times_us = [time_us for span in spans if span[1] > kept_since_us for time_us in span]
+    return [min(times_us), max(times_us)] if times_us else []
+
+
 class TargetMonitor:
     def __init__(
         self,

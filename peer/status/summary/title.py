@@ -122,6 +122,9 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
             node["name"] for node in cluster["nodes"] if node["standing"]["space"] in (CAUTION, URGENT)
         ]
         return _working_but(f"{with_verb(disks(cluster, filling))} filling up")
+    for backup in cluster.get("backups", ()):
+        if backup["state"] == "failing" and not backup.get("away"):  # its warning comes only after a minute
+            return _working_but(f"the backup {backup['name']} is failing")
     return None
 
 

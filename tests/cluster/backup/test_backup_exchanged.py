@@ -131,7 +131,7 @@ def test_a_file_that_no_inventory_has_is_in_doubt_until_the_former_disk_is_back(
     site.exchange(other)
     site.objects[key] = data
     site.assert_complete("--at", before)
-    assert "may lack files" not in site.run("backup", "status")
+    assert site.backup()["message"].split("only between ")[1][:19] >= before[:19], "only while it was away"
 
 
 @slow
@@ -159,6 +159,7 @@ def test_a_lost_deleted_file_stays_reported_until_somebody_checks(site: Site) ->
         assert waited.code == 10 and "Keep any former disk" in " ".join((waited.out + waited.err).split())
     checked = " ".join(site.run("backup", "check", "offsite", "--all").split())
     assert "1 key with an earlier state that cannot be restored" in checked and "nothing wrong" not in checked
+    assert "has lost an earlier state of at least 1 key" in " ".join(site.atoll("status").out.split())
 
 
 @slow
@@ -181,6 +182,7 @@ def test_a_copy_may_lack_control_files(site: Site, missing: str) -> None:
     site.put(1)
     if missing in ("backup.json", "writers"):
         wait_until(lambda: "is another one" in site.backup()["message"], "status asks for the right disk")
+        assert "All is well" not in site.atoll("status").out
     else:
         site.assert_complete()
     site.exchange(other)

@@ -182,6 +182,14 @@ def test_rotation_keeps_the_headline_calm_and_raises_no_alert() -> None:
         assert (told["summary"]["title"] == calm["summary"]["title"]) == (not faults)
 
 
+def test_the_headline_names_a_failure_before_its_alert() -> None:
+    cluster = Machines(1, 1, 1)
+    cluster.more["m1-1"] = {"backups": [unmounted(0, machine="m1")], "wall_us": NOW}
+    status = cluster.told()
+    assert status["summary"]["title"] == "Working, but the backup a is failing"
+    assert not current_faults(status, cluster.view.snapshot(), ())
+
+
 @pytest.mark.parametrize("by_setup", [False, True])
 def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup: bool) -> None:
     machine = {"name": "nas", "host_name": "nas", "service": by_setup}
