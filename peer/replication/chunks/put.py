@@ -181,7 +181,7 @@ class Put:
         lease = self._lease
         if lease is None:
             self._answered(member, NotFound("it does not hold the chunk"))
-        elif member == self._shared.me:
+        elif member == self._shared.me and lease.held:
             self._store(member, lease)
         elif self._length <= SMALL_BYTES and (not lease.held or self._has_room_for_message(member)):
             self._message(member, lease)
@@ -326,12 +326,11 @@ class Put:
         """Ask another fallback to keep the copy of the owner `slot`. If the `expected` members are in too few zones, it
         must be in another. Return False if there is none, the put's transfers were cancelled, or the bytes are gone."""
         able, quorum = self._fallbacks, self._quorum
-        if self._lease is None or not self._lease.held:  # the copy for messages may be left
-            able = [member for member in able if self._copy and member != self._shared.me]
+        has_bytes = self._copy or (self._lease is not None and self._lease.held)
         if not quorum.is_spread(expected):
             zones = quorum.counted_zones(expected)
             able = [member for member in able if quorum.zone_of[member] not in zones]
-        if not able or self._cut:
+        if not able or not has_bytes or self._cut:
             return False
         member = min(able, key=partial(self._rank, slot))
         self._fallbacks.remove(member)

@@ -34,18 +34,18 @@ class Refer:
         self._quorums = {name: shared.quorum(name) for name in names}
         self._took: dict[bytes, list[str]] = {name: [] for name in names}
         self._lacking: list[tuple[str, bytes]] = []  # (owner, chunk): references that were not added
-        self._pending = 0
+        self._pending: dict[str, list[bytes]] = {}  # owner -> the chunks for which its answer is awaited
         self._future = shared.env.future()
 
     async def run(self) -> list[bytes]:
-        """Return once a majority of each chunk's owners has the reference, or all owners have answered or failed.
+        """Return once a majority of each chunk's owners has the reference, or can no longer get it.
         Owners believed dead are not asked. The result lists the chunks that have no such majority."""
         wanted: dict[str, list[bytes]] = {}
         for name in self._quorums:
             for owner in self._shared.owners_of(name):
                 wanted.setdefault(owner, []).append(name)
         ring = self._shared.ring
-        self._pending = len(wanted)
+        self._pending = wanted.copy()
         for owner, names in wanted.items():
             if ring.may_be_alive(owner):
                 message = messages.AddRefs(ring.tag, names, self._attempt, self._back)
@@ -63,12 +63,12 @@ class Refer:
                 self._took[name].append(owner)
             else:
                 self._lacking.append((owner, name))
-        self._pending -= 1
+        del self._pending[owner]
         if not self._future.done():
             left = [
                 name for name, quorum in self._quorums.items() if not quorum.is_possible(self._took[name])
             ]
-            if left and self._pending:
+            if any(map(self._may_get_majority, left)):
                 return
             for name in left:
                 del self._quorums[name]
@@ -80,6 +80,10 @@ class Refer:
         self._lacking.clear()
         for member, its in lacking.items():
             self._follow_up(member, its, MAX_REPEATS)
+
+    def _may_get_majority(self, name: bytes) -> bool:
+        awaited = [owner for owner, names in self._pending.items() if name in names]
+        return self._quorums[name].is_possible([*self._took[name], *awaited])
 
     def _follow_up(self, owner: str, names: Sequence[bytes], repeats: int) -> None:
         """The owner lacks these chunks, which a majority has. Ask it again if it is far, or else keep hints."""

@@ -12,9 +12,19 @@ import pytest
 from peer.errors import Full, Unavailable
 from peer.replication.chunks.patience import MAX_LINGERING
 from peer.replication.chunks.put import MAX_FAR_MESSAGE_BYTES
+from peer.replication.chunks.refer import Refer
 from peer.replication.chunks.timings import FALLBACK_S, FLUSH_AFTER_S
+from peer.replication.messages import STORE_CHUNK
 from ring.changes import drained, joint_of
-from tests.support.replication.chunks import BYTES, LARGE, SMALL, Store, name_of, simulate_stores
+from tests.support.replication.chunks import (
+    BYTES,
+    LARGE,
+    SMALL,
+    Store,
+    name_of,
+    owners_first,
+    simulate_stores,
+)
 from tests.support.replication.fragments import DATA, believe_dead, simulate_coded
 from tests.support.replication.world import SimPeers, ring_of
 from tests.support.waiting import until
@@ -405,5 +415,34 @@ def test_a_completion_gives_a_far_owner_time_to_receive_the_part(link_s: float, 
         await a.chunks.refer_all([name], b"attempt2", b"back")
         await asyncio.sleep(60)
         assert (a.chunks.hints.counts["kept"], b"attempt2" in c.references(name)) == (hints, not hints)
+
+    simulate_stores(scenario)
+
+
+def test_the_gateway_stands_in_for_a_frozen_owner_while_another_owner_joins() -> None:
+    """Goal: the owner freezes when the bytes are on their way, and the put has freed its buffer."""
+    data = SMALL
+
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        staying, frozen, joiner, gateway = owners_first(stores, name_of(data))
+        old = ring_of(*(store.peer.member for store in stores if store is not joiner))
+        joint = joint_of(old, replace(gateway.peer.replica.epoch, number=2))
+        for store in stores:
+            await store.peer.replica.epochs.install(joint)
+        with world.lost(STORE_CHUNK, to=frozen.peer):
+            await gateway.put(data)
+        assert holders(stores, data) == {staying, joiner, gateway}
+
+    simulate_stores(scenario, 4)
+
+
+def test_references_do_not_wait_for_a_frozen_owner_if_the_others_have_no_copy() -> None:
+    """Goal: a coded chunk, of which nobody has a copy, is stored again at once. A busy key waits for that."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        world.isolate(c.peer)
+        began_s, names = world.now, [name_of(SMALL)]
+        assert await Refer(a.chunks._shared, names, b"attempt1", b"back").run() == names
+        assert world.now - began_s < FALLBACK_S
 
     simulate_stores(scenario)
