@@ -98,9 +98,14 @@ class Twin:
             otherwise = remedy_to_continue_alone(
                 me.zone, str(self._directory.path), twin.name, service=is_service()
             )
+            problem, remedy = "", f"Bring it back into use. {otherwise}"
+            for disk in self._board.notice().disks:
+                if disk.member == twin.id and disk.problem:
+                    problem = f" ({disk.problem})"
+                    remedy = disk.remedy if disk.fault.get("older_database") else remedy
             advice = (
-                f"nothing is served: the disk of {twin.name} is missing, and it may hold writes that {self._directory.path}"
-                f" lacks. Bring it back. {otherwise}"
+                f"nothing is served: the disk of {twin.name} is not in use{problem}, and it may hold writes that"
+                f" {self._directory.path} lacks. {remedy}"
             )
         if advice and advice != self.advice:
             log.error("%s", advice)
