@@ -53,6 +53,8 @@ class Watermark(msgspec.Struct, frozen=True):
     """The range of segments that were being written at the last crash (WATERMARK-3)."""
     spared_s: int = 0
     """The Unix time since which they are spared."""
+    inode: int = 0
+    """That of the file to which this was written."""
 
     def is_ahead_of(self, member: str, history: StartHistory) -> bool:
         """Whether the database with this member id and history lacks changes that were made with these segments."""
@@ -87,6 +89,15 @@ def read(segments: Path) -> Watermark | None:
     return None
 
 
+def may_be_copy(segments: Path, mark: Watermark | None) -> bool:
+    """Whether the files may have been copied since `mark` was written. A copy that broke off may lack the watermark."""
+    with suppress(OSError):
+        status = (segments / FILE).stat()
+        # A write sets both times. A copy may happen to get the same inode, but it cannot preserve the ctime.
+        return not mark or mark.inode not in (0, status.st_ino) or status.st_ctime_ns != status.st_mtime_ns
+    return True
+
+
 def is_older(rows: OfflineRows | SqliteRows, mark: Watermark | None) -> bool:
     """Whether the database lacks changes that the watermark names. Raises Corrupt."""
     member = (meta.load(rows, b"member") or b"").decode()
@@ -96,9 +107,10 @@ def is_older(rows: OfflineRows | SqliteRows, mark: Watermark | None) -> bool:
 def write(segments: Path, watermark: Watermark) -> None:
     """Blocks until it is durable. Raises OSError."""
     watermark = replace(watermark, former=watermark.former[-MAX_FORMER_IDS:])
-    body = msgspec.json.encode(watermark).ljust(JSON_BYTES)
     with open(os.open(segments / FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
-        if not os.fstat(file.fileno()).st_size:
+        status = os.fstat(file.fileno())
+        body = msgspec.json.encode(replace(watermark, inode=status.st_ino)).ljust(JSON_BYTES)
+        if not status.st_size:
             sync_directory(segments)
         file.write(_checksum(body) + body)
         file.flush()

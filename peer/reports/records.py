@@ -303,7 +303,7 @@ class Reason(TypedDict):
     """Without `node`: the peer or disk that it is about, as the message names it."""
     case: NotRequired[str]
     """Tells some forms of a fault apart: `all_files` or `encrypted_files` if no peer has the master key, `comparing`
-    for two mirrored disks that have yet to compare their data."""
+    for two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy."""
 
 
 class Partitions(TypedDict):

@@ -91,6 +91,8 @@ class LossReport(TypedDict, total=False):
     """How much of its damage may be a loss, which it cannot decide now."""
     checking: bool
     """Whether it has yet to look for the chunks of its heads, after an operator's override."""
+    lacked_chunks: bool
+    """Whether its disk lacked chunks at the start. Versions before 0.33.0 do not say."""
 
 
 class ServiceReport(TypedDict, total=False):

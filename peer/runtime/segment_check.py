@@ -10,12 +10,13 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from peer.errors import Full, ReadOnly
+from peer.recovery.watermark import may_be_copy
 from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_A_PAGE, named_extents
 from peer.replication.env import RowStore, durable
 from peer.replication.healing.adoption import begin_adoption, is_adopting
@@ -50,8 +51,9 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
             await begin_adoption(parts.env, rows)
     adopting = was_exchanged or is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
     newest, marked = census.newest(), False
-    if adopting or newest is None or _few(rows):
-        marked = await _compare(parts, adopting)
+    was_copied = may_be_copy(segments, parts.watermark)
+    if adopting or was_copied or newest is None or _few(rows):
+        marked = parts.running.lacked_chunks = await _compare(parts, adopting, adopting or was_copied)
     else:
         report = await in_thread(partial(files.open, (), lambda *_: None, newest=newest))
         if kept is None or kept.segments is None or not files.counted(kept.segments):
@@ -63,7 +65,7 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
         summary.resume(
             parts, kept, chunks=not (files.counting or parts.store.damaged or parts.store.fragments.damaged)
         )
-    if was_exchanged and (parts.store.damaged or parts.store.fragments.damaged):
+    if (was_exchanged or was_copied) and (parts.store.damaged or parts.store.fragments.damaged):
         log.warning(
             "%s lacks chunks that its database names. If either is a copy, prefer the original", segments
         )
@@ -71,9 +73,10 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
     return Opened(adopting, marked)
 
 
-async def _compare(parts: Assembly, adopting: bool) -> bool:
-    """Open the segments and compare them with all rows. No chunk is read. A chunk whose segment is missing or too short
+async def _compare(parts: Assembly, adopting: bool, is_in_doubt: bool) -> bool:
+    """Open the segments and compare them with all rows. A chunk whose segment is missing or too short
     is durably marked as lost, and no longer counts as a copy. The mark is removed from one whose bytes are there again.
+    If the disk `is_in_doubt`, a chunk in a hole, or in the zeros at the end of a segment, is lost too.
 
     Segments that the last process left open are cut and sealed, and the housekeeping thread is started.
 
@@ -85,6 +88,10 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
     # Chunks that were lost at an earlier start. The extent is set when `named` meets them.
     before: dict[bytes, Extent | None] = {}
     gone = 0  # lost now or at an earlier start
+    zeros_from = cache(files.zeros_from)
+
+    def is_blank(extent: Extent) -> bool:
+        return files.is_erased(extent) or files.is_cut_off(extent, zeros_from(extent.segment))
 
     def named() -> Iterator[tuple[bytes, Extent]]:
         """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls
@@ -96,7 +103,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
                 if name in before:
                     before[name] = extent
                 store.held_bytes += extent.length
-                if (adopting or name in before) and files.is_erased(extent):
+                if (is_in_doubt or name in before) and not files.lacks(extent) and is_blank(extent):
                     missing(name, extent, f"segment {extent.segment} has no data there")
                 else:
                     yield name, extent

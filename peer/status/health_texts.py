@@ -120,6 +120,14 @@ OBJECTS_DAMAGED = _code(
 )
 
 
+ORIGINAL_DISKS: Final = (
+    "If the data disks are copies or were rolled back, stop Atoll, put the original disks back, and start it again."
+    " Keep the present disks: files stored meanwhile are only on them, so download those first."
+)
+MAY_BE_LOST: Final = "may_be_lost"
+"""The `case` of damage on so many peers that no good copy may be left."""
+
+
 def objects_damaged(count: int) -> Reason:
     purpose = "list the damaged files, and restore them with the command that this prints"
     return OBJECTS_DAMAGED(

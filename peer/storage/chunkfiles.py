@@ -207,6 +207,24 @@ class ChunkFiles:
                 return next_data(fd, extent.offset) != extent.offset
         return False
 
+    def zeros_from(self, segment: int) -> float:
+        """The offset from which a segment has only zeros; infinite if it cannot be read. This usually takes one read."""
+        with suppress(OSError), self._files.readable(segment) as fd:
+            for part in reversed(list(data_ranges(fd))):
+                for at in reversed(part[::BLOCK_BYTES]):
+                    if data := os.pread(fd, BLOCK_BYTES, at).rstrip(b"\0"):
+                        return at + len(data)
+            return 0
+        return float("inf")
+
+    def is_cut_off(self, extent: Extent, zeros_from: float) -> bool:
+        """Whether the zeros at the end of its segment have replaced bytes of the record, as in an unfinished copy."""
+        size = HEADER_BYTES + extent.length
+        if extent.offset < zeros_from < extent.offset + size:  # the payload itself may end with zeros
+            with suppress(OSError), self._files.readable(extent.segment) as fd:
+                return verified_name(memoryview(os.pread(fd, size, extent.offset)), extent.length) is None
+        return zeros_from <= extent.offset
+
     def counted(self, summary: Mapping[int, Sequence[int]] | None = None) -> bool:
         """As `Segments.counted`."""
         with self._lock:

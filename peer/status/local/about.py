@@ -99,7 +99,7 @@ def about(sources: Sources) -> Report:
         "alerts": running.alerts(),
         "backups": running.backups(),
         "restore": running.restore(),
-        "losses": running.losses(),
+        "losses": running.losses() | {"lacked_chunks": running.lacked_chunks},
         "old_seals": running.old_seals(),  # a secret is still encrypted with a former cluster key
         "damage": running.damage,
         "damage_found_s": running.damage_found_s(),

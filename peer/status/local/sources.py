@@ -64,6 +64,8 @@ class Running:
     """The TLS certificates for clients; None without TLS, and until this peer is in a ring."""
     damage: str = ""
     """What is wrong with the structure of the metadata database; "" if nothing is known to be."""
+    lacked_chunks: bool = False
+    """Whether the disk lacked chunks at the start, as an older or unfinished copy does."""
     keys: BucketKeys | None = None
 
     # Functions that return a part of the report. Their defaults return an empty value.

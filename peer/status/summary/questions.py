@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from peer.base.bandwidths import bandwidth_text
 from peer.base.words import counted, names, with_verb
 from peer.reports.disk_fault import DATABASE_IS_OLDER
-from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MIRROR_COMPARING
+from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MAY_BE_LOST, MIRROR_COMPARING
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
 from peer.status.summary.causes import disks, machine_names, one_of, places, subject_of, unwritable_disks
@@ -115,6 +115,8 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         return "Not known", "the other disks may be as old as that database", CAUTION
     if "losses" in cluster and cluster["losses"]["checking"]:
         return "Not known", "Atoll checks whether all files are complete", CAUTION
+    if any(reason.get("case") == MAY_BE_LOST for reason in cluster["reasons"]):
+        return "Not known", "Atoll looks for good copies of the damaged data", CAUTION
     if (key := facts.missing_key(cluster)) and key.get("case") in (KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED):
         return "Not known", "nothing is, if you still have the master key", CAUTION
     if facts.is_tolerance_unknown(cluster) and facts.down_names(cluster):

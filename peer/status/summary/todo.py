@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.words import with_verb
-from peer.status.health_texts import ADDRESS_PREFIX, REMEDIES, remedy
+from peer.status.health_texts import ADDRESS_PREFIX, MAY_BE_LOST, REMEDIES, remedy
 from peer.status.summary import facts
 from peer.status.summary.causes import causes, disks, machine_names, one_of
 from peer.status.summary.facts import LOW_TOLERANCE_CODES, UNUSABLE_DISK_CODES, codes_of
@@ -52,6 +52,8 @@ def advice_lines(
 
 def _heals_by_itself(cluster: ClusterFacts, todo: list[Remedy], hangs: Sequence[Reason]) -> bool:
     if not cluster["reasons"]:  # there is nothing to heal
+        return False
+    if any(reason.get("case") == MAY_BE_LOST for reason in cluster["reasons"]):
         return False
     if hangs:  # repair cannot finish while a disk hangs
         return False

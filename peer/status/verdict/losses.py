@@ -5,7 +5,7 @@ A worker on each peer searches for such objects (`peer.objects.damage_search`), 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from peer.base.times import iso_time
 from peer.replication.healing.scrub import Scrub
@@ -58,14 +58,41 @@ def _reports(snapshot: Snapshot, members: Iterable[Member]) -> list[LossReport]:
     return [snapshot.info(member.id).get("losses", {}) for member in members]
 
 
+def may_lose_data(snapshot: Snapshot, members: Collection[str]) -> bool:
+    """Whether so many members can hold all copies of a chunk, or more fragments than it can spare."""
+    seats = snapshot.epoch.seats
+    is_beyond_code = (
+        seats is not None and len(members) > min(len(seats.member_ids), seats.code.width) - seats.code.k >= 0
+    )
+    return is_beyond_code or len(members) >= snapshot.epoch.table.width
+
+
+def _originals_first(reason: Reason, otherwise: str) -> Reason:
+    remedy = f"{texts.ORIGINAL_DISKS} Otherwise {otherwise}."
+    return {"code": reason["code"], "message": reason["message"], "remedy": remedy}
+
+
 def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     """Add to the cluster's health `reasons` one for objects that are lost, may be lost, or are being checked."""
     reports = _reports(snapshot, snapshot.living)
     others = [reason for reason in reasons if reason["code"] != "chunks_missing"]
+    may_be_copies = any(snapshot.info(one).get("losses", {}).get("lacked_chunks") for one in snapshot.damaged)
     if lost := losses(snapshot)["objects"]:
+        damaged = texts.objects_damaged(lost)
+        if may_be_copies:
+            damaged = _originals_first(
+                damaged, "run `atoll repair damaged`, which says how to restore the files"
+            )
         # `chunks_missing` advises starting the peers that are down. If none is, it has nothing to add.
-        return [texts.objects_damaged(lost), *(reasons if snapshot.dead else others)]
+        return [damaged, *(reasons if snapshot.dead else others)]
     has_chunks_missing = len(others) < len(reasons)
+    if (
+        may_be_copies
+        and not snapshot.dead
+        and (has_chunks_missing or may_lose_data(snapshot, snapshot.damaged))
+    ):
+        missing = texts.data_not_found(all_are_up=True)
+        return [*others, _originals_first(missing, "wait until Atoll has looked for other copies")]
     if any(report.get("unsure") for report in reports) and not has_chunks_missing:
         return [*reasons, texts.data_not_found(all_are_up=not snapshot.dead)]
     if any(report.get("checking") for report in reports):

@@ -20,7 +20,7 @@ from peer.status.tolerance import links
 from peer.status.verdict import machines, may_fail, peer_remedies
 from peer.status.verdict.assessment import Assessment
 from peer.status.verdict.clocks import wrong_clocks
-from peer.status.verdict.losses import losses, with_losses
+from peer.status.verdict.losses import losses, may_lose_data, with_losses
 from peer.status.verdict.service import failing_requests
 from ring.eviction import duration_text
 from ring.members import Member
@@ -187,11 +187,13 @@ def _members_behind(snapshot: Snapshot) -> Iterator[Reason]:
 
 def _damage(snapshot: Snapshot) -> Iterator[Reason]:
     is_repairable = not losses(snapshot)["objects"] and len(snapshot.epoch.members) > 1
+    doubtful = snapshot.damaged | snapshot.behind | snapshot.dead
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
-            yield texts.chunks_damaged(
+            reason = texts.chunks_damaged(
                 member.name, count, has_fragments=snapshot.has_fragments, is_repairable=is_repairable
             )
+            yield reason | {"case": texts.MAY_BE_LOST} if may_lose_data(snapshot, doubtful) else reason
         if count := snapshot.healing(member.id).get("damaged_rows"):
             yield texts.rows_damaged(member.name, count, is_repairable=is_repairable)
 

@@ -216,12 +216,12 @@ def test_disks_that_were_rolled_back_with_their_databases_vouch_for_nobody(tmp_p
 
 
 def test_a_faulty_copy_of_a_disk_costs_no_file_of_the_original(tmp_path: Path) -> None:
-    """The copy has zeros in place of the old files, and lacks the new ones. One of these is uploaded again, so that the
+    """The copy has garbage in place of the old files, and lacks the new ones. One of these is uploaded again, so that the
     database no longer names its bytes on the original."""
     with site(tmp_path, 1, 1) as made:
         made.exchange(disks="older")
         for segment in made.machine.disks[0].glob("segments/0*"):
-            segment.write_bytes(bytes(min(segment.stat().st_size, 2_000_000)))
+            segment.write_bytes(b"x" * min(segment.stat().st_size, 2_000_000))
         made.start()
         made.machine.wait_ready()
         assert {"old/2", "new/2"} <= set(made.wrong_files()) and "prefer the original" in made.log
@@ -233,6 +233,50 @@ def test_a_faulty_copy_of_a_disk_costs_no_file_of_the_original(tmp_path: Path) -
         made.start()
         made.world.wait_healthy()
         assert not made.wrong_files()
+
+
+@pytest.mark.parametrize(
+    ("disks", "state"),
+    [(1, "zeros"), *(pytest.param(3, one, marks=pytest.mark.slow) for one in ("zeros", "older"))],
+)
+def test_every_status_on_incomplete_disks_leads_to_the_originals(
+    tmp_path: Path, disks: int, state: str
+) -> None:
+    def names_the_loss() -> bool:
+        summary = str((made.machine.json_of("/v1/cluster") or {}).get("summary"))
+        assert not re.search("All is well|all files can be read|but can be read|repairs this by", summary), (
+            summary
+        )
+        return "4 objects cannot be read" in summary
+
+    with site(tmp_path, 1, disks) as made:
+        made.exchange(disks=state)
+        made.machine.environment["ATOLL_SCRUB_EVERY"] = "30d"
+        for _ in range(1 if disks == 1 else 2):  # the slow cases show that a restart forgets nothing
+            made.start()
+            made.machine.wait_ready()
+            wait_until(names_the_loss, "status names the loss")
+            for ran in made.world.atoll("status"), made.world.atoll("repair", "damaged"):
+                said = " ".join((ran.stdout + ran.stderr).split())
+                assert re.search("original disks back.*stored meanwhile", said.partition(" restore ")[0]), (
+                    said
+                )
+            made.stop()
+        made.put_back()
+        made.start()
+        made.world.wait_healthy()
+        assert not made.wrong_files()
+
+
+@pytest.mark.slow
+def test_a_mounted_twin_with_an_older_database_is_not_called_missing(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 2) as made:
+        made.places["disks"] = made.machine.disks[:1]
+        made.exchange(rows="older", disks="older")
+        made.start()
+        made.wait_for_log("nothing is served")
+        assert re.search(f"nothing is served.*{IS_OLDER}.*put that database back", made.log)
+        assert "is missing" not in made.log and "--accept-data-loss" not in made.log
 
 
 def test_a_disk_without_a_watermark_is_recognised_by_its_segments(tmp_path: Path) -> None:

@@ -108,6 +108,10 @@ class Site:
                 elif state == "half":
                     copy(current, path)
                     break_off(path)
+                elif state == "zeros":
+                    copy(current, path)
+                    newest = max(one for one in path.glob("segments/0*") if any(one.read_bytes()[:8]))
+                    newest.write_bytes(bytes(newest.stat().st_size))
                 else:
                     path.mkdir()
 

@@ -44,7 +44,7 @@ def test_an_interrupted_adoption_goes_on_although_some_chunks_have_rows(tmp_path
             parts = Mock(env=owner.env, rows=owner.rows, watermark=None)
             with patch("peer.runtime.segment_check._compare") as compare:
                 await open_segments(parts, tmp_path / "segments", tmp_path / "atoll.db")
-            compare.assert_awaited_once_with(parts, True)
+            compare.assert_awaited_once_with(parts, True, True)
 
     asyncio.run(scenario())
 

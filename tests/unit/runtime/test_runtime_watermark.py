@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 from functools import partial
 from pathlib import Path
 from unittest.mock import Mock, patch
@@ -19,6 +21,8 @@ from peer.replication import meta
 from peer.replication.agreement.identity import StartHistory
 from peer.replication.env import durable
 from peer.runtime.watermark_keeper import WatermarkKeeper
+from peer.storage.chunkfiles import ChunkFiles
+from peer.storage.records import Extent, pack_header, payload_name
 from tests.support.storage.real_store import Owner, owner_in
 from tests.support.waiting import until
 
@@ -73,8 +77,10 @@ def test_the_largest_watermark_fits_one_sector_and_any_damage_voids_it(tmp_path:
     assert watermark.read(tmp_path) is None
     watermark.write(tmp_path, mark)
     stored = (file := tmp_path / watermark.FILE).read_bytes()
-    assert len(stored) == 512
-    assert watermark.read(tmp_path) == replace(mark, former=mark.former[-MAX_FORMER_IDS:])
+    assert len(stored) == 512 and stored.endswith(b" " * 20), "any inode fits"
+    assert watermark.read(tmp_path) == replace(
+        mark, former=mark.former[-MAX_FORMER_IDS:], inode=file.stat().st_ino
+    )
     for at in range(0, len(stored), 7):
         for damaged in (stored[:at], stored[:at] + bytes([stored[at] ^ 1]) + stored[at + 1 :]):
             file.write_bytes(damaged)
@@ -85,6 +91,30 @@ def test_the_watermark_of_0_32_0_is_read(tmp_path: Path) -> None:
     body = f'{{"member":"{ME}","start":[3,77],"sequence":912,"opened":[4,5],"former":["{OTHER}"]}}'
     (tmp_path / "watermark").write_bytes(bytes.fromhex("b50b1075") + body.encode().ljust(508))
     assert watermark.read(tmp_path) == Watermark(ME, (3, 77), 912, (4, 5), (OTHER,))
+
+
+def test_a_copy_is_suspected_until_its_watermark_is_written(tmp_path: Path) -> None:
+    file = tmp_path / watermark.FILE
+    for change in (
+        lambda: None,
+        lambda: shutil.copyfile(file.rename(tmp_path / "original"), file),
+        lambda: os.utime(file, (1, 1)),
+        lambda: file.write_bytes(bytes(512)),
+    ):
+        change()
+        assert watermark.may_be_copy(tmp_path, watermark.read(tmp_path))
+        watermark.write(tmp_path, Watermark(ME))
+        assert not watermark.may_be_copy(tmp_path, watermark.read(tmp_path))
+
+
+@pytest.mark.parametrize("copied", [0, 30, 100_000, 200_063, 200_064])
+def test_only_zeros_that_replace_bytes_cut_a_record_off(tmp_path: Path, copied: int) -> None:
+    payload = b"x" * 200_000 + bytes(200_000)
+    record = pack_header(payload_name(memoryview(payload)), len(payload)) + payload
+    (tmp_path / "00000001.seg").write_bytes(record[:copied].ljust(1 << 20, b"\0"))
+    files = ChunkFiles(tmp_path)
+    assert files.is_cut_off(Extent(1, 0, len(payload)), files.zeros_from(1)) == (copied < 200_064)
+    files.close()
 
 
 SPARE_S, NOW_S = 100, 1_800_000_000

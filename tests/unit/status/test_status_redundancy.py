@@ -311,3 +311,13 @@ def test_the_files_to_move_are_those_of_the_partitions_that_the_ring_shows_as_pe
     reports = infos(FIVE, fetching=8, merging=8)
     reports[member(1).id]["pending"], reports[member(2).id]["pending"] = b"\xff\0", b"\x0f\x0f"
     assert judged(FIVE, reports)["lacking"] == 12 * 80
+
+
+@pytest.mark.parametrize(("code", "damaged", "is_safe"), [("", 2, True), ("", 3, False), ("2+1", 2, False)])
+def test_damage_that_may_affect_every_copy_is_not_called_harmless(
+    code: str, damaged: int, is_safe: bool
+) -> None:
+    world = Machines(1, 1, 1, 1, 1, code=code)
+    world.healing.update({f"m{number + 1}-1": {"damaged": 1} for number in range(damaged)})
+    summary = str(world.told()["summary"])
+    assert ("repairs this by itself" in summary) == ("looks for good copies" not in summary) == is_safe

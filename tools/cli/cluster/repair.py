@@ -15,6 +15,7 @@ from peer.base.words import listed, progress_text, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
+from peer.status.health_texts import ORIGINAL_DISKS
 from tools.cli.cluster.text import coding, redundancy
 from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
@@ -140,6 +141,8 @@ def _if_none(client: Client) -> Iterator[str]:
 
 
 def _ways_to_mend(client: Client) -> Iterator[str]:
+    if any(ORIGINAL_DISKS in reason.get("remedy", "") for reason in client.cluster().raw["reasons"]):
+        yield ORIGINAL_DISKS
     backups = client.backups()
     if backups:
         yield "to mend them from the backup, with their version ids and locks:"
