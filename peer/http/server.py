@@ -80,6 +80,8 @@ class Server(ABC, Generic[ContextT]):
         self._sweeper: asyncio.Task[None] | None = None
         self._request_prefix = request_prefix
         self._requests = 0
+        self.is_leaving = False
+        """Whether this peer is being removed from the ring, and so keeps no connection open."""
 
     @abstractmethod
     async def answer(self, call: Call[ContextT]) -> web.StreamResponse:
@@ -175,7 +177,8 @@ class Server(ABC, Generic[ContextT]):
             await asyncio.sleep(SWEEP_S)
             self.context.transfers.cut_idle()
             if begun != requests.begun:
-                server.sheds, begun = shared is not None and shared.is_outdone(), requests.begun
+                begun = requests.begun
+                server.sheds = self.is_leaving or (shared is not None and shared.is_outdone())
 
     # --- requests
 

@@ -50,6 +50,7 @@ async def drain_before_removal(parts: Assembly, drain_s: float) -> None:
         while parts.replica.is_leaving != is_leaving:
             await changed.wait()
             changed.clear()
+        parts.s3.is_leaving = parts.api.is_leaving = is_leaving
 
     while True:
         transition.has_clients = True

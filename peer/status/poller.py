@@ -124,10 +124,10 @@ class ReportPoller:
         A poll under way is awaited first. Without `force`, its result is reused, and so is that of a recent poll of the
         same members. If no other member is living, nothing changes.
         """
-        replica = self._replica
+        replica, called_s = self._replica, self._replica.env.now()
         while self._running_poll is not None:
             await asyncio.shield(self._running_poll)
-            if not force:
+            if not force or self._last_poll_s > called_s:  # callers that waited together share the next poll
                 return None
         now = replica.env.now()
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._is_living(m.id)]

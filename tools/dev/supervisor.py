@@ -63,7 +63,8 @@ class ForkedCluster:
             self._running[index] = self._children.job(partial(self._run_peer, index))
         has_majority = 2 * len(self._running) > self._layout.peers
         wanted = Fitness.READY if has_majority else Fitness.WAITING
-        while any(Fitness.LEAVING != self._board.fitness[index] < wanted for index in self._running):
+        fitness = self._board.fitness
+        while any(fitness[index] < wanted and fitness[index] != Fitness.LEAVING for index in self._running):
             self._wait()
             for index, child in self._running.items():
                 if child.code is not None:

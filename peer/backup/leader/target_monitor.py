@@ -129,7 +129,8 @@ class TargetMonitor:
             return False
         self.witnesses.forget(earlier_witnesses)
         self.witnesses.add(claim_file, self._env.now())
-        if older := spans[:-MAX_INTERRUPTIONS]:  # merged, they count as missing from any copy
+        if older := spans[:-MAX_INTERRUPTIONS]:
+            # The merged span matches no marker, so every exchange treats it as missing.
             spans = [[older[0][0], max(end for _, end in older)], *spans[-MAX_INTERRUPTIONS:]]
         self.interruptions, self.has_new_interruptions = spans, False
         return True

@@ -351,7 +351,7 @@ class Completion:
         rows = self._rows(known)
         head = await _read_head(self._replica, rows)
         if head.names(_operation(self._upload, self._record.tried, b"cancel")):
-            raise Cancelled()  # the history must not lose a cancellation before `follows` (COMPLETE-2)
+            raise Cancelled()  # moving `follows` past a cancellation could hide it (COMPLETE-2)
         record = self._record._replace(follows=head.newest, renewed=self._replica.registers.clock.next())
         self._alone = await rows.swap(self._record, record)
         if self._alone:

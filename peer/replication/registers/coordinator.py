@@ -274,7 +274,7 @@ class _Shared:
         self.clock = BallotClock(env, me, boot)
         self.full_disks = FullDisks(env)
         self.ticket_keepers: set[str] = set()
-        """Owners that have asked for a ticket. Gossip may not have brought their versions yet."""
+        """Owners that answered QUEUED, and so support tickets. Gossip may not have brought their versions yet."""
         self.counts = {
             "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0, "turns": 0,
         }  # fmt: skip

@@ -183,6 +183,7 @@ def test_a_leaving_machine_fails_its_check_and_completes_its_requests(tmp_path: 
             time.sleep(12)  # gives the others the chance to remove it too early
             upload.send(b"x")
             assert (answer := upload.getresponse()).status == 200, answer.read()
+            assert answer.will_close
         wait_until(lambda: members(first) == 3, "the machine is removed", 120)
 
 
