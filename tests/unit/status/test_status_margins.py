@@ -145,3 +145,20 @@ def test_cut_links_and_failed_members_add_up() -> None:
 
 def test_stopping_every_member_is_judged_although_no_viewpoint_remains() -> None:
     assert reach_with().views("abcde") == {frozenset("abcde")}
+
+
+def test_forced_polls_that_wait_together_share_the_next_one() -> None:
+    """Goal: with a frozen peer each poll takes a second, so status requests must not queue up."""
+    world, asked = Machines(1, 1, 1), list[str]()
+    send = world.send
+
+    def send_later(member, *more):
+        asked.append(member)
+        asyncio.get_running_loop().call_soon(send, member, *more)
+
+    async def ask_at_once():
+        await asyncio.gather(*(world.view.poll_reports(force=True) for _ in range(5)))
+
+    world.send = send_later
+    asyncio.run(ask_at_once())
+    assert asked.count(asked[0]) == 2
