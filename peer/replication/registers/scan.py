@@ -337,7 +337,7 @@ class Scans:
                         return page
                 return await self._page(space, start, end, most, gate, shard)
             except _NoMajority as failed:
-                took_s = self._env.now() - began_s if retries else 0.0
+                took_s = min(self._env.now() - began_s, SCAN_S / 2)
                 has_time = self._env.now() + took_s < until_s
                 may_retry = has_time or (retries < MIN_RETRIES and _are_outdated(failed.rounds))
                 if not (may_retry and await wait_to_retry(self._env, self._ring, tag, failed.rounds)):
@@ -439,9 +439,18 @@ class Scans:
         asked = self._ask_all(batches, ask, second=True)
         if await self._gather(
             asked, shards, lambda shard: len(shard.answers) == len(shard.owners.everyone), ALL_S
-        ) or await self._gather(asked, shards, lambda shard: shard.owners.majority(shard.answers.keys())):
+        ):
             return
-        raise _NoMajority([one.round for one in asked])
+
+        def has_majority(shard: _Shard) -> bool:
+            return shard.owners.majority(shard.answers)
+
+        # An owner that was still starting may be ready before a silent one answers.
+        refusers = {(one.member, ROWS) for one in asked if one.round.refusals}
+        if refusers and not await self._gather(asked, shards, has_majority, SCAN_S):
+            asked += self._ask_all({key: batches[key] for key in sorted(refusers)}, ask, second=True)
+        if not await self._gather(asked, shards, has_majority):
+            raise _NoMajority([one.round for one in asked])
 
     def _ask_all(
         self, batches: dict[tuple[str, int], list[_Shard]], ask: _Range, *, second: bool = False

@@ -309,8 +309,8 @@ class Seek:
         one.start([member])
 
     def lacks_index(self) -> bool:
-        """Whether an owner has abstained, which might answer from its rows."""
-        return any(one.refused_with(ABSTAIN) for one in self.rounds)
+        """Whether an owner has abstained or lacks the epoch. It might answer from its rows."""
+        return any(one.refused_with(ABSTAIN) or one.refused_with(messages.STALE) for one in self.rounds)
 
     def has_majorities(self) -> bool:
         """Whether the answers so far are enough (SEEK-2)."""

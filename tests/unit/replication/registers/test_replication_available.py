@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from peer.errors import Unavailable
 from peer.replication.agreement.proposals import renumbered
-from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, TICKET
+from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, SCAN, SEEK, TICKET
 from peer.replication.registers.coordinator import Assign
 from peer.replication.registers.seek import View
 from peer.replication.registers.tickets import LEASE_S
@@ -233,5 +233,19 @@ def test_a_fetch_of_an_epoch_goes_on_after_waiting_for_that_of_an_older_one():
         await c.replica.epochs.install(renumbered(b.replica.epoch))
         await asyncio.gather(*(a.replica.catch_up(peer.replica.tag, peer.id) for peer in (b, c)))
         assert a.replica.tag == c.replica.tag
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("view", [None, View()])
+def test_a_listing_asks_a_starting_owner_again_while_another_is_silent(view):
+    async def scenario(world, a, b, c):
+        page = partial(a.replica.scans.page, SPACE, b"", b"", 10, NO_GATE, view=view)
+        b.replica.identity.confirmed = False
+        with world.lost(to=c):
+            assert max(await timed(world, lambda: error_of(page()))) < 5
+        world.loop.call_later(1.5, setattr, b.replica.identity, "confirmed", True)
+        with world.lost(SCAN, SEEK, to=c):
+            assert max(await timed(world, page)) < 5
 
     simulate(scenario)
