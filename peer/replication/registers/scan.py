@@ -245,6 +245,7 @@ class _Shard:
     owners: Owners
     order: list[str]  # the owners, in the order to ask them
     asked: int  # owners in `order` that were asked in the first round
+    has_failure: bool = False  # then the first round need not wait for an owner that may be frozen
     rows: ShardRows | None = None
     digests: list[ShardDigest] = field(default_factory=list)
     answers: dict[str, ShardRows] = field(default_factory=dict)  # of the second round, by member
@@ -268,9 +269,13 @@ class _Asked:
 
     def take(self) -> None:
         """Give each shard its part of the answer, if it has come. Further calls do nothing."""
-        if self.taken or not self.round.oks:
+        if self.taken or not self.round.future.done():
             return
         self.taken = True
+        if not self.round.oks:
+            for shard in self.batch:
+                shard.has_failure = True
+            return
         for shard, answer in zip(self.batch, self.round.reply.items, strict=True):
             if self.second:
                 shard.answers[self.member] = ShardRows.of(answer)
@@ -423,9 +428,7 @@ class Scans:
                     spares.setdefault((shard.order[shard.asked], one.mode), []).append(shard)
                     shard.asked += 1
         asked += self._ask_all(spares, ask)
-        # A shard with a refusal goes to the second round, so it need not wait here for an owner that may be frozen.
-        refused = {shard.prefix for one in asked if one.round.refusals for shard in one.batch}
-        await self._gather(asked, shards, lambda shard: shard.prefix in refused or self._complete(shard))
+        await self._gather(asked, shards, lambda shard: shard.has_failure or self._complete(shard))
 
     async def _second_round(self, shards: list[_Shard], ask: _Range) -> None:
         """Ask every owner of the doubtful shards for rows, which go to `answers` of each shard; its `rows` are cleared.
