@@ -212,10 +212,10 @@ def test_a_completion_and_a_deletion_of_its_bucket_never_both_succeed() -> None:
     simulate(scenario)
 
 
-@pytest.mark.parametrize("others", [1, 5], ids=["once", "each time"])
+@pytest.mark.parametrize("others", [1, 5, 100], ids=["once", "often", "each time"])
 def test_a_completion_overtaken_by_puts_retries_and_becomes_the_latest_version(others: int) -> None:
     """Goal: in a bucket with versions, a completion whose key was written meanwhile gets a new place and new references.
-    After three tries the client is told to retry."""
+    If that never ends, the client is told to retry."""
 
     async def scenario(it: Tidy) -> None:
         await it.put(1, CONTENT)
@@ -228,12 +228,13 @@ def test_a_completion_overtaken_by_puts_retries_and_becomes_the_latest_version(o
 
         it.a.chunks.refer_all = beside  # type: ignore[method-assign]
         request = it.complete()
-        if others == 1:
+        if others < 100:
             head = await request
             assert await it.read() == CONTENT
         else:
             error = await error_of(request)
             assert error.retry
+            it.a.chunks.refer_all = refer
             head = await it.complete()
         versions = await it.c.versions(BUCKET)
         assert [one.latest for one in versions.entries] == [True] + [False] * (len(versions.entries) - 1)

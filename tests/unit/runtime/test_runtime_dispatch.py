@@ -49,6 +49,7 @@ VALID: dict[int, list[Any]] = {
     m.ACCEPT: [1, KEY, BALLOT, wrap(b"v", b"", OP_ID), None, -1],
     m.READ: [1, KEY, -1, True],
     m.BALLOT: [1, KEY, -1],
+    m.TICKET: [0, KEY, bytes(range(20)), False],
     m.SEEK: [1, [SPACE.prefix(0)], 1, b"", b"", 10, 10, -1, 0, b"/", False],
     m.SCAN: [1, [SPACE.prefix(0)], b"", b"", 10, -1, 0],
     m.EPOCH_PREPARE: [1, BALLOT, False],

@@ -7,6 +7,8 @@ from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
+from msgspec.structs import replace
+
 from peer.recovery import watermark
 from peer.recovery.watermark import Watermark
 from peer.runtime import older_database, rejoin
@@ -45,16 +47,19 @@ def test_an_approval_counts_only_after_the_question_and_only_once(tmp_path: Path
         for _ in range(2):
             directory.write_json(PEER_FILE, {"id": ME})
             watermark.write(directory.segments_path, mark)
+            inode = (directory.segments_path / watermark.FILE).stat().st_ino
             approval.touch()
             waiting = asyncio.create_task(
                 older_database.wait_for_decision(PeerConfig(data=tmp_path), directory, [], older)
             )
             await until(lambda: older_database.was_asked(tmp_path))
-            assert not approval.exists() and watermark.read(directory.segments_path) == mark
+            assert not approval.exists() and watermark.read(directory.segments_path) == replace(
+                mark, inode=inode
+            )
             approval.touch()
             assert await waiting is None and not approval.exists()
             assert rejoin.peer_id_in(directory) == FORMER
-            assert watermark.read(directory.segments_path) == Watermark(FORMER, former=(ME,))
+            assert watermark.read(directory.segments_path) == Watermark(FORMER, former=(ME,), inode=inode)
             older_database.withdraw_question(directory)
 
     with closing(DataDir.open(tmp_path)) as directory:
