@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -115,6 +116,8 @@ def test_a_rolling_restart_fails_no_request(world: MachineBackends, name: str, e
             for client, work in clients.items():
                 pool.submit(repeat, client, work)
             let_all_work()
+            if name == "traefik":  # its first check comes after a second, and nothing shows when it has
+                time.sleep(5)
             for machine in world.machines:
                 wait_until(partial(may_stop, machine), f"{machine.name} may stop")
                 phase = f"{machine.name} stops"
