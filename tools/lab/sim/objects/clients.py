@@ -37,6 +37,8 @@ class ObjectRun(Run):
         self.values: dict[str, bytes] = {}  # name of a value -> the object's bytes
         self.outcomes: Counter[str] = Counter()
         self.history: list[linear.Op] = []
+        self.version_changes: list[tuple[str, float]] = []
+        """The key and the end of each operation that may have destroyed a version."""
         self.stall_s = 0.0
         """Each body pauses for this long before its last bytes."""
 
@@ -130,4 +132,6 @@ class ObjectRun(Run):
             op for op in (*self.history, *self.expiry.operations) if op.key == key and op.kind != linear.GET
         )
         latest_s = self.loop.time() - self.options.grace_s
-        return any(op.outcome == linear.OK and begun_s < op.end <= latest_s for op in writes)
+        ends = [op.end for op in writes if op.outcome == linear.OK]
+        ends += [end_s for changed, end_s in self.version_changes if changed == key]
+        return any(begun_s < end_s <= latest_s for end_s in ends)

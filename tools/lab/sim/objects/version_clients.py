@@ -154,6 +154,8 @@ class VersionClients:
         end_s = NEVER if answer.outcome == linear.UNKNOWN else self._world.loop.time()
         op = Op(act, answer.start_s, end_s, answer.client)
         self._history[key].append(op)
+        if isinstance(act, Remove) or (isinstance(act, Write) and act.version.null):
+            self._world.version_changes.append((key, end_s))
         self._world.story.bytes(f"{key}{act}".encode())
         self._world.story.note(answer.client, f"{key} {op}")
 
