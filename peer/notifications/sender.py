@@ -389,6 +389,12 @@ class Sender(Worker):
         busy = frozenset(self._busy)
         queue = events_space(self._replica.epoch.partition_power).prefix(lane) + column_of(name)
         found = await self._read(lane, queue)
+        last_done = {one.chain: one.row for one in found if one.event.state == DONE and one.chain not in busy}
+        if not line.may_send(self.env.now()):
+            last_done.clear()
+        elif last_done:
+            # A listing is no snapshot. Only one that begins after an event is done has all earlier ones (NOTIFY-2).
+            found = await self._read(lane, queue)
         line.target = await self._targets.known(name)
         line.read_s[lane] = self.env.now()
         if not found:
@@ -400,8 +406,9 @@ class Sender(Worker):
         plan = plan_for(found, line.target, count, busy | self._busy, *times)
         line.note_waiting(lane, count, found, plan.dropped)
         for chain in plan.chains.values() if line.may_send(self.env.now()) else ():
-            self._busy.add(chain.id)
-            line.ready.append(chain)
+            if events := [one for one in chain.events if one.row <= last_done.get(chain.id, b"")]:
+                self._busy.add(chain.id)
+                line.ready.append(Chain(chain.id, events))
         self._start_sending(line)
         if len(plan.dropped) == PAGE:
             del line.read_s[lane]  # there may be more to drop

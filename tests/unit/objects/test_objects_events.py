@@ -111,6 +111,23 @@ def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> Non
     simulate(scenario)
 
 
+def test_events_stay_in_order_if_a_slow_listing_misses_the_earlier_one(monkeypatch) -> None:
+    """Goal (NOTIFY-2): a listing may lack a row that was written while it ran, and yet show a later one as done."""
+    entries, missed = Sender._entries, iter([1])
+
+    async def miss_one(*arguments):
+        return (await entries(*arguments))[next(missed, 0) :]
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        await it.put(it.a, b"1")
+        await it.put(it.b, b"22")
+        await it.settled()
+        assert await sent(world, it) == [1, 2]
+
+    monkeypatch.setattr(Sender, "_entries", miss_one)
+    simulate(scenario)
+
+
 def test_a_leap_of_the_clock_drops_no_event() -> None:
     """Goal: CLOCK-2."""
 
