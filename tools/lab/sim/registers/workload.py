@@ -16,7 +16,7 @@ from functools import partial
 from peer.errors import AtollError, Conflict, NotFound
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
-from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.registers.gates import OPEN, gate_passed, gate_payload
 from peer.replication.registers.seek import View
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER
 from tools.lab.sim.cluster.peers import Cluster, NotServing, SimPeer, outcome_of
@@ -110,8 +110,8 @@ class Workload:
         payload = gate_payload(OPEN, generation)
 
         def judge(current: Current) -> Assign | type[Keep]:
-            """Write the new generation into the gate, unless it has it already."""
-            return Keep if current.payload == payload else Assign(payload)
+            """A request that was frozen may come late, and must not lower the gate (BUCKET-1)."""
+            return Keep if current.payload and gate_passed(current.payload) >= generation else Assign(payload)
 
         for shard in range(SPACE.shards):
             gate_key = gate_key_of(SPACE.prefix(shard))
