@@ -388,12 +388,14 @@ class Sender(Worker):
         them as `plan_for` decides. Sending runs in the background, and starts only if `line.may_send`."""
         busy = frozenset(self._busy)
         queue = events_space(self._replica.epoch.partition_power).prefix(lane) + column_of(name)
+        start = self._from.get(queue, queue)
         found = await self._read(lane, queue)
         last_done = {one.chain: one.row for one in found if one.event.state == DONE and one.chain not in busy}
         if not line.may_send(self.env.now()):
             last_done.clear()
         elif last_done:
             # A listing is no snapshot. Only one that begins after an event is done has all earlier ones (NOTIFY-2).
+            self._from[queue] = start
             found = await self._read(lane, queue)
         line.target = await self._targets.known(name)
         line.read_s[lane] = self.env.now()

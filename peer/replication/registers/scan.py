@@ -342,8 +342,8 @@ class Scans:
                         return page
                 return await self._page(space, start, end, most, gate, shard)
             except _NoMajority as failed:
-                took_s = min(self._env.now() - began_s, SCAN_S / 2)
-                has_time = self._env.now() + took_s < until_s
+                retry_s = min(self._env.now() - began_s, SCAN_S / 2)  # the rest was silence
+                has_time = self._env.now() + retry_s < until_s
                 may_retry = has_time or (retries < MIN_RETRIES and _are_outdated(failed.rounds))
                 if not (may_retry and await wait_to_retry(self._env, self._ring, tag, failed.rounds)):
                     raise error_of(failed.rounds, "the owners") from None
@@ -448,11 +448,17 @@ class Scans:
         def has_majority(shard: _Shard) -> bool:
             return shard.owners.majority(shard.answers)
 
+        def refused() -> dict[tuple[str, int], list[_Shard]]:
+            return {(one.member, ROWS): batches[one.member, ROWS] for one in asked if one.round.refusals}
+
+        again_s = self._env.now() + SCAN_S
+        await self._gather(asked, shards, lambda shard: has_majority(shard) or bool(refused()))
         # An owner that was still starting may be ready before a silent one answers.
-        refusers = {(one.member, ROWS) for one in asked if one.round.refusals}
-        if refusers and not await self._gather(asked, shards, has_majority, SCAN_S):
-            asked += self._ask_all({key: batches[key] for key in sorted(refusers)}, ask, second=True)
-        if not await self._gather(asked, shards, has_majority):
+        pause_s = max(ALL_S, again_s - self._env.now())
+        if refused() and not await self._gather(asked, shards, has_majority, pause_s):
+            asked += self._ask_all(refused(), ask, second=True)
+            await self._gather(asked, shards, has_majority)
+        if not all(map(has_majority, shards)):
             raise _NoMajority([one.round for one in asked])
 
     def _ask_all(

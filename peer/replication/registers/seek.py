@@ -309,7 +309,7 @@ class Seek:
         one.start([member])
 
     def lacks_index(self) -> bool:
-        """Whether an owner has abstained or lacks the epoch. It might answer from its rows."""
+        """Whether an owner has abstained or has another epoch. It might answer from its rows."""
         return any(one.refused_with(ABSTAIN) or one.refused_with(messages.STALE) for one in self.rounds)
 
     def has_majorities(self) -> bool:

@@ -122,6 +122,7 @@ def test_events_stay_in_order_if_a_slow_listing_misses_the_earlier_one(monkeypat
         await it.put(it.a, b"1")
         await it.put(it.b, b"22")
         await it.settled()
+        await asyncio.sleep(60)  # so that the first listing moves the cursor
         assert await sent(world, it) == [1, 2]
 
     monkeypatch.setattr(Sender, "_entries", miss_one)

@@ -245,7 +245,7 @@ def test_a_listing_asks_a_starting_owner_again_while_another_is_silent(view):
         with world.lost(to=c):
             assert max(await timed(world, lambda: error_of(page()))) < 5
         world.loop.call_later(1.5, setattr, b.replica.identity, "confirmed", True)
-        with world.lost(SCAN, SEEK, to=c):
+        with world.lost(SCAN, SEEK, to=c), world.late(0.05, to=b):
             assert max(await timed(world, page)) < 5
 
     simulate(scenario)
