@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -136,7 +137,9 @@ def test_every_peer_lists_buckets_sorted_by_name(cluster: ClusterWorld) -> None:
     for name in names:
         assert cluster.call("PUT", f"/v1/buckets/{name}", b'{"shards": 1}').status == 201
     answers = [cluster.call("GET", "/v1/buckets", peer=peer) for peer in range(3)]
-    assert all(answer.status == 200 and answer.body == answers[0].body for answer in answers)
+    # Other tests leave websites, whose addresses have the port of the peer that answers.
+    bodies = [re.sub(rb':\d+/"', b'/"', answer.body) for answer in answers]
+    assert [answer.status for answer in answers] == [200] * 3 and bodies == bodies[:1] * 3
     listed = [entry["name"] for entry in answers[0].json["buckets"]]
     assert listed == sorted(listed)
     assert [name for name in listed if name in names] == sorted(names)
