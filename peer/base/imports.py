@@ -8,10 +8,13 @@ from types import ModuleType
 
 
 def import_server(name: str) -> ModuleType:
-    """Import a module without garbage collections, which would find little and take a tenth of a server's start."""
-    gc.disable()
+    """Import a module without full garbage collections, which would take a tenth of a server's start.
+
+    Young objects are still collected: each dataclass with slots leaves a discarded class behind, 1 MiB in all."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(thresholds[0], thresholds[1], 1_000_000)
     try:
         return import_module(name)
     finally:
         gc.freeze()
-        gc.enable()
+        gc.set_threshold(*thresholds)

@@ -126,7 +126,7 @@ def scan_ranges(
     return found, None
 
 
-@lru_cache(maxsize=256)  # those of 4,096 partitions would take 4 MiB
+@lru_cache(maxsize=16)  # workers scan few partitions at a time, and an entry takes 1.5 KiB
 def ranges_of(partition: int) -> tuple[tuple[bytes, bytes], ...]:
     """The key ranges of a partition's registers, ascending: (start, exclusive end) for each of TABLES."""
     place, after = partition.to_bytes(2, "big"), (partition + 1).to_bytes(3, "big")

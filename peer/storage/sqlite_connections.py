@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from time import monotonic
 
@@ -84,19 +85,17 @@ def absent_tables(database_format: int) -> tuple[str, ...]:
     return tuple(table for table, since in LATER_TABLES.items() if database_format < since)
 
 
+@cache
 def _put_sql(table: str, n: int) -> str:
     """The statement that inserts or replaces `n` rows."""
     rows = ",".join(["(?,?)"] * n)
     return f"insert into {table}(k, v) values {rows} on conflict(k) do update set v = excluded.v"
 
 
+@cache
 def _delete_sql(table: str, n: int) -> str:
     """The statement that deletes `n` rows by key."""
     return f"delete from {table} where k in ({','.join('?' * n)})"
-
-
-_PUT = {t: [_put_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TABLES}
-_DELETE = {t: [_delete_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TABLES}
 
 
 def is_exclusive(path: Path) -> bool:
@@ -299,10 +298,10 @@ class Writer:
                     written += len(item[1])
             for i in range(0, len(puts), 2 * MULTI_ROWS):
                 some = puts[i : i + 2 * MULTI_ROWS]
-                execute(_PUT[table][len(some) // 2 - 1], some)
+                execute(_put_sql(table, len(some) // 2), some)
             for i in range(0, len(deletes), MULTI_ROWS):
                 gone = deletes[i : i + MULTI_ROWS]
-                execute(_DELETE[table][len(gone) - 1], gone)
+                execute(_delete_sql(table, len(gone)), gone)
             written += len(deletes) * ZEROED_BYTES if table == "side" else 0
             rows += len(writes)
         sequence = self.sequence + 1

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from functools import cache
 from mimetypes import MimeTypes
 from typing import Final
 
 from peer.api.headers import DEFAULT_TYPE
 
 _OFFICE: Final = "application/vnd.openxmlformats-officedocument"
-_TYPES: Final = MimeTypes().types_map[True] | {
+_CORRECTIONS: Final = {
     ".docx": f"{_OFFICE}.wordprocessingml.document",
     ".xlsx": f"{_OFFICE}.spreadsheetml.sheet",
     ".pptx": f"{_OFFICE}.presentationml.presentation",
@@ -24,12 +25,18 @@ _TYPES: Final = MimeTypes().types_map[True] | {
     ".ogg": "audio/ogg",
     ".webp": "image/webp",
 }
-"""Python's own table, not the machine's, and what its earlier versions lack or take for audio."""
+"""The types that earlier versions of Python lack, or take for audio."""
+
+
+@cache
+def _types() -> dict[str, str]:
+    """Python's own table, not the machine's. It is built on first use, because `MimeTypes` loads the machine's, too."""
+    return MimeTypes().types_map[True] | _CORRECTIONS
 
 
 def type_by_name(key: bytes) -> str | None:
     _, dot, extension = key.rpartition(b".")
-    return _TYPES.get((dot + extension).decode(errors="replace").lower())
+    return _types().get((dot + extension).decode(errors="replace").lower())
 
 
 def shown_type(key: bytes, stored: str) -> str:

@@ -14,9 +14,7 @@ DIGEST-2  While a partition is scanned, a commit changes the digest only if its 
 
 from __future__ import annotations
 
-import sys
 import zlib
-from array import array
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -54,10 +52,14 @@ class _Partition:
 
     def __init__(self, cursor: bytes | None) -> None:
         """Begin an empty digest, whose scan starts at the key `cursor`."""
-        self.leaves = array("Q", bytes(8 * LEAVES))
+        self.leaves = 0  # 64 bits for each leaf, the first leaf highest; 8,192 arrays would take 2 MiB
         self.root = b""  # computed on demand; b"" after the leaves have changed
         self.cursor = cursor  # where the scan continues; None once it has ended
         self.rows = 0  # the number of rows for which `counts` is true
+
+    def toggle(self, key: bytes, version: bytes) -> None:
+        """Add a row's hash to its leaf, or remove it again."""
+        self.leaves ^= entry_of(key, version) << 64 * (LEAVES - 1 - leaf_of(key))
 
 
 class Digests:
@@ -91,13 +93,12 @@ class Digests:
         known = self._known.get(self._partition_of(key))
         if known is None or (known.cursor is not None and key >= known.cursor):
             return
-        leaf = leaf_of(key)
         known.root = b""
         self.changes += 1
         if old is not None:
-            known.leaves[leaf] ^= entry_of(key, old)
+            known.toggle(key, old)
         if new is not None:
-            known.leaves[leaf] ^= entry_of(key, new)
+            known.toggle(key, new)
         if (old is None) is not (new is None) and self._counts(key):
             self._count(known, 1 if old is None else -1)
 
@@ -138,10 +139,7 @@ class Digests:
         """The 16 leaves, big-endian. The digest must be ready."""
         known = self._known[partition]
         assert known.cursor is None, "DIGEST-1: the digest is being built"
-        leaves = known.leaves[:]
-        if sys.byteorder == "little":
-            leaves.byteswap()
-        return leaves.tobytes()
+        return known.leaves.to_bytes(8 * LEAVES, "big")
 
     def root(self, partition: int) -> bytes:
         """A hash of the 16 leaves, 8 bytes. The digest must be ready."""
@@ -169,9 +167,7 @@ class Digests:
         for partition, (leaves, rows) in summary.items():
             self.drop(partition)
             known = self._known[partition] = _Partition(None)
-            known.leaves = array("Q", leaves)
-            if sys.byteorder == "little":
-                known.leaves.byteswap()
+            known.leaves = int.from_bytes(leaves, "big")
             self._count(known, rows)
 
     def drop(self, partition: int) -> None:
@@ -218,7 +214,7 @@ class Digests:
         rows, known.cursor = scan_ranges(self._scan, self._ranges(partition), known.cursor, SLICE_ROWS)
         for key, version in rows:
             if version is not None:
-                known.leaves[leaf_of(key)] ^= entry_of(key, version)
+                known.toggle(key, version)
                 if self._counts(key):
                     self._count(known, 1)
         return len(rows)
