@@ -25,7 +25,7 @@ from peer.runtime import summary
 from peer.storage import segments
 
 DIGESTS = [digests.Digests.summary, digests.Digests.resume, digests.Digests.leaves, digests.Digests.mark]
-DIGESTS += [digests.leaf_of, digests.entry_of, digests.LEAVES]
+DIGESTS += [digests._Partition.toggle, digests.leaf_of, digests.entry_of, digests.LEAVES]
 CODE: dict[str, list[Any]] = {
     "held": [summary.Summary, summary.write, summary.resume],
     "segments": [segments.Segments.summary, segments.Segments.counted],
@@ -57,10 +57,10 @@ RECORDED_FORMAT = 1
 RECORDED = {
     "held": "ceee08e3",
     "segments": "87742928",
-    "references": "34aa7e3f",
-    "fragments": "34aa7e3f",
+    "references": "142e8099",
+    "fragments": "142e8099",
     "garbage": "994c1551",
-    "registers": "34aa7e3f",
+    "registers": "142e8099",
     "sums": "8aece726",
     "purge": "102b02af",
     "upkeep": "f729bcb3",
