@@ -21,7 +21,7 @@ _CLASSES = (
     "dashboard.overview:Overview",
     "members.peers:Peers",
     "partitions.ring:Ring",
-    "members.views:Views",
+    "members.views:Gossip",
     "background.repair:Repair",
     "logs.log:Log",
     "browser.objects:Objects",

@@ -30,10 +30,10 @@ MEANING = (
 )
 
 
-class Views(Page):
+class Gossip(Page):
     """A summary in words, the matrix, and the pair of peers under the cursor. The filter selects observers by name."""
 
-    TITLE: ClassVar[str] = "Views"
+    TITLE: ClassVar[str] = "Gossip"
     MEANING: ClassVar[str] = MEANING
     PROMPT: ClassVar[str] = "observers by name"
     BINDINGS: ClassVar[list[BindingType]] = [Binding("d", "differences", "differences only")]
@@ -167,3 +167,7 @@ class Views(Page):
                     f"{one['name']}\t{known.get(m, m)}\t{state}" for m, state in one["believes"].items()
                 ]
         return "\n".join(lines)
+
+
+# The former name, kept for programs that import it.
+Views = Gossip
