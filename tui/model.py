@@ -25,7 +25,10 @@ DASH = "-"
 LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
 # None is close to the green, yellow and red that mean states.
-PEER_COLOURS = ("#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968")
+PEER_COLOURS = (
+    "#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259",
+    "#8d99ae", "#b08968", "#a5dcf5", "#d957b5", "#e3d0b4", "#7f7bf0",
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,7 +124,7 @@ def test_a_peer_has_the_same_number_and_colour_on_the_page_and_in_top() -> None:
     labels = {
         "peer-1 peer-4 peer-10": "14a",
         "peer-4 peer-10": "4a",
-        "peer-1 peer-9": "19",
+        "peer-1 peer-13": "1d",
         "atoll-0 atoll-1": "01",
         "Rome oslo berlin": "123",
         "nas nas2 nas-2 nas10": "1234",
@@ -138,7 +138,7 @@ def test_a_peer_has_the_same_number_and_colour_on_the_page_and_in_top() -> None:
     assert ["".join(peer.label for peer in cluster_of(one).peers) for one in clusters] == [*labels.values()]
     before, after, far_apart = ([peer.colour for peer in cluster_of(one).peers] for one in clusters[:3])
     assert before[1:] == after and len(set(far_apart)) == 2
-    clusters += [Machines(4, 2).told(), Machines(*[4] * 12).told()]
+    clusters += [Machines(4, 2).told(), Machines(*[4] * 16).told()]
     clusters[-1]["machines"]["each"].reverse()
     for one, badges in zip(clusters, in_page(script, clusters), strict=True):
         assert badges == {

@@ -19,6 +19,7 @@ import { addButton, dev } from "../lab/lab.js";
 import { disksOf, grouped, whole } from "./machines.js";
 import { onePeer } from "./peer.js";
 import { ADD_DISK, replaceButton } from "./replace.js";
+import { badgeOf } from "../ring/ring.js";
 import { advice, everybody, heardOf, stateWord, usedBar, withCommands } from "../health/standing.js";
 
 /** @typedef {Record<string, any>} Peer */
@@ -90,6 +91,12 @@ const FULL = [
   HEARD,
 ];
 
+/** A peer's number on its colour, as on the ring. @param {string} id */
+function numbered(id) {
+  const style = () => ({ "--peer": badgeOf(id)?.colour });
+  return h("span", { class: "owner", "aria-hidden": "true", "data-label": () => badgeOf(id)?.label, style });
+}
+
 /** The first cell of a row. In a table by machine it names the machine or the disk. @param {Peer} peer @param {boolean} by_machine */
 function named({ name, zone, disk, peers, bare, inside }, by_machine) {
   if (peers) return [h("a", { href: to("~control", "peers", "machine", name) }, name)];
@@ -116,7 +123,11 @@ function table(all_columns, peers, lit, head, by_machine) {
         onpointerenter: point_at,
         onfocusin: point_at,
       },
-      h("th", { scope: "row" }, h("div", { class: "named" }, ...named(peer.value, by_machine))),
+      h(
+        "th",
+        { scope: "row" },
+        h("div", { class: "named" }, by_machine ? "" : numbered(id), ...named(peer.value, by_machine)),
+      ),
       ...columns.map((column) =>
         h(
           "td",

@@ -9,7 +9,9 @@ import { pendingIn } from "./partitions.js";
 /** @typedef {{giver: number, taker: number}} Move */
 
 export const NOBODY = -1;
-const COLOURS = ["#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968"];
+const COLOURS = "#4e9fe5 #c77dff #2ec4b6 #f28ab2 #a3b18a #f4a259 #8d99ae #b08968 #a5dcf5 #d957b5 #e3d0b4 #7f7bf0".split(
+  " ",
+);
 const LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const SLICES = 256;
 const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
@@ -21,7 +23,9 @@ const UNWRITABLE = ["full", "read-only", "slow"]; // a hanging disk has only the
 export function badgesOf(nodes, machines) {
   const machine = (/** @type {Told} */ { zone }) => machines.findIndex(({ name }) => name === zone);
   const key = (/** @type {Told} */ { name }) => String(name).replace(/\d+/g, (run) => `\0${run.padStart(20, "0")}`);
-  const sorted = nodes.toSorted((a, b) => machine(a) - machine(b) || (key(a) < key(b) ? -1 : 1));
+  const sorted = nodes.toSorted((a, b) =>
+    machine(a) - machine(b) || (`${key(a)}\0\0${a.id}` < `${key(b)}\0\0${b.id}` ? -1 : 1)
+  );
   const own = sorted.map(({ name }) => LABELS[Number(/\d{1,9}$/.exec(name)?.[0])]);
   if (own.some((label, place) => label && own.indexOf(label) < place)) own.fill(undefined);
   const free = [...LABELS.slice(1)].filter((label) => !own.includes(label));
@@ -29,7 +33,7 @@ export function badgesOf(nodes, machines) {
   const colours = sorted.map((_, place) => COLOURS.at((LABELS.indexOf(labels[place] ?? "") - 1) % COLOURS.length));
   return new Map(sorted.map(({ id }, place) => {
     const colour = new Set(colours).size === sorted.length ? colours[place] : COLOURS[place % COLOURS.length];
-    return [id, { place, label: labels[place] ?? String(place + 1), colour }];
+    return [id, { place, label: labels[place] ?? "+", colour }];
   }));
 }
 

@@ -1,7 +1,9 @@
 /** Draws the ring. Only trouble has a colour: the arc of a dead peer is open and red. */
 
 import { s } from "../../core/dom.js";
-import { labelsOf } from "./labels.js";
+import { derived } from "../../core/signal.js";
+import { states } from "../../link/events.js";
+import { badgesOf } from "./owners.js";
 
 /** @typedef {{id: string, name: string, machine?: string, state: string, share: number}} Arc */
 
@@ -13,6 +15,11 @@ const SEGMENTS = 90;
 const NAMED_MOST = 24;
 const MACHINES_MOST = 8;
 const LETTERS_MOST = 10;
+
+const badges = derived(() => badgesOf(states.value.cluster?.nodes ?? [], states.value.cluster?.machines?.each ?? []));
+
+/** The number and the colour that a peer has on every page. @param {string} id */
+export const badgeOf = (id) => badges.value.get(id);
 
 /** The place on a circle after a fraction of a turn, as "x y". It begins at the top, and goes clockwise.
  * @param {number} turn @param {number} radius */
@@ -57,7 +64,6 @@ export function ring(peers, lacking, lit, owners = new Set()) {
   const whole = peers.reduce((sum, peer) => sum + peer.share, 0) || 1;
   const gap = Math.min(GAP, 0.2 / peers.length);
   const machines = new Set(peers.map((peer) => peer.machine)).size;
-  const labels = labelsOf(peers.map((peer) => peer.name));
   let start = 0;
   const band = peers.flatMap((peer, at) => {
     // The disks of one machine lie closer together.
@@ -79,7 +85,9 @@ export function ring(peers, lacking, lit, owners = new Set()) {
           }`,
         onpointerenter: point_at,
       }, s("title", {}, peer.name)),
-      peers.length > NAMED_MOST || peer.machine ? "" : s("text", { x, y, class: `label ${peer.state}` }, labels[at]),
+      peers.length > NAMED_MOST || peer.machine
+        ? ""
+        : s("text", { x, y, class: `label ${peer.state}` }, () => badgeOf(peer.id)?.label ?? ""),
     ];
   });
   const names = machines > 1 && machines <= MACHINES_MOST ? machineNames(peers, whole) : [];
