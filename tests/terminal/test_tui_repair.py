@@ -26,7 +26,7 @@ from tests.support.terminal.canned import (
 from tools.cli.cluster.repair import COLUMNS
 from tui.app import TopApp
 from tui.background.workercommands import VERBS, outcome, question, rate_problem
-from tui.background.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total
+from tui.background.workers import IDLE, WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total
 from tui.reading import workers as repair_of
 from tui.widgets.dialog import Ask, Confirm
 
@@ -95,13 +95,32 @@ def cells(line: Line) -> dict[str, str]:
 def test_the_line_of_a_worker_sums_all_peers_and_shows_the_worst_state() -> None:
     """Goal: a worker's line sums up queues and rates of all peers, with the longest times and the worst state."""
     lines = lines_of(repair_of(workers()), (), "", unicode=True)
-    assert [line.worker for line in lines] == ["hints", "anti-entropy", "other-0", "other-1"]
+    assert [line.worker for line in lines] == ["hints", "anti-entropy", ""]
     hints, entropy = cells(lines[0]), cells(lines[1])
     assert (hints["state"], hints["queue"], hints["oldest"]) == ("● 1 busy", "1,200", "75 s")
-    assert (hints["rate"], hints["left"], hints["moved"], hints["most/s"]) == ("12/s", "100 s", "6.0 KiB", "")
-    assert (entropy["state"], entropy["most/s"]) == ("✗ 1 failing", "none-5")
+    assert (hints["rate"], hints["left"], hints["moved"], hints["limit/s"]) == (
+        "12/s",
+        "100 s",
+        "6.0 KiB",
+        "",
+    )
+    assert (entropy["state"], entropy["limit/s"]) == ("✗ 1 failing", "none-5")
     assert entropy["last error"] == "peer-3: no majority of the owners answered"
     assert cells(lines[2])["state"] == "○ idle"
+
+
+def test_busy_workers_come_first_with_their_description_and_idle_ones_have_no_rate() -> None:
+    reports = [worker("scrub", 1, rate=444.0), worker("garbage", 1, queue=5), worker("transition", 1, **BUSY)]
+    repair = repair_of({"workers": reports})
+    lines = lines_of(repair, {IDLE}, "", unicode=False)
+    assert [(row["worker"], row["what it does"], row["rate"]) for row in map(cells, lines)] == [
+        ("+ transition", "Moving data to new owners", "12/s"),
+        ("+ garbage", "Deleting unused data", "-"),
+        ("- 1 worker", "", ""),
+        ("+ scrub", "Checking disks", "-"),
+    ]
+    assert "After a peer was added" in detail_lines(lines[0])[0][0]
+    assert "at 12/s" in summary(repair)[-1][0]
 
 
 def test_a_pass_shows_its_progress_and_time_left_here_and_in_repair_status() -> None:
@@ -116,7 +135,7 @@ def test_an_unfolded_worker_has_a_line_for_each_peer_and_a_filter_keeps_matches(
     """Goal: an unfolded worker shows a line for each peer. A filter shows the matching lines."""
     repair = repair_of(workers(silent=(2,)))
     names = [cells(line)["worker"] for line in lines_of(repair, {"hints"}, "", unicode=False)]
-    assert names == ["- hints", "  peer-1", "  peer-3", "+ anti-entropy", "+ other-0", "+ other-1", "peer-2"]
+    assert names == ["+ anti-entropy", "+ 3 workers", "- hints", "  peer-1", "  peer-3", "peer-2"]
     found = lines_of(repair, (), "peer-3 failing", unicode=False)
     assert [cells(line)["worker"] for line in found] == ["- anti-entropy", "  peer-3"]
     assert cells(lines_of(repair, (), "peer-2", unicode=True)[0])["state"] == "◌ no answer"
@@ -153,7 +172,7 @@ def test_arbitrary_json_raises_no_error(told: Any, entry: Any) -> None:
         summary(repair)
     for key in worker("hints", 1):
         for line in lines_of(
-            repair_of({"workers": [worker("hints", 1) | {key: entry}]}), (), "", unicode=True
+            repair_of({"workers": [worker("hints", 1) | {key: entry}]}), {IDLE}, "", unicode=True
         ):
             cells(line), detail_lines(line)
 
@@ -168,7 +187,7 @@ def test_a_confirmation_names_the_peers_and_the_effect_of_its_command() -> None:
     title, lines = question(VERBS["pause"], group, repair, None)
     assert title == "Pause anti-entropy on all 3 peers?"
     assert "also after a restart" in lines[0] and "may continue as before: peer-2" in lines[1]
-    one = lines_of(repair, {"hints"}, "", unicode=True)[1]
+    one = lines_of(repair, {"hints"}, "", unicode=True)[3]
     title, lines = question(VERBS["throttle"], one, repair, 1.0)
     assert title == "Throttle hints on peer-1?" and len(lines) == 1
     assert lines[0] == "It handles at most 1 item a second, also after a restart."
@@ -209,7 +228,7 @@ def test_every_usual_size_shows_the_workers_and_their_failures(size: tuple[int, 
     """Goal: at every usual size the page shows the workers and how many fail. Taller ones add redundancy and errors."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        await pilot.press("5", "down")
+        await pilot.press("5")
         await tell(app, pilot)
         text = " ".join(screen(app).split())
         for words in (
@@ -239,7 +258,7 @@ def test_enter_unfolds_a_worker_space_folds_it_and_c_copies_all_columns() -> Non
         await tell(app, pilot)
         assert "  peer-3" in screen(app) and "hints on peer-2" in screen(app)
         await pilot.press("c")
-        assert "  peer-2\t● busy\t1,200\t75 s\t12/s\t\t2.0 KiB\t-\t100 s\t" in app.clipboard
+        assert "  peer-2\t\t● busy\t1,200\t75 s\t12/s\t\t2.0 KiB\t-\t100 s\t" in app.clipboard
         await pilot.press("space")
         await tell(app, pilot)
         assert "  peer-3" not in screen(app) and "hints on 3 peers" in screen(app)
@@ -284,6 +303,22 @@ def test_a_command_is_sent_only_after_its_confirmation(
 
     play(told(), story, client=client)
     assert client.asked == ([asked] if asked else [])
+
+
+def test_an_idle_worker_can_be_started_once_enter_has_listed_it() -> None:
+    client = Commands()
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("5", "end", "S")
+        await tell(app, pilot)
+        assert "other-0" not in screen(app) and "no worker is selected" in screen(app)
+        await pilot.press("enter", "down", "S")
+        await pilot.pause()
+        await pilot.press("tab", "enter")
+        await finished(app)
+
+    play(told(), story, client=client)
+    assert client.asked == [("start", "other-0", None, None)]
 
 
 def test_a_failed_command_shows_the_message_of_the_server() -> None:

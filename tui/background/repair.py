@@ -14,7 +14,7 @@ from textual.widgets import Static
 from peer.errors import AtollError
 from tui import reading
 from tui.background.workercommands import VERBS, Verb, outcome, question, rate_problem, where
-from tui.background.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
+from tui.background.workers import IDLE, WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
 from tui.clean import one_line
 from tui.page import Page
 from tui.state import State
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 MEANING = (
     'A line is a worker on all peers; Enter shows it peer by peer. "oldest" is how long the first item in the queue has'
-    ' waited, "most/s" the limit that was set, "left" the time until the queue is empty at this rate. A command applies to'
+    ' waited, "limit/s" the limit that was set, "left" the time until the queue is empty at this rate. A command applies to'
     " the selected line: the worker on all peers, or on one."
 )
 
@@ -97,9 +97,9 @@ class Repair(Page):
         """Fold or unfold the worker under the cursor; an unfolded worker has a row for each peer. If the cursor is on a
         peer's row, it moves to the worker's. A filter keeps all workers unfolded until it is cleared."""
         line = self.line
-        if line is None or not line.worker:
+        if line is None or not (line.worker or line.idle):
             return
-        self._unfolded ^= {line.worker}
+        self._unfolded ^= {line.worker or IDLE}
         if line.peer is not None:  # its row is gone: put the cursor on the worker's
             self.query_one(Rows).choose(f"{line.worker}/")
         self.top.redraw_page()

@@ -6,9 +6,12 @@ A sum is unknown if one peer did not report its part (VIEW-1).
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
+from functools import cache
+from importlib.resources import files
 from typing import TYPE_CHECKING
 
 from peer.base.words import counted, progress_text, rate_text
@@ -25,6 +28,15 @@ GLYPHS = {"failing": "✗x", "paused": "◒=", "busy": "●*", "waiting": "◐~"
 SILENT = Look("no answer", "◌", "?", "yellow")
 SILENT_MOST = 8
 """Most peers without an answer that are named above the table."""
+IDLE = "/"
+"""The key of the row that stands for all idle workers."""
+
+
+@cache
+def descriptions() -> dict[str, dict[str, str]]:
+    """By the name of a worker, its `title` and a sentence (`says`). The table is the web UI's."""
+    module = files("peer").joinpath("console/web/control/repair/work.js").read_text("utf-8")
+    return dict(json.loads(module.partition("export const WORK =")[2].rstrip(";\n")))
 
 
 def look_of(standing: WorkStanding) -> Look:
@@ -46,7 +58,7 @@ def peers_in(repair: Workers) -> int:
 @dataclass(frozen=True, slots=True)
 class Line:
     """A row: a worker over all peers (`peer` is None), a worker on one peer, or (`worker` is "") a peer that did not
-    answer."""
+    answer, or the `idle` workers."""
 
     worker: str
     reports: Sequence[Worker]
@@ -58,6 +70,7 @@ class Line:
     why: str = ""
     judged: Work | None = None
     """How the peers judge the reports; None if these are only some of a worker's."""
+    idle: Sequence[str] = ()
 
     @property
     def key(self) -> str:
@@ -70,19 +83,31 @@ class Line:
 
 
 def lines_of(repair: Workers, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
-    """The table's rows: each worker, followed by its peers if it is in `unfolded`; then the peers that did not answer.
+    """The table's rows: the workers that have work, one row for the idle ones, and the peers that did not answer.
+    A worker in `unfolded` is followed by its peers, and the row IDLE by its workers.
+
     With a filter (`words`), only matching reports and peers are shown and summed, and all workers are unfolded."""
     groups: dict[str, list[Worker]] = {}
     for one in repair["workers"]:
         if matches(words, one["worker"], one["node"]["name"], one["standing"]["word"], one["last_error"]):
             groups.setdefault(one["worker"], []).append(one)
     kinds = {} if words else {kind["worker"]: kind for kind in repair["kinds"]}
-    lines: list[Line] = []
-    for worker, reports in groups.items():
-        is_open = bool(words) or worker in unfolded
-        lines.append(Line(worker, reports, unfolded=is_open, unicode=unicode, judged=kinds.get(worker)))
-        if is_open:
-            lines += [Line(worker, [one], _peer(one), one["node"]["id"], unicode=unicode) for one in reports]
+    states = {worker: (kinds.get(worker) or kind_of(reports))["word"] for worker, reports in groups.items()}
+    idle = [worker for worker in groups if states[worker] == "idle" and not words]
+
+    def rows(worker: str) -> list[Line]:
+        reports, is_open = groups[worker], bool(words) or worker in unfolded
+        peers = [
+            Line(worker, [one], _peer(one), one["node"]["id"], unicode=unicode) for one in reports if is_open
+        ]
+        return [Line(worker, reports, unfolded=is_open, unicode=unicode, judged=kinds.get(worker)), *peers]
+
+    busy_first = sorted(groups, key=lambda worker: (states[worker] == "idle", states[worker] == "waiting"))
+    lines = [line for worker in busy_first if worker not in idle for line in rows(worker)]
+    if idle:
+        lines.append(Line("", (), unfolded=IDLE in unfolded, unicode=unicode, idle=idle))
+        # An unfolded worker stays when it falls idle, since somebody is watching it.
+        lines += [line for worker in idle if IDLE in unfolded or worker in unfolded for line in rows(worker)]
     silent = [one for one in repair["failed"] if matches(words, one["node"], one["message"], SILENT.word)]
     return lines + [
         Line("", (), printable(one["node"]), unicode=unicode, why=printable(one["message"])) for one in silent
@@ -98,6 +123,13 @@ def total(values: Iterable[float | None]) -> float | None:
     return sum(value or 0 for value in known) if known and None not in known else None
 
 
+def _rate(reports: Iterable[Worker]) -> float | None:
+    """Items a second. The rate that an idle worker reports is that of work which has ended."""
+    return total(
+        0 if one["standing"]["word"] == "idle" and "rate" in one else one.get("rate") for one in reports
+    )
+
+
 def oldest(reports: Iterable[Worker]) -> float | None:
     """Seconds that the oldest item now in these queues has waited; None if none was reported."""
     return max((age_s for one in reports if (age_s := one["oldest_s"]) is not None), default=None)
@@ -111,11 +143,16 @@ def summary(repair: Workers) -> list[tuple[str, str]]:
         return [("the background workers are not known yet", "bright_black")]
     parts = [(f"Background work on {counted(peers_in(repair), 'peer')}:", "bold")]
     active = [(look, ones) for look, ones in _by_look(reports) if look.word != "idle"]
-    parts += [(f" {counted(len(ones), 'worker')} {look.word},", look.colour) for look, ones in active]
-    queue, rate = total(kind["queue"] for kind in kinds), total(one.get("rate") for one in reports)
+    for look, ones in active:
+        count = len({one["worker"] for one in ones})  # as in the table, a worker on many peers is one
+        parts.append((f" {counted(count, 'worker')} {look.word},", look.colour))
+    queue, rate = total(kind["queue"] for kind in kinds), _rate(reports)
     if queue == 0:
         return [*parts, (" nothing queued" if active else " nothing to do", "")]
-    parts.append((f" {_many(queue)} items to do at {rate_words(rate)}, {_left_words(left_s(reports))}", ""))
+    pace = f" at {rate_words(rate)}" if rate else ""
+    parts.append(
+        (f" {_many(queue)} item{'' if queue == 1 else 's'} to do{pace}, {_left_words(left_s(reports))}", "")
+    )
     return parts
 
 
@@ -156,11 +193,17 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
     holds it back. For a peer that did not answer: the reason."""
     if line is None:
         return []
+    if line.idle:
+        return [(f"These have nothing to do. Enter {'hides' if line.unfolded else 'lists'} them.", "")]
     if (work := line.work) is None:
         return [(f"{line.peer}: {line.why}", "yellow")]
     done = total(one.get("done") for one in line.reports)
     where = line.peer or counted(len(line.reports), "peer")
-    lines = [(f"{line.worker} on {where}: {_many(done)} done since the start{_counters(line.reports)}", "")]
+    pace = f", now {rate_words(rate)}" if (rate := _rate(line.reports)) else ""
+    pace += f", limit {limit}/s" if (limit := limits(line.reports)) else ""
+    lines = [
+        (f"{line.worker} on {where}: {_many(done)} done since the start{pace}{_counters(line.reports)}", "")
+    ]
     for one in line.reports:
         if one["last_error"]:
             whose = "" if line.peer else f"{_peer(one)}: "
@@ -168,6 +211,9 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
             lines.append((f"{whose}last error: {printable(one['last_error'])}", style))
     if work["held_by"] and work["word"] != "failing":  # else it repeats an error
         lines.append((printable(work["held_by"]), "yellow"))
+    if about := descriptions().get(line.worker):
+        # In a low terminal the description must not push an error out of view.
+        lines.insert(len(lines) if len(lines) > 1 else 0, (f"{about['title']}. {about['says']}", "bold"))
     return lines
 
 
@@ -207,13 +253,22 @@ def _name(line: Line) -> Cell:
     if line.peer is not None:
         return f"{'  ' if line.worker else ''}{line.peer}", ""
     marks = ("▾", "▸") if line.unicode else ("-", "+")
-    return f"{marks[0] if line.unfolded else marks[1]} {line.worker}", "bold"
+    return (
+        f"{marks[0] if line.unfolded else marks[1]} {line.worker or counted(len(line.idle), 'worker')}",
+        "bold",
+    )
+
+
+def _purpose(line: Line) -> Cell:
+    return ("" if line.peer else descriptions().get(line.worker, {}).get("title", "")), ""
 
 
 def _state(line: Line) -> Cell:
     """The state cell: the row's worst state. If only some of its peers are in that state, their number comes first: "2
     failing"."""
     look = look_of(work) if (work := line.work) else SILENT
+    if line.idle:
+        look = look_of({"word": "idle", "look": "fine"})
     same = sum(one["standing"]["word"] == look.word for one in line.reports)
     count = f"{same} " if 1 <= same < len(line.reports) else ""
     return f"{look.sign(line.unicode)} {count}{look.word}", look.colour
@@ -232,11 +287,11 @@ def _error(line: Line) -> Cell:
 
 def _of_ones(words: Callable[[Sequence[Worker]], str]) -> Callable[[Line], Cell]:
     """A column's cell from a function that turns a row's reports into words. A row without reports gets a dash."""
-    return lambda line: (words(line.reports) if line.reports else DASH, "")
+    return lambda line: (words(line.reports) if line.reports else "" if line.idle else DASH, "")
 
 
 def _of_work(words: Callable[[Work], str]) -> Callable[[Line], Cell]:
-    return lambda line: (words(work) if (work := line.work) else DASH, "")
+    return lambda line: (words(work) if (work := line.work) else "" if line.idle else DASH, "")
 
 
 def _left_words(seconds: float | None) -> str:
@@ -245,14 +300,15 @@ def _left_words(seconds: float | None) -> str:
 
 
 WORKER_COLUMNS: Sequence[Column[Line]] = (
-    Column("worker", 16, 0, _name),
+    Column("worker", 15, 0, _name),
+    Column("what it does", 29, 1, _purpose),
     Column("state", 12, 0, _state),
     Column("queue", 7, 0, _of_work(lambda work: _many(work["queue"])), right=True),
     Column("oldest", 6, 4, _of_ones(lambda reports: age_words(oldest(reports))), right=True),
-    Column("rate", 7, 2, _of_ones(lambda reports: rate_words(total(one.get("rate") for one in reports))), right=True),
-    Column("most/s", 7, 3, _of_ones(limits), right=True),
+    Column("rate", 7, 2, _of_ones(lambda reports: rate_words(_rate(reports) or None)), right=True),
+    Column("limit/s", 7, 3, _of_ones(limits), right=True),
     Column("moved", 8, 5, _of_ones(_moved), right=True),
-    Column("done", 4, 1, _of_work(lambda work: progress_text(work["part"], DASH)), right=True),
+    Column("done", 4, 2, _of_work(lambda work: progress_text(work["part"], DASH)), right=True),
     Column("left", 6, 1, _of_work(lambda work: age_words(work["left_s"])), right=True),
     Column("last error", 20, 6, _error, grows=True),
 )  # fmt: skip

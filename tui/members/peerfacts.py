@@ -186,7 +186,8 @@ def _workers(workers: Iterable[Worker]) -> list[Text]:
         line = Text(clean(f"{one['worker']:<16}"[:40]))
         line.append(f"{look.word:<9}", style=look.colour)
         for name in ("queue", "oldest_s", "rate", "left_s"):
-            line.append(f"{_words(name, one.get(name)):>9}")
+            value = None if name == "rate" and look.word == "idle" else one.get(name)
+            line.append(f"{_words(name, value):>9}")
         line.append(f"{progress_text(one.get('part'), DASH):>6}")
         if why := one["last_error"]:
             line.append(f"  {clean(why)}", style="red")

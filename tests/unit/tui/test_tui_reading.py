@@ -12,7 +12,7 @@ from peer.status.placement.partitions import standing_of
 from tests.support.terminal.obeying import MOVES
 from tests.support.terminal.snapshots import told
 from tui import reading
-from tui.background.workers import WORKER_COLUMNS, detail_lines, lines_of, summary
+from tui.background.workers import IDLE, WORKER_COLUMNS, detail_lines, lines_of, summary
 from tui.commands.actions import ACTIONS, impact
 from tui.dashboard.answers import answer_rows
 from tui.dashboard.facts import fact_lines
@@ -44,7 +44,7 @@ def draw(state: State) -> None:
     assert all(len(ordered(peers, by)) == len(peers) for by in SORTS)
     rows = [PeerRow(peer, True, 0.0) for peer in peers]
     assert all(isinstance(column.cell(row)[0], str) for row in rows for column in PEER_COLUMNS)
-    for line in lines_of(state.repair, (), "", unicode=True)[:1]:
+    for line in lines_of(state.repair, {IDLE}, "", unicode=True)[:2]:
         assert detail_lines(line) and all(isinstance(column.cell(line)[0], str) for column in WORKER_COLUMNS)
 
 
