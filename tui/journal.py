@@ -29,6 +29,8 @@ class Entry:
     message: str = field(compare=False)
     about: str = field(default="", compare=False)
     """The peer that news of gossip is about."""
+    ring_changes: tuple[str, ...] = field(default=(), compare=False)
+    """Phrases such as "peer-4 joins"."""
 
     @property
     def clock(self) -> str:
@@ -52,6 +54,7 @@ def entry_of(data: Mapping[str, object]) -> Entry:
     """The data of an event `log` as an entry. Missing fields become empty (the level: "info"), and an invalid time
     becomes the beginning of 1970."""
     node, about = data.get("node"), data.get("about")
+    subjects = tuple(printable(str(subject)) for subject in about) if isinstance(about, list) else ()
     try:
         at = datetime.fromisoformat(str(data.get("time")))
     except ValueError:
@@ -64,7 +67,8 @@ def entry_of(data: Mapping[str, object]) -> Entry:
         str(data.get("kind") or ""),
         str(data.get("code") or ""),
         printable(str(data.get("message") or "")),
-        str(about[0]) if isinstance(about, list) and about else "",
+        subjects[0] if subjects else "",
+        subjects if data.get("kind") == "ring" else (),
     )
 
 

@@ -12,9 +12,20 @@ from textual.widgets import Static
 
 from peer.base.words import names
 from peer.client import Event
-from tests.support.terminal.canned import JSON, PEERS, TERMINALS, cluster, healthy_events, play, screen, tell
+from tests.support.terminal.canned import (
+    JSON,
+    PEERS,
+    TERMINALS,
+    cluster,
+    healthy_events,
+    node,
+    play,
+    screen,
+    tell,
+)
 from tui import reading
 from tui.app import TopApp
+from tui.journal import entry_of
 from tui.members.matrix import Matrix, _labels, differing, only_differences
 
 
@@ -143,6 +154,12 @@ def test_long_lists_of_names_are_shortened_and_labels_have_equal_width() -> None
     assert _labels(peers[1:4]) == ["2", "3", "4"] and _labels(peers)[8:10] == [" 9", "10"]
 
 
+def row(app: TopApp, start: str) -> str:
+    """The line of the screen that begins with these words, with single blanks."""
+    lines = [" ".join(line.split()) for line in screen(app).splitlines()]
+    return next((line for line in lines if line.startswith(f"{start} ")), f"no {start} in {lines}")
+
+
 def events(told: dict[str, Any]) -> list[Event]:
     return [*healthy_events(), Event("views", told)]
 
@@ -159,14 +176,14 @@ def test_every_size_shows_summary_matrix_and_the_selected_pair(size: tuple[int, 
         await tell(app, pilot)
         text = screen(app)
         alive, dead = ("●", "✗") if unicode else ("*", "x")
-        assert f"! 3 peer-3 {dead} {alive} \\ {alive} {alive}" in text, text
-        assert f"  1 peer-1 \\ {alive} {alive} {alive} {alive}" in text
-        assert "  2 peer-2 does not answer" in text and (f"{dead} dead" in text or size[1] < 20)
-        assert "peer-3 considers peer-1 dead" in text and "peer-1 itself" in text
+        assert row(app, "! 3 peer-3").endswith(f"{dead} {alive} \\ {alive} {alive}"), text
+        assert row(app, "1 peer-1").endswith(f"\\ {alive} {alive} {alive} {alive}")
+        assert "does not answer" in row(app, "2 peer-2") and f"{dead} dead" in text
+        assert "peer-3 considers peer-1 dead" in text and "\\ itself" in text
         assert text.isascii() or unicode
         await pilot.press("down", "down")
         await tell(app, pilot)
-        assert "peer-3 considers peer-1 dead, and last heard from it 70 s" in " ".join(screen(app).split())
+        assert "peer-3 considers peer-1 dead, and last saw it 70 s" in " ".join(screen(app).split())
 
     told = views(5, {3: {1: "dead"}, 2: None}, peer_3={member(1): 70.0})
     play(events(told), story, size=size, unicode=unicode)
@@ -179,7 +196,7 @@ def test_d_shows_only_differences_and_slash_filters_the_observers() -> None:
         await pilot.press("4", "d")
         await tell(app, pilot)
         text = screen(app)
-        assert "! 3 peer-3 ✗" in text and "2 peer-2 does not answer" in text
+        assert row(app, "! 3 peer-3").endswith("✗") and "does not answer" in row(app, "2 peer-2")
         assert "1 peer-1" not in text and "differences only" in text
         await pilot.press("d", "slash", *"er-5", "enter")
         await tell(app, pilot)
@@ -219,7 +236,7 @@ def test_300_peers_scroll_both_ways() -> None:
         await pilot.press("end")
         await tell(app, pilot)
         text = screen(app)
-        assert "300 peer-300" in text and "peer-300 itself" in text
+        assert "300 peer-300" in text and "\\" in row(app, "300 peer-300")
         await pilot.press("up", "left", "left")
         await tell(app, pilot)
         assert "peer-299 considers peer-298 alive; peer-298 considers peer-299 alive" in " ".join(
@@ -247,3 +264,45 @@ def test_the_page_shows_the_round_trips_between_machines() -> None:
         assert message in screen(app)
 
     play(healthy_events({**cluster(), "round_trips": {"each": [], "far": True, "message": message}}), story)
+
+
+def logged(second: int, observer: int, code: str, words: str) -> Event:
+    """A journal entry about peer-12."""
+    is_ring = code.startswith("ring")
+    entry = {
+        "id": f"{observer}-{second}",
+        "time": f"2026-11-21T11:59:{second:02}Z",
+        "node": {"name": f"peer-{observer}"},
+        "kind": "ring" if is_ring else "membership",
+        "code": code,
+        "message": f"peer-12 ([::1]:2) {words}",
+        "about": ["3 replicas instead of 2", "peer-12 joins"] if is_ring else ["peer-12"],
+    }
+    return Event("log", entry)
+
+
+@pytest.mark.parametrize("size", [(80, 24), (160, 48)])
+def test_a_join_a_kill_and_a_return_of_the_twelfth_peer_can_be_followed(size: tuple[int, int]) -> None:
+    """Goal: the peer's row and the newest change are both in view, and "since" is never that of another state."""
+    steps = [
+        ("alive", "ring_joint", "joins the cluster"),
+        ("suspect", "peer_suspect", "is suspect: it did not answer a ping"),
+        ("dead", "peer_dead", "is dead: it stayed silent for too long"),
+        ("alive", "peer_alive", "is alive again: it was restarted"),
+    ]
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("4")
+        for second, (state, code, words) in enumerate(steps):
+            await tell(
+                app, pilot, Event("cluster", cluster(nodes=[*map(node, range(1, 12)), node(12, state)]))
+            )
+            assert f"{state} - " in row(app, "c peer-12")
+            own, other = logged(second, 1, code, words), logged(second + 1, 2, code, words)
+            await tell(app, pilot, own, other)
+            clock = entry_of(own.data).clock
+            assert f"{state} {clock} " in row(app, "c peer-12") and " 0.4 s 12 " in row(app, "c peer-12")
+            assert row(app, clock) == f"{clock} peer-12 {words} (2 peers say so)"
+        assert size[0] == 80 or "joined → suspect → dead → alive" in screen(app)
+
+    play(events(views(12, {})), story, size=size)

@@ -1,5 +1,5 @@
 """The widget that draws the matrix of views: a row for each observer, a column for each observed peer. Only the visible part
-is drawn; the matrix scrolls both ways.
+is drawn; the matrix scrolls both ways. Each row begins with the observer's own state (`changes.COLUMNS`).
 
 A cell is the glyph of a state, reversed where it differs from what most observers believe. "!" above a column and beside a
 row marks a difference in it, so that nothing depends on colour.
@@ -7,8 +7,8 @@ row marks a difference in it, so that nothing depends on colour.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar
 
 from rich.cells import set_cell_size
@@ -23,14 +23,18 @@ from textual.strip import Strip
 
 from peer.status.verdict.opinions import belief
 from tui.clean import clean
-from tui.model import LABELS, LOOKS, labels_of
+from tui.members.changes import COLUMNS, Observed
+from tui.model import DASH, LABELS, LOOKS, labels_of
+from tui.widgets.rows import Cell, Column, fitting
 
 if TYPE_CHECKING:
     from peer.reports.records import View, Views
 
 NAME_MOST = 16
+MIN_GRID_WIDTH = 18
+CAPTION = "what it thinks of peer  "
 ITSELF = "\\"
-NO_VIEW = {False: "does not answer", True: "does not report its view (an older version?)"}
+NO_VIEW = {False: "does not answer", True: "reports no view"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +62,8 @@ class Shown:
     found: Differing
     rows: Sequence[int]
     columns: Sequence[int]
+    observed: Mapping[str, Observed] = field(default_factory=dict)
+    """By id."""
 
 
 def _labels(views: Sequence[View]) -> list[str]:
@@ -143,7 +149,17 @@ class Matrix(ScrollView, can_focus=True):
 
     @property
     def _side(self) -> int:
-        """Columns left of the first cell: mark, label, name."""
+        """The width left of the first cell."""
+        return self._name_width + sum(width + 1 for _, width in self._facts) + 1
+
+    @property
+    def _facts(self) -> list[tuple[Column[Observed], int]]:
+        """The columns that fit between the names and the cells, with their widths."""
+        return fitting(COLUMNS, self._room.width - self._name_width - MIN_GRID_WIDTH)
+
+    @property
+    def _name_width(self) -> int:
+        """The width of mark, label and name."""
         longest = max((len(view["name"]) for view in self._shown.views), default=0) if self._shown else 0
         return 2 + (len(self._labels[0]) if self._labels else 1) + 1 + min(longest, NAME_MOST) + 1
 
@@ -151,12 +167,12 @@ class Matrix(ScrollView, can_focus=True):
     def _step(self) -> int:
         """Columns from one cell to the next: 2, with a blank between them, if all cells fit like that, else 1."""
         columns = len(self._shown.columns) if self._shown else 0
-        return 2 if self._side + 2 * columns <= self._room.width else 1
+        return 2 if self._side + 2 * columns - 1 <= self._room.width else 1
 
     def _resize(self) -> None:
         """Tell the scroll view how large the whole matrix is."""
         if self._shown is not None:
-            width = self._side + self._step * len(self._shown.columns)
+            width = self._side + self._step * (len(self._shown.columns) - 1) + 1
             size = Size(width, self._head + len(self._shown.rows))
             if size != self.virtual_size:
                 self.virtual_size = size
@@ -186,13 +202,18 @@ class Matrix(ScrollView, can_focus=True):
     def _seen(self, shown: Shown) -> range:
         """The columns that are visible now, as indices into `shown.columns`."""
         first = max(0, self.scroll_offset.x // self._step)
-        most = max(0, (self._room.width - self._side) // self._step)
+        most = max(0, (self._room.width - self._side - 1) // self._step + 1)
         return range(first, min(first + most, len(shown.columns)))
 
     def _heading(self, shown: Shown, y: int) -> list[tuple[str, str]]:
         """Line `y` above the rows, as (words, style): labels of the columns, or the marks of differences."""
         marks, step = y == self._head - 1, self._step
-        cells = [("seen by".ljust(self._side) if marks else " " * self._side, "bright_black")]
+        if marks:
+            titles = self._fact_cells(lambda fact: (fact.title, "bold"))
+            cells = [(set_cell_size("    peer", self._name_width), "bold"), *titles]
+        else:
+            caption = CAPTION if y == 0 and len(CAPTION) <= self._side else ""
+            cells = [(caption.rjust(self._side), "dim")]
         for column in self._seen(shown):
             member = shown.columns[column]
             disputed = shown.views[member]["id"] in shown.found.disputed
@@ -211,13 +232,15 @@ class Matrix(ScrollView, can_focus=True):
         one = shown.views[member]
         odd = any((one["id"], other) in shown.found.odd for other in shown.found.disputed)
         name = set_cell_size(
-            clean(one["name"], unicode=self.unicode), self._side - 4 - len(self._labels[member])
+            clean(one["name"], unicode=self.unicode), self._name_width - 4 - len(self._labels[member])
         )
         here = number == self._at[0] and self.has_focus
         style = " ".join(
             filter(None, ("bold" if here else "", "yellow" if odd or one["believes"] is None else ""))
         )
         cells = [(f"{'!' if odd else ' '} {self._labels[member]} {name} ", style)]
+        peer = shown.observed.get(one["id"])
+        cells += self._fact_cells(lambda fact: fact.cell(peer) if peer else (DASH, ""))
         if one["believes"] is None:
             at = " " if not here else "_"
             return [
@@ -235,6 +258,13 @@ class Matrix(ScrollView, can_focus=True):
             if step > 1:
                 cells.append((" ", ""))
         return cells
+
+    def _fact_cells(self, cell_of: Callable[[Column[Observed]], Cell]) -> list[Cell]:
+        cells = []
+        for fact, width in self._facts:
+            words, style = cell_of(fact)
+            cells.append((set_cell_size(words.rjust(width) if fact.right else words, width) + " ", style))
+        return [*cells, (" ", "")]
 
     def _cell(self, one: View, member: str) -> tuple[str, str]:
         """The glyph and colour of the observer's opinion of a member."""

@@ -56,7 +56,7 @@ def _name(row: PeerRow) -> Cell:
     return (f"{row.peer.name} <", "bold") if row.peer.node.get("self") else (row.peer.name, "")
 
 
-def _heard(row: PeerRow) -> Cell:
+def last_seen(row: PeerRow) -> Cell:
     """How long ago the reporting peer last heard from this one, including the age of the report. "itself" for the
     reporting peer; a dash if unknown."""
     if row.peer.node.get("self"):
@@ -98,7 +98,7 @@ PEER_COLUMNS: Sequence[Column[PeerRow]] = (
     Column("zone", 8, 4, _plain(lambda peer: peer.node["zone"] or DASH), grows=True),
     Column("used/free", 16, 1, _plain(_used), right=True),
     Column("share", 6, 2, _plain(lambda peer: share_words(peer.node.get("share"))), right=True),
-    Column("last seen", 10, 1, _heard, right=True),
+    Column("last seen", 10, 1, last_seen, right=True),
     Column("version", 7, 3, _plain(lambda peer: peer.node["version"] or DASH)),
     Column("notes", 20, 5, _notes, grows=True),
 )

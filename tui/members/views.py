@@ -1,4 +1,4 @@
-"""Page 4: which peers consider each other alive, as a matrix, and its differences in words."""
+"""Page 4: the state of each peer in gossip, what the peers think of each other, and the latest changes."""
 
 from __future__ import annotations
 
@@ -14,24 +14,32 @@ from peer.base.words import names
 from peer.status.verdict.opinions import belief, sides
 from tui import reading
 from tui.clean import clean
-from tui.members.matrix import Differing, Matrix, Shown, differing, only_differences
+from tui.journal import Entry
+from tui.members.changes import Observed, changes_in, histories, state_word
+from tui.members.matrix import ITSELF, Differing, Matrix, Shown, differing, only_differences
+from tui.members.peers import peer_rows
 from tui.model import LOOKS, age_words
 from tui.page import Page, matches
 from tui.state import State
+from tui.widgets.newest import Newest
 
 if TYPE_CHECKING:
     from peer.reports.records import View
 
+SWIM = "SWIM: peers ping each other. One that stays silent is suspect, and then dead."
 MEANING = (
-    'Each row is the view of one peer, each column one peer as the others see it. "!" marks a row or a column with a view'
-    " that deviates from most.\n\n"
+    'State, "since" and "last seen" are the view of the peer in the top line; "since" is a dash if the journal does not'
+    " reach back that far. A peer raises its incarnation to refute a suspicion, or to spread other news about itself. A"
+    " restart resets it.\n\n"
+    'In the grid, each row is the view of one peer, and each column one peer as the others see it. "!" marks a view that'
+    " deviates from most. "
     "Views may differ for some seconds, until gossip has spread. If they differ for longer, the network between two peers"
     " is broken, or a process stands still."
 )
 
 
 class Gossip(Page):
-    """A summary in words, the matrix, and the pair of peers under the cursor. The filter selects observers by name."""
+    """The matrix, the pair under its cursor, a summary, and the latest changes. The filter selects observers by name."""
 
     TITLE: ClassVar[str] = "Gossip"
     MEANING: ClassVar[str] = MEANING
@@ -45,27 +53,50 @@ class Gossip(Page):
         self._found = Differing()
         self._seen: tuple[object, ...] = ()
         self._only = False
+        self._journal_seen: object = None
+        self._changes: list[Entry] = []
+        self._histories: dict[str, list[Entry]] = {}
+
+    @property
+    def has_news(self) -> bool:
+        return True
 
     def compose(self) -> ComposeResult:
-        """Yield the summary, the round trips, the legend, the matrix and the details of the pair under the cursor."""
-        yield Static(id="views-summary")
-        yield Static(id="views-round-trips")
-        yield Static(id="views-legend")
+        """What changes its height stands below the matrix, so that the rows keep their places."""
+        yield Static(SWIM, id="views-swim")
         yield Matrix(id="views-matrix")
         yield Static(id="views-pair")
+        yield Static(id="views-summary")
+        yield Static(id="views-round-trips")
+        yield Newest(id="views-changes")
 
     def on_mount(self) -> None:
-        """Tell the matrix whether it may use Unicode, and draw the legend."""
         self.query_one(Matrix).unicode = self.unicode
-        self.query_one("#views-legend", Static).update(self._legend())
+        self.query_one(Newest).border_title = "Latest changes "
 
     # --- drawing
 
     def show(self, state: State) -> None:
-        """Draw what the peers believe of each other and where they differ, unless nothing has changed."""
+        if (seen := (state.journal.added, state.answering)) != self._journal_seen:
+            self._journal_seen = seen
+            self._changes = list(changes_in(state.journal))
+            self._histories = histories(list(state.journal), state.answering)
+        self._draw_summary(state)
+        self.set_class(len(state.peers) + 12 <= self.size.height, "roomy")
+        self.query_one(Matrix).show(self._shown(state), dim=state.stale)
+        self._draw_pair()
+        has_machines = state.cluster is not None and "machines" in state.cluster.told
+        machine_of = {peer.name: peer.node["zone"] for peer in state.peers if has_machines}
+        if self._changes:
+            self.query_one(Newest).show_entries(self._changes, machine_of)
+        else:
+            self.query_one(Newest).update("No recent join, failure or return is known.", layout=False)
+
+    def _draw_summary(self, state: State) -> None:
+        """Say where the views differ, unless nothing has changed."""
         round_trips = state.cluster.told.get("round_trips") if state.cluster is not None else None
         times = clean(round_trips["message"], unicode=self.unicode) if round_trips else ""
-        seen = (state.changed.get("views"), state.stale, self._only, self.filter, times)
+        seen = (state.changed.get("views"), self._only, times)
         if seen == self._seen:
             return
         if state.views is not None and seen[0] != (self._seen[0] if self._seen else None):
@@ -73,6 +104,8 @@ class Gossip(Page):
         self._seen = seen
         opinion = self._told["opinion"]
         colour = {True: "green", False: "bold yellow", None: "bright_black"}[opinion["agree"]]
+        if opinion["agree"] and set(opinion["usual"].values()) - {"alive"}:
+            colour = "bold"  # agreement on a death is no good news
         text = Text()
         for number, sentence in enumerate(opinion["sentences"]):
             text.append("\n" if number else "")
@@ -83,55 +116,73 @@ class Gossip(Page):
         line = self.query_one("#views-round-trips", Static)
         line.update(Text(times))
         line.display = bool(times)
-        self.query_one(Matrix).show(self._shown(), dim=state.stale)
-        self._draw_pair()
 
-    def _shown(self) -> Shown:
+    def _shown(self, state: State) -> Shown:
         """The rows and columns that the filter and "differences only" leave."""
         views = self._told["views"]
         everybody = range(len(views))
         rows, columns = only_differences(views, self._found) if self._only else (everybody, everybody)
         kept = [row for row in rows if matches(self.filter, views[row]["name"])]
-        return Shown(views, self._found, kept, columns)
+        observed = {
+            row.id: Observed(row, self._histories.get(row.peer.name, ()), state.wall())
+            for row in peer_rows(self.top, state.peers)
+        }
+        return Shown(views, self._found, kept, columns, observed)
 
     def _legend(self) -> Text:
         """The glyph and the word of each state, and the mark of a difference."""
         text = Text()
         for look in LOOKS.values():
             text.append(look.sign(self.unicode), style=look.colour)
-            text.append(f" {look.word}  ")
+            text.append(f" {state_word(look.word)}  ")
         return text.append("! differs", style="bold yellow")
 
     def _draw_pair(self) -> None:
         """Show the details of the pair of peers under the matrix's cursor."""
         pair = self.query_one(Matrix).pair
         text = self._pair(*pair) if pair is not None else Text()
-        self.query_one("#views-pair", Static).update(text, layout=False)
+        if (line := self.query_one("#views-pair", Static)).content != text:
+            line.update(text)
+        self.call_after_refresh(self._share_height)
+
+    def _share_height(self) -> None:
+        """Give the latest changes the lines that the matrix does not need."""
+        matrix, changes = self.query_one(Matrix), self.query_one(Newest)
+        texts = sum(
+            child.outer_size.height for child in self.displayed_children if child not in (matrix, changes)
+        )
+        needed = matrix.virtual_size.height + matrix.scrollbar_size_horizontal
+        changes.styles.height = max(1, self.size.height - texts - needed)
 
     def _pair(self, one: View, member: str) -> Text:
         """Describe what the observer `one` and the peer with the id `member` believe of each other, and what the others
-        believe of `member`. If reported, also say when `one` last heard from it. Only a short note if the two are the
-        same peer, or the observer's view is unknown."""
+        believe of `member`. If reported, also say when `one` last heard from it. The legend if the two are the same
+        peer, as they are at first."""
         views = self._told["views"]
         other = next(view for view in views if view["id"] == member)
         name = clean(other["name"], unicode=self.unicode)
         mine = clean(one["name"], unicode=self.unicode)
         if one["id"] == member:
-            return Text(f"{mine} itself")
+            return Text.assemble(self._legend(), f"  {ITSELF} itself")
         if one["believes"] is None:
             why = "does not report its view" if one.get("answers") else "does not answer"
             return Text(f"{mine} {why}: its view of {name} is not known", style="yellow")
         state = belief(one, member) or "unknown"
         text = Text(f"{mine} considers {name} ")
-        text.append(state, style=f"bold {LOOKS[state].colour}")
+        text.append(state_word(state), style=f"bold {LOOKS[state].colour}")
         if (heard_s := (one["heard_s"] or {}).get(member)) is not None:
-            text.append(f", and last heard from it {age_words(heard_s)} before this report")
+            text.append(f", and last saw it {age_words(heard_s)} before this report")
         back = belief(other, one["id"])
         text.append(
-            f"; {name} considers {mine} {back}" if back is not None else f"; the view of {name} is not known"
+            f"; {name} considers {mine} {state_word(back)}"
+            if back is not None
+            else f"; the view of {name} is not known"
         )
         others = sides([view for view in views if view is not one], member)
-        words = [f"{names([view['name'] for view in ones])}: {state}" for state, ones in reversed(others)]
+        words = [
+            f"{names([view['name'] for view in ones])}: {state_word(state)}"
+            for state, ones in reversed(others)
+        ]
         if words:
             text.append("\nothers  " + clean("; ".join(words), unicode=self.unicode))
         return text

@@ -16,6 +16,8 @@ SAME_S = 30.0
 """Another peer's equal message is folded into the first one if it comes within this time."""
 LOOKED_MOST = 300
 SEVERAL = {
+    "peer_joins": "join the cluster",
+    "peer_leaves": "leave the cluster",
     "peer_suspect": "are suspect",
     "peer_dead": "are dead",
     "peer_left": "have stopped",
@@ -36,11 +38,21 @@ class FoldedEntry:
 class Newest(Static):
     """Shows as many of the newest lines as it has rows."""
 
+    _lines: Sequence[FoldedEntry] = ()
+
     def show(self, journal: Journal, machine_of: Mapping[str, str] | None = None) -> None:
         """Draw as many lines as fit, folded from the journal's newest LOOKED_MOST entries. `machine_of`: by the name of
         a peer."""
-        lines = by_machine(folded(journal.newest(LOOKED_MOST), LOOKED_MOST), machine_of or {})
-        self.update(entry_lines(lines[-max(self.size.height, 1) :]), layout=False)
+        self.show_entries(journal.newest(LOOKED_MOST), machine_of or {})
+
+    def show_entries(self, entries: Sequence[Entry], machine_of: Mapping[str, str]) -> None:
+        """Like `show`, for a selection of entries."""
+        self._lines = by_machine(folded(entries, LOOKED_MOST), machine_of)
+        self.on_resize()
+
+    def on_resize(self) -> None:
+        if self._lines:
+            self.update(entry_lines(self._lines[-max(self.size.height, 1) :]), layout=False)
 
 
 def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:

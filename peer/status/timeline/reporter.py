@@ -84,7 +84,9 @@ class Reporter:
         elif before == "alive":
             code, happened = "peer_restarted", "was restarted"
         elif before:
-            code, happened = "peer_alive", "is alive again"
+            # Without a restart, only the member's own refutation overrules a suspicion or a death.
+            how = "it refuted the suspicion" if view.boot == boot else "it was restarted"
+            code, happened = "peer_alive", f"is alive again: {how}"
         else:
             return
         who = f"{view.label} ({address_text(view.host, view.peer_port)})"

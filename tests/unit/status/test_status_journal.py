@@ -93,6 +93,17 @@ def test_each_change_of_a_member_state_is_recorded_once() -> None:
     assert {entry.about for entry in journal.since((0, 0), 10)} == {("peer-2",)}
 
 
+def test_a_refutation_and_a_return_after_a_restart_are_told_apart() -> None:
+    journal = Journal(Clock(), 1)
+    reporter = Reporter(journal)
+    for view in (member("suspect"), member("alive"), member("suspect"), member("alive", 2)):
+        reporter.member(view)
+    assert [entry.message for entry in journal.since((0, 0), 10) if entry.code == "peer_alive"] == [
+        "peer-2 (h:2) is alive again: it refuted the suspicion",
+        "peer-2 (h:2) is alive again: it was restarted",
+    ]
+
+
 def test_a_ring_change_is_recorded_with_its_purpose_and_its_completion() -> None:
     """Goal: the journal says what a change of the ring does, and when it is complete."""
     journal = Journal(Clock(), 1)

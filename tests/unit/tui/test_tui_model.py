@@ -21,7 +21,7 @@ from tui import reading
 from tui.dashboard.circle import Arc, draw, texture_of
 from tui.dashboard.reasons import reason_lines
 from tui.dashboard.ringview import health_around
-from tui.members.peers import PEER_COLUMNS, PeerRow, _heard
+from tui.members.peers import PEER_COLUMNS, PeerRow, last_seen
 from tui.model import (
     Cluster,
     age_words,
@@ -46,7 +46,7 @@ def test_verdict_tolerance_epoch_and_peers_are_read_from_a_healthy_cluster() -> 
         ("2", "peer-2", "alive"),
         ("3", "peer-3", "alive"),
     ]
-    assert seen.peers[0].node["self"] and _heard(PeerRow(seen.peers[0], True, 0.0))[0] == "itself"
+    assert seen.peers[0].node["self"] and last_seen(PeerRow(seen.peers[0], True, 0.0))[0] == "itself"
 
 
 def test_degraded_cluster_gives_reasons() -> None:
