@@ -306,3 +306,16 @@ def test_a_join_a_kill_and_a_return_of_the_twelfth_peer_can_be_followed(size: tu
         assert size[0] == 80 or "joined → suspect → dead → alive" in screen(app)
 
     play(events(views(12, {})), story, size=size)
+
+
+def test_without_colours_the_word_dead_stays_bright(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NO_COLOR", "1")
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("4")
+        await tell(app, pilot, Event("views", views(3, {})))
+        lines = app.screen._compositor.render_strips()
+        (style,) = [segment.style for line in lines for segment in line if "✗ dead" in segment.text]
+        assert style and style.color and min(style.color.get_truecolor()) > 128
+
+    play(healthy_events(cluster(nodes=[node(1), node(2, "dead"), node(3)])), story)
