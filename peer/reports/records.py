@@ -303,7 +303,8 @@ class Reason(TypedDict):
     """Without `node`: the peer or disk that it is about, as the message names it."""
     case: NotRequired[str]
     """Tells some forms of a fault apart: `all_files` or `encrypted_files` if no peer has the master key, `comparing`
-    for two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy."""
+    for two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy,
+    `starting` for the comparisons that follow a start."""
 
 
 class Partitions(TypedDict):
@@ -383,9 +384,9 @@ class Redundancy(TypedDict):
     lacking: Count
     """About how many objects do not; 0 if that is not known. After damage it counts chunks or rows."""
     moving: NotRequired[bool]
-    """True if only their new owners lack them, and the former ones still have their copies."""
+    """True during a planned change, while the former owners and holders still have their copies and fragments."""
     besides_moving: NotRequired[str]
-    """In place of `moving`, if running peers lack or may lack some copies for another reason: a clause that says so."""
+    """In place of `moving`, if the move is stalled, or copies may be missing for another reason: a clause that says so."""
     objects: Count
     """About how many there are; 0 until that is counted."""
     left_s: Amount | None

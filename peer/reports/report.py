@@ -49,6 +49,12 @@ class HealingReport(TypedDict, total=False):
     """Whether some of those chunks may be on too few machines until it has them."""
     relocating: bool
     """Whether it only takes copies over from members, which keep them until then. Absent before 0.31."""
+    starting: bool
+    """Whether it has just started, and the ring has not changed since. This and the next two are absent before 0.33."""
+    admitted: list[str]
+    """The members that it has just seen enter the ring."""
+    kept_holders: bool
+    """Whether it knows that no member has gone, and no seat was vacant, since all fragments were last in place."""
     moving_s: float | None
     """About how long `merging` and `fetching` still take; None while that is not known."""
     bytes_per_s: int

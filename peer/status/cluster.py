@@ -25,13 +25,15 @@ from peer.status.nodes import list_nodes
 from peer.status.overview import Overview
 from peer.status.placement.ringview import RingView
 from peer.status.poller import ReportPoller
+from peer.status.summary import facts
 from peer.status.tolerance.after_change import describe_tolerance
 from peer.status.tolerance.reach import cut_from
 from peer.status.tolerance.zones import RealZonesEpoch, find_strays
 from peer.status.verdict import opinions
 from peer.status.verdict.assessment import Partitions
 from peer.status.verdict.health import verdict
-from peer.status.verdict.losses import all_answer
+from peer.status.verdict.losses import all_answer, losses
+from peer.status.verdict.redundancy import Redundancy
 from ring.epoch import Epoch
 from ring.members import Member
 
@@ -252,6 +254,12 @@ class ClusterView:
         self._next_verdict_s = began_s + min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - began_s))
         return health
 
+    def is_only_moving(self, snapshot: Snapshot, health: records.Health) -> bool:
+        """As `facts.is_only_moving`, without the cost of the whole overview."""
+        redundancy = Redundancy(snapshot, self._partitions.coded(snapshot), ring=self._ring).to_map()
+        needed = {"redundancy": redundancy, "losses": losses(snapshot), "nodes": self._nodes(snapshot)}
+        return facts.is_only_moving(cast(records.ClusterFacts, {**health, **needed}))
+
     @property
     def min_pause_s(self) -> float:
         """How long a loop must still wait before it computes another verdict.
@@ -294,7 +302,7 @@ class ClusterView:
         Raises Unavailable if this peer has left the ring, and NotFound while a change of the ring is removing it.
         """
         me = self.find(self._replica.me)
-        overview = Overview(snapshot, self._partitions, self._replica)
+        overview = Overview(snapshot, self._partitions, self._replica, self._ring)
         health = self.verdict(snapshot)
         uptime_s = round(time.monotonic() - self._started_s, 3)
         return overview.build(

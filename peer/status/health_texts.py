@@ -124,6 +124,8 @@ ORIGINAL_DISKS: Final = (
     "If the data disks are copies or were rolled back, stop Atoll, put the original disks back, and start it again."
     " Keep the present disks: files stored meanwhile are only on them, so download those first."
 )
+STARTING: Final = "starting"
+"""The `case` of the comparisons that every peer makes after its start."""
 MAY_BE_LOST: Final = "may_be_lost"
 """The `case` of damage on so many peers that no good copy may be left."""
 
@@ -951,6 +953,10 @@ def chunks_moving(replicas: int) -> Reason:
     return CHUNKS_MOVING(
         f"new owners still have to fetch the chunks of about {counted(replicas, 'partition replica')}"
     )
+
+
+def checking_after_start() -> Reason:
+    return CHUNKS_MOVING("peers that have just started check that they have all chunks", case=STARTING)
 
 
 def coded_chunks_moving(most_partitions: int) -> Reason:

@@ -79,6 +79,21 @@ class MemberStates:
         return frozenset(member.id for member in self.epoch.everybody if not self.is_living(member.id))
 
     @cached_property
+    def awaited(self) -> frozenset[str]:
+        """The `dead` members that have only just been admitted, so that gossip has yet to hear of them."""
+        admitted = self.dead.intersection(self.healing(self.me).get("admitted", ()))
+        return frozenset(
+            id for id in admitted if self.state(id) == "unknown" and not self.disks.is_unusable(id)
+        )
+
+    @cached_property
+    def is_checking_after_start(self) -> bool:
+        """Whether only peers that have just started fetch chunks. They have forgotten whether the last move has ended."""
+        fetching = [report for m in self.living if (report := self.healing(m.id)).get("fetching")]
+        have_restarted = all(report.get("starting") and not report.get("new") for report in fetching)
+        return bool(fetching) and have_restarted and self.epoch.kind == "final"
+
+    @cached_property
     def disks(self) -> Disks:
         return Disks(self.epoch.members, self.infos, {member.id for member in self.answering})
 

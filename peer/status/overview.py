@@ -12,7 +12,7 @@ from peer.reports.advice import advice, for_services
 from peer.status import distances, node_status, precautions
 from peer.status.capacity import database_disks, explain, memory, room, shortage
 from peer.status.members import Snapshot
-from peer.status.placement.ringview import epoch_of
+from peer.status.placement.ringview import RingView, epoch_of
 from peer.status.reasons import hanging
 from peer.status.summary.facts import Refused, removable
 from peer.status.timeline import growth
@@ -29,7 +29,10 @@ from peer.status.verdict.redundancy import Redundancy
 class Overview:
     """Builds one answer. `partitions` counts the partitions that are available, or would be without some members."""
 
-    def __init__(self, snapshot: Snapshot, partitions: Partitions, replica: Replica) -> None:
+    def __init__(
+        self, snapshot: Snapshot, partitions: Partitions, replica: Replica, ring: RingView | None = None
+    ) -> None:
+        self._ring = ring
         self._snapshot = snapshot
         self._partitions = partitions
         self._replica = replica
@@ -59,7 +62,7 @@ class Overview:
     ) -> records.ClusterFacts:
         snapshot, epoch = self._snapshot, self._snapshot.epoch  # the present version of the ring
         can_remove_dead_members = removable(health["reasons"])
-        redundancy = Redundancy(snapshot, self._fragments, can_remove_dead_members)
+        redundancy = Redundancy(snapshot, self._fragments, can_remove_dead_members, self._ring)
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": iso_time(self._replica.env.wall_us()),

@@ -18,6 +18,7 @@ adoption        makes new rows for chunks whose database was lost
 
 transition      a change of the ring: moves partitions to their new owners, and ends the joint epoch
 merging         how a new owner takes over registers from the old ones
+witness         remembers for status whether the last changes were planned
 eviction        removes members that have been dead for too long
 departure       stops this peer when the ring has removed it
 mirror          when one of two members may go on without the other

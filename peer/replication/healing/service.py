@@ -34,11 +34,13 @@ from peer.replication.healing.release import Release
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.healing.transition import Holding, Transition
+from peer.replication.healing.witness import Witness
 from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
 from peer.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.hashing import partition_of
+from ring.table import Table
 from ring.zones import spreads
 
 log = logging.getLogger(__name__)
@@ -78,6 +80,8 @@ class Healing:
         self._storage = storage
         self._is_spreading = False  # whether what it fetches may be on too few machines until then
         self._is_rebuilding = False  # whether what it fetches may lack a copy until then
+        self._fetched_table: Table | None = None  # the present table, once nothing is left to fetch
+        self._witness = Witness(replica.epochs.current, replica.env.now())
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
         self._boots: dict[str, int | None] = {}  # also of suspected members; None for dead ones
         self.workers = Workers(env, replica.notes, replica.throttle)
@@ -205,12 +209,18 @@ class Healing:
             self._is_spreading |= spreads(before, self._replica.epoch.table, self._replica.zones)
 
     def _note_rebuilding(self) -> None:
-        self._is_rebuilding |= not self._replica.epochs.earlier.keeps_all_copies(self._replica.epoch)
+        epoch = self._replica.epoch
+        self._witness.note(epoch, self._replica.env.now())
+        if epoch.table != self._fetched_table:  # otherwise it needs nothing from a member that has gone
+            self._fetched_table = None
+            self._is_rebuilding |= not self._replica.epochs.earlier.keeps_all_copies(epoch)
 
     def _is_relocating(self, *, has_work: bool) -> bool:
         """A rebuild stays one through further changes of the ring, until a report finds no work left."""
         if not has_work:
             self._is_rebuilding = False
+            if (epoch := self._replica.epochs.current) is not None and epoch.kind == "final":
+                self._fetched_table = epoch.table
             return False
         if self.recovery.unfinished:
             return False
@@ -378,6 +388,7 @@ class Healing:
             "bytes_per_s": self._replica.throttle.bandwidth.bytes_per_s,
             "workers": [status.to_map() for status in self.workers.statuses()],
         }
+        report.update(self._witness.report(self._replica.env.now()))
         if self._is_spreading and report["fetching"]:
             report["spreading"] = True
         if self._is_relocating(has_work=bool(report["merging"] or report["fetching"])):

@@ -30,9 +30,7 @@ class RingView:
     def to_map(self, snapshot: Snapshot, earlier: Sequence[tuple[int, Table]] = ()) -> records.Ring:
         """`earlier`: past tables, newest first, each with the tag of the last epoch that had it."""
         epoch = snapshot.epoch
-        if self._epoch is not epoch:
-            self._epoch, self._static_part, self._gained_partitions = epoch, None, _gained_partitions(epoch)
-        pending = self._pending_bitmap(snapshot)
+        pending = self.pending_bitmap(snapshot)
         former = _just_replaced(snapshot, earlier) if any(pending) else None
         if self._static_part is None or ("former" in self._static_part) != (former is not None):
             self._static_part = _static_part(epoch, former)
@@ -41,8 +39,10 @@ class RingView:
             ring["pending"] = b64encode(pending).decode()
         return ring
 
-    def _pending_bitmap(self, snapshot: Snapshot) -> bytearray:
+    def pending_bitmap(self, snapshot: Snapshot) -> bytearray:
         """The partitions whose metadata or chunks a new owner has yet to fetch."""
+        if self._epoch is not (epoch := snapshot.epoch):
+            self._epoch, self._static_part, self._gained_partitions = epoch, None, _gained_partitions(epoch)
         pending = 0
         for member in snapshot.epoch.members:
             pending |= int.from_bytes(self._pending_on(member.id, snapshot), "little")

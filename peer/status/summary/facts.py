@@ -14,6 +14,8 @@ MOVING_CODES: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
 )
 """The health codes of a cluster that is repairing or moving data by itself."""
+PLANNED_CODES: Final = MOVING_CODES | {"leaving", "peer_down"}
+"""The health codes that a planned change can cause. If a fault causes one of them, `redundancy` has no `moving`."""
 RESTORE_CODES: Final = frozenset({"restoring", "restore_stopped"})
 TOO_FEW_CODES: Final = frozenset({"too_few_peers", "seats_vacant"})
 LOW_TOLERANCE_CODES: Final = TOO_FEW_CODES | {"no_machine_may_fail", "no_failures_tolerated"}
@@ -39,13 +41,15 @@ def codes_of(reasons: Iterable[Reason]) -> set[str]:
 def is_only_moving(cluster: ClusterFacts) -> bool:
     """Whether a planned move is all that makes the cluster degraded. People are then told "moving"; scripts are not."""
     if (
-        cluster["verdict"] != "degraded"
+        cluster.get("verdict") != "degraded"
         or "redundancy" not in cluster
         or not cluster["redundancy"].get("moving")
         or ("losses" in cluster and cluster["losses"]["checking"])  # its code is "catching_up", too
     ):
         return False
-    return codes_of(cluster["reasons"]) <= {"ring_changing", "chunks_moving", "catching_up", "leaving"}
+    codes = codes_of(cluster["reasons"])
+    # Peers before 0.33 also report `moving` if a joining member has died.
+    return codes <= PLANNED_CODES and ("peer_down" not in codes or may_be_starting(cluster))
 
 
 def message_of(cluster: ClusterFacts, code: str) -> str:
@@ -93,6 +97,8 @@ def dead_machines(cluster: ClusterFacts) -> list[str]:
 
 def down_for_s(cluster: ClusterFacts) -> dict[str, float | None]:
     """The dead machines and then the other disks or peers that are down, each with the seconds since its last contact."""
+    if is_only_moving(cluster):  # a peer that is about to join is not down
+        return {}
     machines, is_unavailable = dead_machines(cluster), cluster.get("verdict") == "unavailable"
     durations: dict[str, float | None] = dict.fromkeys(machines)
     for node in cluster["nodes"]:

@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING, Final
 from peer.base.bandwidths import bandwidth_text
 from peer.base.words import counted, names, with_verb
 from peer.reports.disk_fault import DATABASE_IS_OLDER
-from peer.status.health_texts import KEY_LOST_FOR_ALL, KEY_LOST_FOR_ENCRYPTED, MAY_BE_LOST, MIRROR_COMPARING
+from peer.status.health_texts import (
+    KEY_LOST_FOR_ALL,
+    KEY_LOST_FOR_ENCRYPTED,
+    MAY_BE_LOST,
+    MIRROR_COMPARING,
+    STARTING,
+)
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
 from peer.status.summary.causes import disks, machine_names, one_of, places, subject_of, unwritable_disks
@@ -324,6 +330,8 @@ def pieces_text(cluster: ClusterFacts) -> str:
 def repair_text(cluster: ClusterFacts) -> str:
     if facts.is_only_moving(cluster):
         return "data is being moved"
+    if {reason.get("case") for reason in cluster["reasons"]} == {STARTING}:
+        return "copies are compared after a start"
     return "data is being moved or recoded" if "coding" in cluster else "copies are being made"
 
 

@@ -91,7 +91,7 @@ def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
 def _for_changes(cluster: ClusterFacts) -> Title | None:
     """The title while the cluster grows, shrinks or repairs itself."""
     codes = codes_of(cluster["reasons"])
-    if codes <= {*MOVING_CODES, *TOO_FEW_CODES, "leaving"}:
+    if facts.is_only_moving(cluster) or codes <= {*MOVING_CODES, *TOO_FEW_CODES, "leaving"}:
         if leaving := cluster.get("leaving"):
             return _working(f"while {with_verb(disks(cluster, leaving), 'leaves', 'leave')}")
         if joining := cluster.get("joining"):
@@ -131,7 +131,8 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
 def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
     """The causes worth naming, the worst first. Serious causes hide all minor ones. Minor causes come from the warnings
     only if the cluster has no reason at all."""
-    reasons = [reason for reason in cluster["reasons"] if reason["code"] not in CODES_WITHOUT_CAUSE]
+    harmless = facts.PLANNED_CODES if facts.is_only_moving(cluster) else CODES_WITHOUT_CAUSE
+    reasons = [reason for reason in cluster["reasons"] if reason["code"] not in harmless]
     warnings = [
         warning
         for warning in cluster["warnings"]

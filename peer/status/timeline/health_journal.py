@@ -12,12 +12,15 @@ from typing import NoReturn
 
 from peer.base.words import counted
 from peer.jobs.loops import every
+from peer.replication.healing.witness import START_S
 from peer.replication.replica import Replica
 from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
 from peer.status.disks import problem_text
+from peer.status.health_texts import STARTING
 from peer.status.members import Snapshot
 from peer.status.node_status import DISK_CODES, is_skewed
+from peer.status.summary.facts import PLANNED_CODES, codes_of
 from peer.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.verdict.clocks import skew_of
 
@@ -25,6 +28,18 @@ EVERY_S = 5.0
 REASONS_MOST = 3
 """An entry about the verdict names at most this many reasons."""
 LEVELS: dict[str, Level] = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
+START_CODES = PLANNED_CODES | {"silent", "no_quorum", "fragments_unreadable", "too_few_peers", "not_ready"}
+"""The health codes of a cluster whose peers have yet to find each other."""
+
+
+def _is_start(snapshot: Snapshot, health: Health) -> bool:
+    """Whether all running peers have just started, and nothing is known to have failed."""
+    reports = (snapshot.info(member.id) for member in snapshot.answering)
+    return (
+        codes_of(health["reasons"]) <= START_CODES
+        and all(snapshot.state(member) == "unknown" for member in snapshot.dead)
+        and all(report.get("process", {}).get("uptime_s", START_S) < START_S for report in reports)
+    )
 
 
 class HealthJournal:
@@ -64,18 +79,26 @@ class HealthJournal:
         snapshot = self._cluster.snapshot()
         self._note_disks(snapshot)
         health = self._cluster.verdict(snapshot)
-        self._note_verdict(health)
+        self._note_verdict(snapshot, health)
         self._note_recoding(health.get("coding"), snapshot.epoch.order)
         self._note_clocks(snapshot)
         self._note_backups(snapshot)
 
-    def _note_verdict(self, health: Health) -> None:
-        """Write an entry if the verdict has changed. A change of its reasons alone gets none."""
+    def _note_verdict(self, snapshot: Snapshot, health: Health) -> None:
+        """Write an entry if the verdict has changed, or a start or a move has turned into a fault."""
         verdict = health["verdict"]
-        if verdict == self._last_verdict:
+        state: str = verdict
+        if verdict == "degraded" and self._cluster.is_only_moving(snapshot, health):
+            state = "moving data"
+        elif verdict != "healthy" and self._last_verdict in ("", STARTING) and _is_start(snapshot, health):
+            state = STARTING
+        if state == self._last_verdict:
             return
-        self._last_verdict = verdict
-        message = f"the cluster is {verdict}"
+        self._last_verdict = state
+        message = f"the cluster is {state}"
+        if state != verdict:
+            self._journal.note(INFO, RING, f"verdict_{verdict}", message)
+            return
         if reasons := [reason["message"] for reason in health["reasons"]]:
             message += ": " + "; ".join(reasons[:REASONS_MOST])
         if len(reasons) > REASONS_MOST:

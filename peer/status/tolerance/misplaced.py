@@ -50,7 +50,7 @@ def members_with_misplaced(cluster: MemberStates) -> frozenset[str]:
     return members if len(down) > 1 else members - down
 
 
-def may_have_unrecorded_misses(cluster: MemberStates) -> bool:
+def may_have_unrecorded_misses(cluster: MemberStates, not_dead: frozenset[str] = frozenset()) -> bool:
     """Whether a member may have missed a write of which no record is left.
 
     If B misses a write, the member A that coordinated it keeps a hint. A drops hints if it has too many, or if its disk is
@@ -59,7 +59,7 @@ def may_have_unrecorded_misses(cluster: MemberStates) -> bool:
     """
     reports = [cluster.healing(member.id) for member in cluster.living]
     lost_ago_s = [ago_s for report in reports if (ago_s := report.get("dropped_s")) is not None]
-    lost_ago_s += _seconds_since_seatless_died(cluster)
+    lost_ago_s += _seconds_since_seatless_died(cluster, cluster.dead - not_dead)
     if not lost_ago_s:
         return False
     last_loss_ago_s = min(lost_ago_s)
@@ -68,7 +68,7 @@ def may_have_unrecorded_misses(cluster: MemberStates) -> bool:
     return not have_all_compared_since
 
 
-def _seconds_since_seatless_died(cluster: MemberStates) -> list[float]:
+def _seconds_since_seatless_died(cluster: MemberStates, dead: frozenset[str]) -> list[float]:
     """For each dead member without a seat, how long ago it died. The hints that it kept count as lost since then.
 
     Suppose that A has no seat, keeps a hint that B lacks a fragment, and dies. Every seat is still filled, so all would
@@ -79,5 +79,5 @@ def _seconds_since_seatless_died(cluster: MemberStates) -> list[float]:
         return []
     # If gossip has no view of a member, this peer has not heard of it for as long as it has been running.
     uptime_s = cluster.info(cluster.me).get("process", {}).get("uptime_s", 0.0)
-    views = (cluster.views.get(member) for member in cluster.dead if not seats.seats_of(member))
+    views = (cluster.views.get(member) for member in dead if not seats.seats_of(member))
     return [uptime_s if view is None else view.last_heard_s for view in views]

@@ -163,7 +163,8 @@ def tolerance(failures: int | None) -> str:
 
 
 def _tolerance_of(cluster: ClusterFacts) -> str:
-    peers = None if is_tolerance_unknown(cluster) and not down_names(cluster) else cluster.get("tolerates")
+    is_any_absent = down_names(cluster) or queries.may_be_starting(cluster)
+    peers = None if is_tolerance_unknown(cluster) and not is_any_absent else cluster.get("tolerates")
     if not is_by_machine(cluster) or not peers:
         return tolerance(peers)
     machines = cluster["machines"].get("tolerates", 0)

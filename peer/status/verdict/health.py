@@ -104,16 +104,13 @@ def _advise_rezoning(cluster: Assessment, warnings: list[Reason]) -> None:
 
 def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
     """While peers are joining and no other member is down, advise waiting instead of adding or starting peers."""
-    absent, newly_admitted = peer_remedies.absent(snapshot), snapshot.epoch.joining
+    absent, newly_admitted = peer_remedies.absent(snapshot), snapshot.epoch.joining | snapshot.awaited
     if not absent <= newly_admitted or any(map(snapshot.disks.is_unusable, absent)):
         return  # an established member is down, or a new one has a bad disk: waiting cures neither
     # These include the peers that still wait to be admitted.
     running_joiners = list(map(snapshot.display_name, machines.joining(snapshot)))
-    is_ring_changing = snapshot.epoch.kind == "joint"
     # A new member of which gossip has not heard yet counts as down, but is probably just starting.
-    absent_are_starting = (
-        bool(absent) and is_ring_changing and all(snapshot.state(member) == "unknown" for member in absent)
-    )
+    absent_are_starting = bool(absent) and all(snapshot.state(member) == "unknown" for member in absent)
     for fault in faults:
         if running_joiners and fault["code"] in CURED_BY_GROWTH:
             fault.update(texts.wait_for_join(running_joiners, are_seen=True))

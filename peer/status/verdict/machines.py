@@ -38,12 +38,13 @@ def machine_states(
         peers = [node for node in nodes if node["zone"] == name]
         unused_disks = [disk for (machine, _), disk in snapshot.disks.others.items() if machine == name]
         is_down = all(node["standing"]["down"] for node in peers)
+        is_awaited = all(node["id"] in snapshot.awaited for node in peers)
         is_last_with_master_key = keyless.needs({node["id"] for node in peers})
         machines.append(
             {
                 "name": name,
                 "word": _state_text(peers, unused_disks),
-                "look": URGENT if is_down else _severity(peers, unused_disks),
+                "look": URGENT if is_down and not is_awaited else _severity(peers, unused_disks),
                 "down": is_down,
                 "may_fail": name not in needed_for_data and not is_last_with_master_key,
                 "other_disks": sorted(unused_disks, key=lambda disk: disk["path"]),
@@ -61,7 +62,7 @@ def _state_text(peers: Sequence[Node], unused_disks: Sequence[Disk]) -> str:
     """The state that a machine's peers share, or else a count such as "1 of 4 down" or "3 of 4 well"."""
     states = Counter(node["standing"]["word"] for node in peers)
     usual_state, _ = states.most_common(1)[0]
-    down = sum(node["standing"]["down"] for node in peers)
+    down = sum(node["standing"]["down"] and node["standing"]["look"] == URGENT for node in peers)
     unwell = sum(node["standing"]["look"] != FINE for node in peers)
     bad_unused = sum(disk["look"] != FINE for disk in unused_disks)
     only_unused_are_bad = bad_unused and not unwell
@@ -112,11 +113,12 @@ def queued(snapshot: Snapshot) -> list[str]:
 
 
 def joining(snapshot: Snapshot) -> list[str]:
-    """The living members that the current change of the ring adds, followed by those that are `queued`."""
+    """The living or awaited members that the current change of the ring adds, followed by those that are `queued`."""
     epoch, names = snapshot.epoch, []
     is_ring_changing = epoch.kind == "joint"
     if is_ring_changing:
-        new = ((member.name, member.zone) for member in snapshot.living if member.id in epoch.joining)
+        ids = epoch.joining - (snapshot.dead - snapshot.awaited)
+        new = ((member.name, member.zone) for member in epoch.members if member.id in ids)
         names = _peers_or_machines(snapshot, new, {member.zone for member in epoch.previous_members})
     return list(dict.fromkeys((*names, *queued(snapshot))))
 

@@ -17,14 +17,18 @@ from typing import Literal, NamedTuple
 
 from peer.base.pace import longest
 from peer.base.words import counted, listed, names
+from peer.replication.agreement.epochs import tag_of
 from peer.reports import records
 from peer.reports.report import WorkerReport
 from peer.status.health_texts import rough_duration
 from peer.status.members import Snapshot
 from peer.status.node_status import full_database_disk
+from peer.status.placement.ringview import RingView
 from peer.status.reasons import read_only
 from peer.status.tolerance.coding import Coded
-from peer.status.verdict import work
+from peer.status.tolerance.misplaced import may_have_unrecorded_misses
+from peer.status.tolerance.recoding import CODER
+from peer.status.verdict import machines, work
 from peer.status.verdict.rules import unhealed
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
@@ -50,12 +54,19 @@ class Lack(NamedTuple):
 class Redundancy:
     """Compares the copies that the ring requires with what the living peers report."""
 
-    def __init__(self, snapshot: Snapshot, coded: Coded | None = None, removable: bool = False) -> None:
+    def __init__(
+        self,
+        snapshot: Snapshot,
+        coded: Coded | None = None,
+        removable: bool = False,
+        ring: RingView | None = None,
+    ) -> None:
         """`coded` is the state of erasure coding, if any. `removable` says whether the dead members may be removed."""
         self._snapshot, self._epoch = snapshot, snapshot.epoch
         self._is_ring_changing = snapshot.epoch.kind == "joint"
         self._back = "back or removed" if removable else "back"
         self._coded = coded
+        self._ring = ring or RingView()
         self._a_copy = "one of their copies" if coded is None else "a copy or a fragment"
         self._healing = {member.id: snapshot.healing(member.id) for member in snapshot.living}
         self._limits = {
@@ -68,6 +79,8 @@ class Redundancy:
         counted_partitions = self._sum("counted")  # those whose objects the peers have counted
         self._per_partition = self._sum("objects") / counted_partitions if counted_partitions else 0.0
         self.objects = round(self._per_partition * self._partitions)
+        # These have no copies to lose. An empty cluster admits a member without a joint epoch.
+        self._joining = self._epoch.joining if self.objects else self._epoch.joining | snapshot.awaited
 
     def to_map(self) -> records.Redundancy:
         """The API's record. Its message names only the worst cause of missing copies."""
@@ -89,8 +102,8 @@ class Redundancy:
             "left_s": None if left_s is None else round(left_s, 1),
             "message": message or f"Every object {complete}.",
         }
-        if self._coded is None and self._is_planned_move():
-            if gaps := self._gaps_besides_move():
+        if self._is_planned_move():
+            if gaps := self._gaps_besides_move() or self._stall():
                 answer["besides_moving"] = gaps
             else:
                 answer["moving"] = True
@@ -99,19 +112,49 @@ class Redundancy:
         return answer
 
     def _is_planned_move(self) -> bool:
-        """Whether data is being moved, and all members that had copies are in service."""
-        movers, snapshot = self._movers(), self._snapshot
-        if not movers or not all(self._healing[member].get("relocating") for member in movers):
+        """Whether a change is under way that rebuilds nothing, and all members that had copies are in service."""
+        snapshot = self._snapshot
+        if not self._is_changing() or self._may_rebuild() or self._too_few_peers() or self._sum("missing"):
             return False
-        if self._too_few_peers() or self._sum("missing") or snapshot.hints_dropped:
+        if may_have_unrecorded_misses(snapshot, not_dead=snapshot.awaited):
             return False
-        failed = snapshot.non_voting | snapshot.read_only | snapshot.hanging
-        return failed.issubset(self._epoch.joining)  # these have no copies to lose
+        return (snapshot.non_voting | snapshot.read_only | snapshot.hanging) <= self._joining
+
+    def _is_changing(self) -> bool:
+        """A change begins before its first mover reports, and ends some time after the last one is done."""
+        snapshot = self._snapshot
+        if self._is_ring_changing or self._epoch.unsettled or self._joining or machines.leaving(snapshot):
+            return True
+        if any(snapshot.healing(member).get("new") for member in snapshot.behind):
+            return True
+        return bool(self._movers()) and not snapshot.is_checking_after_start
+
+    def _may_rebuild(self) -> bool:
+        epoch, before = self._epoch, self._epoch.previous
+        if before and (before.width < epoch.table.width or len(epoch.everybody) > len(epoch.members)):
+            return True
+        if not all(self._healing[member].get("relocating") for member in self._movers()):
+            return True
+        # One witness is enough: a peer that has started meanwhile cannot know.
+        return self._coded is not None and not any(
+            report.get("kept_holders")
+            and self._snapshot.info(member).get("replication", {}).get("epoch_tag") == tag_of(epoch)
+            for member, report in self._healing.items()
+        )
+
+    def _stall(self) -> str:
+        """Say which members keep the move from going on; "" if none does."""
+        snapshot = self._snapshot
+        stalled = {*snapshot.non_voting, *snapshot.read_only, *snapshot.hanging} - snapshot.awaited
+        for member in self._healing:
+            if any(worker.get("state") == "failing" for worker in self._workers(member, (*MOVING, CODER))):
+                stalled.add(member)
+        return f"the move waits for {names(self._names(stalled))}" if stalled else ""
 
     def _gaps_besides_move(self) -> str:
         """Say which members lack or may lack copies that no former owner keeps for them; "" if none does."""
         snapshot = self._snapshot
-        members = snapshot.lacking_copies - self._epoch.joining
+        members = snapshot.lacking_copies - self._joining
         if incomplete := members & (snapshot.damaged | snapshot.with_missed_writes):
             return f"some lack a copy on {names(self._names(incomplete) or ['a former member'])}"
         if silent := members.intersection(snapshot.silent):
@@ -123,7 +166,7 @@ class Redundancy:
     # --- reasons why copies are missing, the worst first
 
     def _dead_owners(self) -> Lack | None:
-        dead = self._snapshot.dead
+        dead = self._snapshot.dead - self._joining
         if (old_ring := self._epoch.previous) is not None:
             dead = dead.intersection(old_ring.member_ids)  # one that is still joining has no copies to lose
         if not dead:
@@ -158,12 +201,14 @@ class Redundancy:
 
     def _moving_data(self) -> Lack | None:
         merging, fetching = self._sum("merging"), self._sum("fetching")
-        if not (merging or fetching or self._is_ring_changing):
+        if not (merging or fetching or self._is_ring_changing or self._joining):
             return None
+        if self._snapshot.is_checking_after_start:
+            left_s, subject = self._moving_s(), self._with_verb(self._movers(), "has", "have")
+            message = f"{subject} just started, and may lack copies"
+            return Lack(f"{message}{self._time_left_text(left_s, self._healing)}.", left_s=left_s)
         changing = ceil(merging / self._epoch.table.width)  # the owners that stay merge a partition, too
-        pending = 0  # a bitmap, because the sums count a partition once for each new owner
-        for member in self._healing:
-            pending |= int.from_bytes(self._snapshot.info(member).get("pending") or b"", "little")
+        pending = int.from_bytes(self._ring.pending_bitmap(self._snapshot))  # what the Ring pages show
         lacking, left_s = self._objects_in(pending.bit_count() or max(changing, fetching)), self._moving_s()
         subject = f"{self._objects_text(lacking)} are still to be copied to their new owners"
         return Lack(f"{subject}{self._time_left_text(left_s, self._healing)}.", lacking, left_s)
@@ -338,7 +383,7 @@ class Redundancy:
             return "Some objects"
         if not lacking:  # the number is unknown, or rounds to 0
             return f"Some of {self.objects:,} objects"
-        return f"About {lacking:,} of {max(self.objects, lacking):,} objects"
+        return "All objects" if lacking >= self.objects else f"About {lacking:,} of {self.objects:,} objects"
 
     def _time_left_text(self, left_s: float | None, members: Collection[str]) -> str:
         """The end of a sentence: why these members make no progress, or else the remaining time."""

@@ -165,7 +165,9 @@ def moves(snapshot: Snapshot) -> list[Reason]:
         merging = sum(report.get("merging", 0) for report in healing)
         reasons.append(texts.ring_changing(merging, machines.queued(snapshot)))
     fetching = [report.get("fetching", 0) for report in healing]
-    if any(fetching) and snapshot.has_fragments:
+    if snapshot.is_checking_after_start:
+        reasons.append(texts.checking_after_start())
+    elif any(fetching) and snapshot.has_fragments:
         reasons.append(texts.coded_chunks_moving(min(snapshot.epoch.table.partitions, max(fetching))))
     elif any(fetching):
         reasons.append(texts.chunks_moving(sum(fetching)))
@@ -180,9 +182,12 @@ def unhealed(snapshot: Snapshot) -> list[Reason]:
 def _members_behind(snapshot: Snapshot) -> Iterator[Reason]:
     for member in snapshot.living:
         if member.id in snapshot.behind and not snapshot.disks.is_unusable(member.id):
-            yield (
-                texts.silent(member.name) if member.id in snapshot.silent else texts.catching_up(member.name)
-            )
+            if member.id in snapshot.silent:
+                yield texts.silent(member.name)
+            elif snapshot.healing(member.id).get("starting"):
+                yield texts.catching_up(member.name) | {"case": texts.STARTING}
+            else:
+                yield texts.catching_up(member.name)
 
 
 def _damage(snapshot: Snapshot) -> Iterator[Reason]:

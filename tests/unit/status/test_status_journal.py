@@ -427,10 +427,16 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
                 living=self.alive, answering=(), backups=[], skews=skews, epoch=epoch, disks=disks
             )
 
+        def is_only_moving(self, *_: object) -> bool:
+            return False
+
         def verdict(self, snapshot: Any = None) -> dict[str, Any]:
             return {
                 "verdict": self.word,
-                "reasons": [{"message": f"reason {n}"} for n in range(5 * (self.word != "healthy"))],
+                "reasons": [
+                    {"code": "disk_full", "message": f"reason {n}"}
+                    for n in range(5 * (self.word != "healthy"))
+                ],
             }
 
     cluster = FakeView()

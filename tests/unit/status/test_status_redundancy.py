@@ -71,10 +71,8 @@ def test_the_objects_of_a_dead_peer_lack_a_copy_without_a_time_estimate(epoch: E
     told = judged(epoch, infos(epoch, 2), dead=(2,))
     assert told["lacking"] == pytest.approx(share * OBJECTS, rel=0.02)
     assert (told["whole"], told["left_s"], told["objects"]) == (False, None, OBJECTS)
-    assert (
-        told["message"]
-        == f"About {told['lacking']:,} of 20,480 objects lack one of their copies until p2 is back."
-    )
+    subject = "All" if share == 1 else f"About {told['lacking']:,} of 20,480"
+    assert told["message"] == f"{subject} objects lack one of their copies until p2 is back."
 
 
 def test_no_copy_is_lacking_if_a_drained_peer_is_dead() -> None:
@@ -265,8 +263,7 @@ def test_a_join_stays_a_move_while_peers_catch_up_and_other_gaps_are_named() -> 
 
 
 def test_a_partition_that_three_owners_merge_counts_once() -> None:
-    joint = joint_of(FIVE, drained(FIVE, member(2).id))
-    assert judged(joint, infos(joint, merging=3 * 32))["lacking"] == 32 * 80
+    assert judged(FIVE, infos(FIVE, merging=3 * 32))["lacking"] == 32 * 80
 
 
 @pytest.mark.parametrize(

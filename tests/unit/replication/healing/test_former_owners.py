@@ -71,3 +71,13 @@ def test_a_rebuild_stays_one_through_further_changes_until_all_is_fetched() -> N
         earlier.tables = [(1, Mock(member_ids=owners_before, width=width_before))]
         Healing._note_rebuilding(healing)
         assert Healing._is_relocating(healing, has_work=has_work) == expected
+
+
+def test_the_departure_of_a_former_owner_is_no_rebuild_once_all_is_fetched() -> None:
+    for fetched_in, expected in (("final", True), ("joint", False)):
+        healing = Mock()
+        healing._replica.epoch = healing._replica.epochs.current = Mock(kind=fetched_in)
+        Healing._is_relocating(healing, has_work=False)
+        healing._replica.epochs.earlier.keeps_all_copies.return_value = False
+        Healing._note_rebuilding(healing)
+        assert healing._is_rebuilding != expected

@@ -15,7 +15,16 @@ const COLOURS = "#4e9fe5 #c77dff #2ec4b6 #f28ab2 #a3b18a #f4a259 #8d99ae #b08968
 const LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const SLICES = 256;
 const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
-const MOVE = new Set(["ring_changing", "chunks_moving", "catching_up", "leaving"]);
+const MOVE = new Set([
+  "ring_changing",
+  "chunks_moving",
+  "fragments_moving",
+  "catching_up",
+  "changes_missed",
+  "hints_dropped",
+  "leaving",
+  "peer_down",
+]);
 const UNWRITABLE = ["full", "read-only", "slow"]; // a hanging disk has only the flag "slow"
 
 /** By id, each peer's position, label and colour: those of `atoll top` (`tui/model.py`).
