@@ -16,17 +16,8 @@ from peer.s3.xml import XML_TYPE, document, element
 
 REQUEST_ID = "x-amz-request-id"
 
-CODES: dict[str, tuple[int, str]] = {
-    "AccessControlListNotSupported": (400, "The bucket does not allow ACLs"),
+_PROTOCOL = {
     "AccessDenied": (403, "Access Denied"),
-    "AccessForbidden": (403, "CORSResponse: This CORS request is not allowed."),
-    "AuthorizationHeaderMalformed": (400, "The authorization header is malformed."),
-    "AuthorizationQueryParametersError": (400, "The authorization query parameters are malformed."),
-    "BadDigest": (
-        400,
-        "The Content-MD5 or checksum value that you specified did not match what the server received.",
-    ),
-    "BadRequest": (400, "Bad Request"),
     "BucketAlreadyExists": (
         409,
         "The requested bucket name is not available. The bucket namespace is shared by all users of the system. Please"
@@ -36,106 +27,20 @@ CODES: dict[str, tuple[int, str]] = {
         409,
         "Your previous request to create the named bucket succeeded and you already own it.",
     ),
-    "BucketNotEmpty": (409, "The bucket you tried to delete is not empty."),
-    "ConditionalRequestConflict": (
-        409,
-        "The conditional request cannot succeed due to a conflicting operation against this resource.",
-    ),
-    "EntityTooLarge": (400, "Your proposed upload exceeds the maximum allowed size"),
-    "EntityTooSmall": (400, "Your proposed upload is smaller than the minimum allowed size"),
     "ExpiredToken": (400, "The provided token has expired."),
-    "IllegalVersioningConfigurationException": (
-        400,
-        "The Versioning element must be specified",
-    ),
-    "IncompleteBody": (400, "The request body terminated unexpectedly"),
-    "InsufficientStorage": (507, "There is no room left to store the request."),
     "InternalError": (500, "We encountered an internal error. Please try again."),
     "InvalidAccessKeyId": (403, "The AWS Access Key Id you provided does not exist in our records."),
-    "InvalidArgument": (400, "Invalid Argument"),
-    "InvalidBucketState": (
-        409,
-        "An Object Lock configuration goes with versioning: the request is not valid for the current state of the bucket.",
-    ),
-    "InvalidBucketAclWithObjectOwnership": (
-        400,
-        "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting",
-    ),
-    "InvalidBucketName": (400, "The specified bucket is not valid."),
-    "InvalidDigest": (400, "The Content-MD5 you specified was invalid."),
-    "InvalidEncryptionAlgorithmError": (
-        400,
-        "The encryption request you specified is not valid. The valid value is AES256.",
-    ),
-    "InvalidLocationConstraint": (400, "The specified location-constraint is not valid"),
-    "InvalidPart": (
-        400,
-        "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity"
-        " tag may not match the part's entity tag.",
-    ),
-    "InvalidPartOrder": (
-        400,
-        "The list of parts was not in ascending order. Parts must be ordered by part number.",
-    ),
-    "InvalidPolicyDocument": (400, "Invalid Policy: Invalid JSON or conditions."),
-    "InvalidRange": (416, "The requested range is not satisfiable"),
-    "InvalidRedirectLocation": (400, "The website redirect location is not valid."),
-    "InvalidRequest": (400, "Invalid Request"),
-    "InvalidRetentionPeriod": (
-        400,
-        "The default retention period must be a positive integer of at most 100 years.",
-    ),
-    "InvalidStorageClass": (400, "The storage class you specified is not valid"),
-    "InvalidTag": (400, "The tag provided was not a valid tag."),
-    "InvalidToken": (400, "The provided token is malformed or otherwise invalid."),
     "InvalidURI": (400, "Couldn't parse the specified URI."),
-    "KeyTooLongError": (400, "Your key is too long"),
-    "MalformedPOSTRequest": (400, "The body of your POST request is not well-formed multipart/form-data."),
-    "MalformedPolicy": (400, "Policies must be valid JSON and the first byte must be '{'"),
-    "MalformedTrailerError": (
-        400,
-        "The request contained trailing data that was not well-formed or did not conform to our published schema.",
-    ),
-    "MalformedXML": (
-        400,
-        "The XML you provided was not well-formed or did not validate against our published schema",
-    ),
-    "MaxPostPreDataLengthExceeded": (
-        400,
-        "Your POST request fields preceding the upload file were too large.",
-    ),
-    "MaxMessageLengthExceeded": (400, "Your request was too big."),
-    "MetadataTooLarge": (400, "Your metadata headers exceed the maximum allowed metadata size"),
-    "MethodNotAllowed": (405, "The specified method is not allowed against this resource."),
-    "MissingContentLength": (411, "You must provide the Content-Length HTTP header."),
-    "NoSuchAnnotation": (404, "The specified annotation does not exist."),
     "NoSuchBucket": (404, "The specified bucket does not exist"),
     "NoSuchBucketPolicy": (404, "The bucket policy does not exist"),
     "NoSuchCORSConfiguration": (404, "The CORS configuration does not exist"),
-    "NoSuchConfiguration": (404, "The specified configuration does not exist."),
     "NoSuchKey": (404, "The specified key does not exist."),
     "NoSuchLifecycleConfiguration": (404, "The lifecycle configuration does not exist"),
-    "NoSuchObjectLockConfiguration": (404, "The specified object does not have a ObjectLock configuration"),
-    "NoSuchPublicAccessBlockConfiguration": (404, "The public access block configuration was not found"),
     "NoSuchTagSet": (404, "The TagSet does not exist"),
-    "NoSuchUpload": (
-        404,
-        "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or"
-        " completed.",
-    ),
-    "NoSuchVersion": (404, "The specified version does not exist."),
     "NoSuchWebsiteConfiguration": (404, "The specified bucket does not have a website configuration"),
-    "NotImplemented": (501, "A header you provided implies functionality that is not implemented"),
     "ObjectLockConfigurationNotFoundError": (404, "Object Lock configuration does not exist for this bucket"),
-    "OperationAborted": (
-        409,
-        "A conflicting conditional operation is currently in progress against this resource. Please try again.",
-    ),
-    "OwnershipControlsNotFoundError": (404, "The bucket ownership controls were not found"),
     "PreconditionFailed": (412, "At least one of the pre-conditions you specified did not hold"),
-    "QuotaExceeded": (403, "The quota does not allow this request to store more."),
     "ReplicationConfigurationNotFoundError": (404, "The replication configuration was not found"),
-    "RequestHeaderSectionTooLarge": (400, "Your request header section exceeds the maximum allowed size."),
     "RequestTimeTooSkewed": (
         403,
         "The difference between the request time and the current time is too large.",
@@ -150,16 +55,72 @@ CODES: dict[str, tuple[int, str]] = {
         "The request signature we calculated does not match the signature you provided. Check your key and signing method.",
     ),
     "SlowDown": (503, "Please reduce your request rate."),
-    "UnresolvableGrantByEmailAddress": (
+}
+"""These messages are Amazon's, and part of the protocol: do not reword them. ceph/s3-tests compares that of InvalidURI.
+Programs look for the others in an error's text, such as Terraform's providers for a setting that a bucket lacks."""
+
+CODES: dict[str, tuple[int, str]] = _PROTOCOL | {
+    "AccessControlListNotSupported": (400, "ACLs are off in this bucket. Send none, and use a policy."),
+    "AccessForbidden": (403, "No CORS rule allows this origin, method and headers. Add one to the bucket."),
+    "AuthorizationHeaderMalformed": (400, "Authorization cannot be read. Sign with Signature Version 4."),
+    "AuthorizationQueryParametersError": (400, "The URL's signature cannot be read. Presign it again."),
+    "BadDigest": (400, "The data does not match its checksum or Content-MD5. Send it again."),
+    "BadRequest": (400, "The request cannot be read. Check its URL and headers."),
+    "BucketNotEmpty": (409, "The bucket is not empty. Delete its objects and all their versions first."),
+    "ConditionalRequestConflict": (409, "Another request changed the object meanwhile. Try again."),
+    "EntityTooLarge": (400, "The upload is too large. Send at most MaxSizeAllowed bytes."),
+    "EntityTooSmall": (400, "The upload, or a part of it, is too small. Send at least MinSizeAllowed bytes."),
+    "IllegalVersioningConfigurationException": (400, "Give Status as Enabled or Suspended."),
+    "IncompleteBody": (400, "The body does not have the announced length. Send it again."),
+    "InsufficientStorage": (507, "The cluster is full. Delete data, or add a disk."),
+    "InvalidArgument": (400, "A header or parameter has a wrong value. Check those of the request."),
+    "InvalidBucketState": (409, "Object lock needs versioning. Enable versioning, and leave it enabled."),
+    "InvalidBucketAclWithObjectOwnership": (400, "BucketOwnerEnforced needs a private ACL. Change either."),
+    "InvalidBucketName": (400, "Name the bucket with 3 to 63 lower-case letters, digits, dots and hyphens."),
+    "InvalidDigest": (400, "Give Content-MD5 as the 16 bytes of the digest in base64."),
+    "InvalidEncryptionAlgorithmError": (400, "Give AES256 as the algorithm of encryption."),
+    "InvalidLocationConstraint": (400, "Give a region such as us-east-1 as LocationConstraint, or none."),
+    "InvalidPart": (400, "A listed part is missing, or has another ETag. Compare the list with ListParts."),
+    "InvalidPartOrder": (400, "List the parts by ascending number, each once."),
+    "InvalidPolicyDocument": (
         400,
-        "The email address you provided does not match any account on record.",
+        "Give the form's policy as JSON in base64, with expiration and conditions.",
     ),
+    "InvalidRange": (416, "The range lies outside the object. Check the object's size."),
+    "InvalidRedirectLocation": (400, "Begin the redirect's location with /, http:// or https://."),
+    "InvalidRequest": (400, "The request does not fit this operation. Check its headers and parameters."),
+    "InvalidRetentionPeriod": (400, "Give a default retention from 1 day to 100 years."),
+    "InvalidStorageClass": (400, "Atoll has no such storage class. Use STANDARD."),
+    "InvalidTag": (400, "A tag cannot be stored. Check the length and characters of its key and value."),
+    "InvalidToken": (400, "The session token does not fit this key. Ask for a new temporary key."),
+    "KeyTooLongError": (400, "The key is too long. Use up to 1,024 bytes of UTF-8."),
+    "MalformedPOSTRequest": (400, "The form cannot be read. Send multipart/form-data, with the file last."),
+    "MalformedPolicy": (400, "Write the policy as a JSON object with the field Statement."),
+    "MalformedTrailerError": (400, "The trailer cannot be read. Send the one that x-amz-trailer announces."),
+    "MalformedXML": (400, "The XML does not fit this operation. Check its elements and their values."),
+    "MaxPostPreDataLengthExceeded": (400, "The form's fields before the file are too long. Shorten them."),
+    "MaxMessageLengthExceeded": (400, "The body is too long for this operation. Send less at once."),
+    "MetadataTooLarge": (400, "The x-amz-meta- headers are too long. Keep them within 2 KiB in all."),
+    "MethodNotAllowed": (405, "This method is not allowed here. Check the method, path and version id."),
+    "MissingContentLength": (411, "The body's length is unknown. Send Content-Length."),
+    "NoSuchAnnotation": (404, "Objects have no annotations in Atoll. Use tags or metadata."),
+    "NoSuchConfiguration": (404, "The bucket has no such configuration. Check its id."),
+    "NoSuchObjectLockConfiguration": (404, "This version has no such retention or legal hold. Set it first."),
+    "NoSuchPublicAccessBlockConfiguration": (404, "The bucket has no public access block. Set one first."),
+    "NoSuchUpload": (404, "This upload does not exist, or has ended. Check its id, or start a new one."),
+    "NoSuchVersion": (404, "This version does not exist. ListObjectVersions shows those that do."),
+    "NotImplemented": (501, "This request is not implemented. Atoll's manual lists those that are."),
+    "OperationAborted": (409, "Another request is changing the same bucket or object. Try again."),
+    "OwnershipControlsNotFoundError": (404, "The bucket has no ownership controls. Set them first."),
+    "QuotaExceeded": (403, "The quota is used up. Delete data, or ask an operator for more."),
+    "RequestHeaderSectionTooLarge": (400, "The headers are too long. Send fewer or shorter ones."),
+    "UnresolvableGrantByEmailAddress": (400, "Atoll grants nothing by e-mail address. Use a bucket policy."),
     "XAmzContentSHA256Mismatch": (
         400,
-        "The provided 'x-amz-content-sha256' header does not match what was computed.",
+        "The body does not match x-amz-content-sha256. Sign and send it again.",
     ),
 }
-"""The codes of S3 that Atoll uses: status, and S3's message."""
+"""The codes of S3 that Atoll uses: status, and default message."""
 
 TRANSLATIONS = {
     "InvalidCors": "MalformedXML",
@@ -194,7 +155,7 @@ FIELDS = {
 
 
 class S3Error(AtollError):
-    """An error with S3's code and message. `fields` are further elements of its XML, such as Key."""
+    """An error with S3's code. `fields` are further elements of its XML, such as Key."""
 
     def __init__(self, code: str, message: str | None = None, /, **fields: str | int) -> None:
         """`code` must be a key of `CODES`, which gives the status, and the message if `message` is missing."""
@@ -222,7 +183,7 @@ def translated(error: AtollError) -> S3Error:
 
     Unavailable and Refused become 503 SlowDown, because all clients retry that. A code that is in neither TRANSLATIONS
     nor CODES becomes InvalidRequest, or InternalError for a status from 500. NotFound, Conflict and S3's 409 codes get
-    S3's message, because scripts look for it. Other errors keep their own, which says more.
+    the default message, because scripts look for some. Other errors keep their own, which says more.
     """
     if isinstance(error, S3Error):
         return error

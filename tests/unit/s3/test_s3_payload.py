@@ -333,9 +333,9 @@ def test_a_body_that_has_not_been_read_cannot_be_sealed() -> None:
     async def work() -> None:
         call = call_of("PUT", "/photos/a", {"Content-Length": "5"}, [b"hello"])
         body = S3Body(call, Signed("key", Payload(), False, call.request.headers))
-        with pytest.raises(S3Error, match="terminated unexpectedly"):
+        with pytest.raises(S3Error, match="does not have the announced length"):
             body.seal()
-        with pytest.raises(S3Error, match="too big"):
+        with pytest.raises(S3Error, match="too long for this operation"):
             await body.whole(4)
 
     run(work)
