@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 from peer.access.vocabulary import ACTION, DENIABLE, KEY, LACKING, OF_BUCKET, OF_SENDER, WORKS, names, row_of
-from peer.base.documents import BadDocument, parse_json
+from peer.base.documents import BadDocument, parse_json, read_each
 from peer.errors import Invalid
 from ring.levels import RIGHTS_LEVEL, TLS_VERSION_LEVEL
 
@@ -68,7 +68,7 @@ Fact = Callable[[str], str | tuple[str, ...] | None]
 
 
 class PolicyError(Invalid):
-    """A policy is malformed, or uses what Atoll lacks. The message is S3's."""
+    """A policy is malformed, or uses what Atoll lacks."""
 
 
 class Lacking(PolicyError):
@@ -186,8 +186,14 @@ NEGATED: Final = {
     "ArnNotEquals": "ArnEquals",
     "ArnNotLike": "ArnLike",
 }
-SAMPLES: Final = {"Numeric": "0", "Date": "0", "Bool": "true", "IpAddress": "127.0.0.1", "NotIp": "127.0.0.1"}
-"""Operator prefix -> a sample request value, used to validate the values in a policy."""
+SAMPLES: Final = {
+    "Numeric": ("0", "a number"),
+    "Date": ("0", "a time as in 2027-01-31T12:00:00Z, or Unix seconds"),
+    "IpAddress": ("127.0.0.1", "an address or network, as in 192.0.2.0/24"),
+    "Binary": ("", "base64"),
+    "": ("true", "true or false"),  # Bool and Null; the other operators take any text
+}
+"""Operator prefix -> a sample request value, used to validate the values in a policy, and their accepted form."""
 NULL: Final = "Null"
 FOR_ALL, FOR_ANY = "ForAllValues", "ForAnyValue"
 
@@ -219,12 +225,14 @@ class Condition(NamedTuple):
             raise _unsupported(f"the condition key {key[:80]}", PolicyError if row is None else Lacking)
         if not of_identity and any("${" in value for value in wanted):
             raise _no_variables()
-        sample = next((sample for start, sample in SAMPLES.items() if operator.startswith(start)), "")
+        sample, form = next(SAMPLES[start] for start in SAMPLES if base.startswith(start))
         try:
             for value in wanted:
                 _ = _parse_bool(value) if operator == NULL else TESTS[base](sample, value)
         except (ValueError, KeyError):
-            raise malformed(f"Invalid value in the condition {name[:80]} of {key[:80]}") from None
+            raise malformed(
+                f"Invalid value in the condition {name[:80]} of {key[:80]}: write {form}, not {value[:80]!r}"
+            ) from None
         tagged = lower.startswith((OBJECT_TAG, REQUEST_TAG))  # the names of tags are case-sensitive
         kept = lower.partition("/")[0] + "/" + key.partition("/")[2] if tagged else lower
         if lower == COPY_SOURCE and base.startswith("String"):
@@ -382,8 +390,8 @@ class Policy:
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
         """`principals` maps each name from `names_in` to its id in `RequestedAction.sender`. Raises PolicyError.
         Whether actions exist and can apply is left to `check_actions` and `Statement.check_applies` (new policies)."""
-        document = _document(text)
-        return Policy(tuple(_statement(raw, bucket, principals) for raw in _statements(document)))
+        listed = _statements(_document(text))
+        return Policy(tuple(read_each("Statement", listed, lambda raw: _statement(raw, bucket, principals))))
 
     def judge(self, asked: RequestedAction) -> str | None:
         """Return DENY if a statement denies the action, else ALLOW if one allows it, else None."""
@@ -412,7 +420,8 @@ def check_json(text: str) -> None:
 
 def names_in(text: str) -> set[str]:
     """Return the principals in a policy, except `*`. Raises PolicyError."""
-    return {name for raw in _statements(_document(text)) for name in _principals(raw)[0]} - {EVERYBODY}
+    principals = read_each("Statement", _statements(_document(text)), _principals)
+    return {name for named, _ in principals for name in named} - {EVERYBODY}
 
 
 def malformed(why: str) -> PolicyError:
@@ -433,27 +442,29 @@ def _document(text: str) -> dict[str, Any]:
         raise malformed(f"Policies have up to {MAX_BYTES} bytes")
     try:
         document = json.loads(text)
+    except json.JSONDecodeError as error:
+        raise malformed(f"No valid JSON in line {error.lineno}, column {error.colno}: {error.msg}") from None
     except (ValueError, RecursionError):
         document = None
     if not isinstance(document, dict):
-        raise malformed("Policies must be valid JSON and the first byte must be '{'")
+        raise malformed("A policy is a JSON object with the field Statement")
     _check_fields(document, "Version", "Id", "Statement")
     if document.get("Version", VERSIONS[0]) not in VERSIONS:
-        raise malformed("The policy must contain a valid version string")
+        raise malformed(f'Version names no valid version of the policy language; write "{VERSIONS[0]}"')
     return document
 
 
 def _check_fields(document: Mapping[str, Any], *names: str) -> None:
     if unknown := document.keys() - set(names):
-        raise malformed(f"Unknown field {min(unknown)[:80]}")
+        raise malformed(f"Unknown field {min(unknown)[:80]}; known here: {', '.join(names)}")
 
 
 def check_actions(text: str) -> None:
     """Reject unknown actions in a policy that parses. Only new policies are checked, so that older ones keep working."""
-    for raw in _statements(json.loads(text)):
+    for number, raw in enumerate(_statements(json.loads(text)), 1):
         for action in _field_or_negation(raw, "Action")[0]:
             if action.lower() not in ACTIONS and not _actions_like(action):
-                raise malformed(f"Policy has invalid action: S3 has no {action[:80]}")
+                raise malformed(f"Statement {number}: Policy has invalid action: S3 has no {action[:80]}")
 
 
 def denials_of(text: str) -> str:
@@ -471,11 +482,11 @@ def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
     listed = document.get("Statement")
     listed = [listed] if isinstance(listed, dict) else listed
     if not isinstance(listed, list) or not listed or not all(isinstance(raw, dict) for raw in listed):
-        raise malformed("Missing required field Statement")
-    for raw in listed:
-        _check_fields(
-            raw, "Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"
-        )  # fmt: skip
+        raise malformed("The field Statement must be a list of one or more objects")
+    known = (
+        "Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"
+    )  # fmt: skip
+    read_each("Statement", listed, lambda raw: _check_fields(raw, *known))
     return listed
 
 
@@ -487,14 +498,18 @@ def _statement(raw: dict[str, Any], bucket: str, principals: Mapping[str, str]) 
     if others and effect == ALLOW:
         raise malformed("Allow with NotPrincipal is not supported")
     actions, other_actions = _field_or_negation(raw, "Action")
-    if not all(action == "*" or re.fullmatch(r"s3:[A-Za-z*?]+", action, re.IGNORECASE) for action in actions):
-        raise malformed("Policy has invalid action")
+    for action in actions:
+        if action != "*" and not re.fullmatch(r"s3:[A-Za-z*?]+", action, re.IGNORECASE):
+            raise malformed(f"Policy has invalid action {action[:80]!r}; write one such as s3:GetObject")
     resources, other_resources = _field_or_negation(raw, "Resource")
     for resource in resources:
         if "${" in resource:
             raise _no_variables()
         if not resource.startswith(ARN) or not Pattern(_bucket_of(resource)).matches(bucket):
-            raise malformed(f"Policy has invalid resource: {resource[:200]} is not in the bucket {bucket}")
+            raise malformed(
+                f"Policy has invalid resource: {resource[:200]} is not in the bucket {bucket};"
+                f" write one such as {ARN}{bucket}/*"
+            )
     return Statement(
         effect,
         frozenset(principals.get(name, name) for name in who),
@@ -515,12 +530,12 @@ def _principals(raw: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
     """Return the principals as written, and whether they are negated (NotPrincipal)."""
     others = "NotPrincipal" in raw
     if others == ("Principal" in raw):
-        raise malformed("Missing required field Principal")
+        raise malformed("Give either the field Principal or NotPrincipal")
     value = raw["NotPrincipal" if others else "Principal"]
     if value == EVERYBODY:
         return (EVERYBODY,), others
     if not isinstance(value, dict) or not value:
-        raise malformed("Invalid principal in policy")
+        raise malformed('Invalid principal in policy; write "*" or {"AWS": "arn:aws:iam::TENANT:user/NAME"}')
     if unknown := value.keys() - {"AWS", "CanonicalUser"}:
         raise _unsupported(f"principals of the kind {min(unknown)[:80]}")
     return tuple(name for some in value.values() for name in _strings(some, "principal")), others
@@ -530,25 +545,25 @@ def _field_or_negation(raw: dict[str, Any], name: str) -> tuple[tuple[str, ...],
     """Return the values of a field such as Action or of its negation (NotAction), and whether it is the negation."""
     negated = f"Not{name}" in raw
     if negated == (name in raw):
-        raise malformed(f"Missing required field {name}")
+        raise malformed(f"Give either the field {name} or Not{name}")
     return _strings(raw[f"Not{name}" if negated else name], name.lower()), negated
 
 
 def _strings(value: Any, what: str) -> tuple[str, ...]:
     listed = value if isinstance(value, list) else [value]
     if not listed or not all(isinstance(text, str) and text for text in listed):
-        raise malformed(f"Policy has invalid {what}")
+        raise malformed(f"Policy has invalid {what}; write a text, or a list of one or more texts")
     return tuple(listed)
 
 
 def written_conditions(block: Any) -> Iterator[tuple[str, str, tuple[str, ...]]]:
     """Yield operator, key and values of each condition of a statement. Raises PolicyError."""
     if not isinstance(block, dict) or not all(isinstance(keys, dict) for keys in block.values()):
-        raise malformed("Policy has invalid conditions")
+        raise malformed('Policy has invalid conditions; write Condition as {"OPERATOR": {"KEY": "VALUE"}}')
     for operator, keys in block.items():
         for key, wanted in keys.items():
             listed = wanted if isinstance(wanted, list) else [wanted]
             if not listed or not all(isinstance(value, str | int | float | bool) for value in listed):
-                raise malformed(f"Policy has invalid values of {key[:80]}")
+                raise malformed(f"Policy has invalid values of {key[:80]}; write a text, or a list of texts")
             values = (str(value).lower() if isinstance(value, bool) else str(value) for value in listed)
             yield operator, key, tuple(values)

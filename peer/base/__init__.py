@@ -19,6 +19,7 @@ caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
 denials              warnings about what the Deny statements of a policy leave open
 documents            the reader of the JSON and TOML that people write
+lifecycle_names      S3's names for the fields of lifecycle rules, in errors
 sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
 labels               the storage classes that are kept as labels

@@ -10,12 +10,17 @@ from __future__ import annotations
 import json
 import re
 import tomllib
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import accumulate
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from peer.base.textfile import MAX_BYTES
 from peer.base.uncoded import TOML_LINE, TOML_TWICE
-from peer.errors import Invalid
+from peer.errors import AtollError, Invalid
+
+_Entry = TypeVar("_Entry")
+_Read = TypeVar("_Read")
 
 MAX_DEPTH: Final = 32
 MAX_VALUES: Final = 100_000
@@ -182,3 +187,22 @@ def _bad_syntax(message: str, error: ValueError) -> BadDocument:
 
 def as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
+
+
+@contextmanager
+def located(place: str) -> Iterator[None]:
+    """Begin the message of an error with its place in a document. The error keeps its class and code."""
+    try:
+        yield
+    except AtollError as error:
+        error.args = (f"{place}: {error}",)
+        raise
+
+
+def read_each(noun: str, entries: Iterable[_Entry], read: Callable[[_Entry], _Read]) -> list[_Read]:
+    """Apply `read` to each entry of a list. An error begins with the entry's place, such as `rule 2`."""
+    results = []
+    for number, entry in enumerate(entries, 1):
+        with located(f"{noun} {number}"):
+            results.append(read(entry))
+    return results

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field
 
+from peer.base.documents import read_each
 from peer.base.shapes import about
 from peer.bucketsettings.setting import Change
 from peer.errors import Invalid
@@ -58,8 +59,7 @@ _STORED: Final = ("id", "origins", "methods", "headers", "exposed", "max_age_s")
 
 async def check(wanted: Cors, _: Change) -> str:
     """Return the rules as they are stored."""
-    for rule in wanted.rules:
-        _check(rule)
+    read_each("rule", wanted.rules, _check)
     if not 1 <= len(wanted.rules) <= MOST:
         raise _wrong(f"a bucket has 1 to {MOST} CORS rules")
     return json.dumps([[getattr(rule, name) for name in _STORED] for rule in wanted.rules])
@@ -76,16 +76,14 @@ def _check(rule: CorsRule) -> None:
         raise _wrong("a CORS rule allows at least one origin and one method")
     for method in rule.methods:
         if method not in METHODS:
-            raise Invalid(
-                f"found unsupported HTTP method in CORS config. Unsupported method is {method[:80]}"
-            )
+            raise Invalid(f"a method is one of {', '.join(METHODS)}, not {method[:80]!r}")
     for pattern in (*rule.origins, *rule.headers):
         if pattern.count("*") > 1:
-            raise Invalid(f'"{pattern[:80]}" can not have more than one wildcard')
+            raise Invalid(f"an origin or header has at most one *, unlike {pattern[:80]!r}")
     if not all(name.isascii() and name.isprintable() for name in (*rule.headers, *rule.exposed)):
         raise _wrong("names of headers are ASCII")
     if not 0 <= (rule.max_age_s or 0) <= AGE_MOST_S:
-        raise _wrong(f"the maximum age is 0 to {AGE_MOST_S:,} seconds")
+        raise _wrong(f"max_age_s is a whole number from 0 to {AGE_MOST_S}")
 
 
 def _matches(patterns: list[str], text: str) -> bool:

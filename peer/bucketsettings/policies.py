@@ -11,6 +11,7 @@ from peer.access.identity import need_level
 from peer.access.layers import opened_by
 from peer.access.policy import Policy, check_actions, check_json, malformed, names_in
 from peer.access.rules import BLOCK_POLICY, blocks, owner_of, read_policy
+from peer.base.documents import located
 from peer.bucketsettings.setting import Change, Parts
 from peer.errors import Denied, Invalid, NotFound
 from peer.objects.levels import need
@@ -42,10 +43,11 @@ def checked(text: str, bucket: str, principals: str | None = None, *, new: bool 
     """Return the policy, or raise Invalid. Without `principals`, every name counts as one."""
     policy = read_policy(text, bucket, principals or json.dumps({name: name for name in names_in(text)}))
     check_actions(text)
-    for statement in policy.statements:
-        if new:  # NAMES-3
-            statement.check_obeyed()
-        statement.check_applies(bucket)
+    for number, statement in enumerate(policy.statements, 1):
+        with located(f"Statement {number}"):
+            if new:  # NAMES-3
+                statement.check_obeyed()
+            statement.check_applies(bucket)
     return policy
 
 
@@ -66,4 +68,6 @@ async def _id_of(parts: Parts, name: str) -> str:
             return f"{owner_of(cluster, tenant.id)}/{found.id.hex()}"
     except (NotFound, Invalid, UnicodeEncodeError):  # JSON can hold half of a character, which no name has
         pass
-    raise malformed(f"Invalid principal in policy: {name[:80]}")
+    raise malformed(
+        f"Invalid principal in policy: {name[:80]}; name one that exists, as arn:aws:iam::TENANT:user/NAME or TENANT"
+    )

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct, field
 
+from peer.base.documents import read_each
 from peer.base.shapes import about
 from peer.base.words import is_one_line
 from peer.bucketsettings.setting import Change
@@ -86,17 +87,16 @@ async def check(wanted: Website, change: Change) -> str:
     _check_keys(wanted.index, wanted.error)
     if len(wanted.rules) > RULES_MOST:
         raise Invalid(f"a website has up to {RULES_MOST} routing rules, not {len(wanted.rules)}")
-    for rule in wanted.rules:
-        _check_rule(rule)
+    read_each("rule", wanted.rules, _check_rule)
     stored = msgspec.json.encode(wanted)
     if len(stored) > BYTES_MOST:
         raise Invalid(f"the rules of a website may take {BYTES_MOST >> 10} KiB; shorten them")
-    for rule in wanted.rules:
+    for number, rule in enumerate(wanted.rules, 1):
         if mistake := _mistake_in(rule):
             # Earlier versions stored such rules. A file of `--apply` may repeat them, or its machine would not start.
             _, rights = await change.objects.rights.judging(change.bucket.name, fresh=True)
             if rule not in load(rights.get(NAME, "{}")).rules:
-                raise Invalid(mistake)
+                raise Invalid(f"rule {number}: {mistake}")
     return stored.decode()
 
 

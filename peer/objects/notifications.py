@@ -106,11 +106,10 @@ def _check_count(rules: Sequence[object]) -> None:
 
 
 def _parse_rule(number: int, entry: object) -> Rule:
-    if not isinstance(entry, dict) or (
-        unknown := entry.keys() - {"id", "target", "events", "prefix", "suffix", "service"}
-    ):
+    known = ("id", "target", "events", "prefix", "suffix", "service")
+    if not isinstance(entry, dict) or (unknown := entry.keys() - known):
         what = f"the unknown field {min(unknown)!r}" if isinstance(entry, dict) else "no fields"
-        raise _invalid(f"rule {number} has {str(what)[:80]}")
+        raise _invalid(f"rule {number} has {what[:80]}; it takes {', '.join(known)}")
     events = entry.get("events")
     texts: dict[str, Any] = {"target": entry.get("target")}
     texts |= {name: entry.get(name) or "" for name in ("id", "prefix", "suffix")}
@@ -130,7 +129,8 @@ def check(rules: Sequence[Rule]) -> None:
     """Validate the rules. This does not check whether their targets exist."""
     _check_count(rules)
     for rule in rules:
-        _check_rule(rule)
+        if mistake := _mistake_in(rule):
+            raise _invalid(f"the rule for {_describe(rule)}: {mistake}")
     if len({rule.id for rule in rules}) < len(rules):
         raise _invalid("two rules have the same id")
     if len(msgpack.packb([list(rule) for rule in rules])) > MAX_BYTES:
@@ -146,30 +146,31 @@ def check(rules: Sequence[Rule]) -> None:
 
 def _describe(rule: Rule) -> str:
     """Describe a rule for error messages. Its id would not help, because clients need not give one."""
-    return f"{rule.target} (keys {f'{rule.prefix}*{rule.suffix}'!r})"
+    return f"{repr(rule.target[:80])[1:-1]} (keys {f'{rule.prefix[:80]}*{rule.suffix[:80]}'!r})"
 
 
-def _check_rule(rule: Rule) -> None:
+def _mistake_in(rule: Rule) -> str:
     if not 0 < len(rule.id) <= MAX_ID_LENGTH:
-        raise _invalid(f"an id has 1 to {MAX_ID_LENGTH} characters")
+        return f"an id has 1 to {MAX_ID_LENGTH} characters"
     if TARGET.fullmatch(rule.target) is None:
-        raise _invalid(f"{rule.target[:80]!r} is not a valid target name")
+        return f"{rule.target[:80]!r} is not a valid target name; use lower-case letters, digits and hyphens"
     if rule.service not in (QUEUE, TOPIC, FUNCTION):
-        raise _invalid(f"the service of {rule.id!r} must be {QUEUE}, {TOPIC} or {FUNCTION}")
+        return f"service must be {QUEUE}, {TOPIC} or {FUNCTION}"
     if not rule.events:
-        raise _invalid(f"the rule {rule.id!r} has no events")
+        return f"it has no events; name one, such as {CREATED}:*"
     for event in rule.events:
         family, _, member = event.rpartition(":")
         if member not in (*KINDS.get(family, ()), *(("*",) if family in KINDS else ())):
             known = ", ".join(f"{family}:*" for family in KINDS)
-            raise _invalid(f"{event[:80]!r} is no known event; use {known}, or one of their members")
+            return f"{event[:80]!r} is no known event; use {known}, or one of their members"
     for what in (rule.id, rule.prefix, rule.suffix):
         try:
             size = len(what.encode())
         except UnicodeEncodeError:
-            raise _invalid(f"id, prefix or suffix of {rule.id!r} is not valid Unicode") from None
+            return "its id, prefix or suffix is not valid Unicode"
         if size > KEY_BYTES:
-            raise _invalid(f"a prefix or suffix has at most {KEY_BYTES} bytes")
+            return f"a prefix or suffix has at most {KEY_BYTES} bytes"
+    return ""
 
 
 def _filters_overlap(first: Rule, second: Rule) -> bool:

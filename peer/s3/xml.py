@@ -171,7 +171,9 @@ class Node:
             raise malformed(f"{self.name[:80]} must not have text; it takes {', '.join(names)}")
         for name in self._children:
             if name not in names:
-                raise malformed(f"{self.name[:80]} must not have an element {name[:80]}")
+                raise malformed(
+                    f"{self.name[:80]} must not have an element {name[:80]}; it takes {', '.join(names) or 'none'}"
+                )
 
     def all(self, name: str) -> list[Node]:
         """The direct children with this name, in their order."""

@@ -298,6 +298,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.etag",
         "peer.base.filetimes",
         "peer.base.labels",
+        "peer.base.lifecycle_names",
         "peer.base.pace",
         "peer.runtime.option",
         "peer.runtime.settings",

@@ -245,7 +245,7 @@ class VersionsOfKey:
         return last if self._lifecycle.marker_expired(self._key, last, self._now_us) else None
 
 
-# --- reading rules
+# --- reading rules. `peer.base.lifecycle_names` translates the names of fields in these errors.
 
 
 class _Fields:
@@ -256,9 +256,11 @@ class _Fields:
             raise _invalid(f"{where} must be an object, as in {{}}")
         self.where = where
         self._remaining = dict(raw)
+        self._known: list[str] = []
 
     def take(self, name: str, kind: type, check: Callable[[Any], str] = lambda _: "") -> Any:
         """Pop and validate a field. Return None if it is missing or null."""
+        self._known.append(name)
         value = self._remaining.pop(name, None)
         if value is None:
             return None
@@ -285,15 +287,16 @@ class _Fields:
 
     def end(self) -> None:
         if self._remaining:
-            raise _invalid(f"{self.where} has no field {next(iter(self._remaining))[:80]!r}")
+            unknown = next(iter(self._remaining))[:80]
+            raise _invalid(f"{self.where} has no field {unknown!r}; it takes {', '.join(self._known)}")
 
 
 def _parse_rule(number: int, raw: object) -> Rule:
     fields = _Fields(f"rule {number}", raw)
-    name = fields.take("id", str, lambda value: _length(value, MAX_ID_LENGTH)) or f"rule-{number}"
-    fields.where = f"rule {number} ({name!r})"
+    if name := fields.take("id", str, lambda value: _length(value, MAX_ID_LENGTH)):
+        fields.where += f" ({name!r})"
     enabled = fields.take("enabled", bool)
-    values: dict[str, Any] = {"id": name, "enabled": enabled is not False}
+    values: dict[str, Any] = {"id": name or f"rule-{number}", "enabled": enabled is not False}
     if part := fields.part("filter"):
         prefix = part.take("prefix", str, lambda value: _bytes(value, MAX_KEY_BYTES)) or ""
         values["prefix"] = prefix.encode()

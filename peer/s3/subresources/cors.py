@@ -11,7 +11,8 @@ import re
 
 from aiohttp import web
 
-from peer.bucketsettings.cors import METHODS, NAME, Cors, CorsRule, load
+from peer.base.documents import read_each
+from peer.bucketsettings.cors import AGE_MOST_S, METHODS, NAME, Cors, CorsRule, load
 from peer.s3.answers import xml_answer
 from peer.s3.auth.signature import Headers
 from peer.s3.context import S3Call, S3Context
@@ -98,7 +99,7 @@ async def read(call: S3Call) -> Cors:
     """PutBucketCors."""
     asked = await call.read_xml("CORSConfiguration")
     asked.only("CORSRule")
-    return Cors([_rule(node) for node in asked.all("CORSRule")])
+    return Cors(read_each("Rule", asked.all("CORSRule"), _rule))
 
 
 def _rule(node: Node) -> CorsRule:
@@ -109,7 +110,7 @@ def _rule(node: Node) -> CorsRule:
     )
     age = node.get("MaxAgeSeconds")
     if age is not None and not re.fullmatch("[0-9]{1,9}", age):
-        raise malformed("MaxAgeSeconds is a whole number")
+        raise malformed(f"MaxAgeSeconds is a whole number from 0 to {AGE_MOST_S}")
     return CorsRule(
         id=node.get("ID") or "", origins=origins, methods=methods, headers=headers, exposed=exposed,
         max_age_s=None if age is None else int(age),

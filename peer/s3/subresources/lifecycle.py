@@ -11,6 +11,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from peer.base.documents import read_each
+from peer.base.lifecycle_names import s3_names
 from peer.http.headers import http_time
 from peer.objects.heads import Head
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
@@ -63,9 +65,10 @@ async def read(call: S3Call) -> Lifecycle:
         raise S3Error("InvalidRequest", f"{SMALLEST_MOVED} is {BY_SIZE} or {BY_CLASS}.")
     asked = await call.read_xml("LifecycleConfiguration")
     asked.only("Rule")
-    rules = [_read(node) for node in asked.all("Rule")]
+    rules = read_each("Rule", asked.all("Rule"), _read)
     source = "".join(form for _, form in rules) + (VARIES if smallest == BY_CLASS else "")
-    return Lifecycle.parse({"rules": [rule for rule, _ in rules]}, source)
+    with s3_names():
+        return Lifecycle.parse({"rules": [rule for rule, _ in rules]}, source)
 
 
 def expiration(call: S3Call, head: Head) -> dict[str, str]:
@@ -149,7 +152,7 @@ def _conditions(node: Node) -> dict[str, Any]:
         tag.only("Key", "Value")
     if tags := {tag.need("Key"): tag.need("Value") for tag in node.all("Tag")}:
         if len(tags) < len(node.all("Tag")):
-            raise S3Error("InvalidRequest", "Duplicate Tag Keys are not allowed.")
+            raise S3Error("InvalidRequest", "each Tag of a Filter needs a different Key.")
         found["tags"] = tags
     return found
 
@@ -173,7 +176,7 @@ def _date(node: Node) -> str | None:
     date = node.get("Date")
     midnight = None if date is None else _MIDNIGHT.fullmatch(date.strip())
     if date is not None and midnight is None:
-        raise S3Error("InvalidArgument", "'Date' must be at midnight GMT")
+        raise S3Error("InvalidArgument", f"{node.name}.Date is at midnight UTC, as in 2027-01-31T00:00:00Z.")
     return None if midnight is None else midnight[1]
 
 
@@ -187,7 +190,7 @@ def _numbers(node: Node, names: dict[str, str]) -> dict[str, int]:
             continue
         text = text.strip()
         if not (text.isascii() and text.isdigit() and len(text) <= 18):
-            raise malformed(f"{name} is a whole number")
+            raise malformed(f"{node.name}.{name} is a whole number without a sign, not {text[:80]!r}")
         found[ours] = int(text)
     return found
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from aiohttp import web
 
+from peer.base.documents import read_each
 from peer.objects.notifications import FUNCTION, QUEUE, TOPIC, Rule, id_of
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
@@ -40,13 +41,13 @@ async def read(call: S3Call) -> Sequence[Rule]:
     asked.only(*KINDS, "EventBridgeConfiguration")
     if asked.all("EventBridgeConfiguration"):
         raise S3Error("NotImplemented", "There is no EventBridge here; name a target of Atoll")
-    return [_read(name, node) for name in KINDS for node in asked.all(name)]
+    return [rule for name in KINDS for rule in read_each(name, asked.all(name), _read)]
 
 
-def _read(name: str, node: Node) -> Rule:
-    """Return the rule in an element whose `name` is a key of KINDS. A rule without an Id gets one from `id_of`. Raises
+def _read(node: Node) -> Rule:
+    """Return the rule in an element whose name is a key of KINDS. A rule without an Id gets one from `id_of`. Raises
     S3Error, Invalid."""
-    called, service = KINDS[name]
+    called, service = KINDS[node.name]
     node.only("Id", called, "Event", "Filter")
     arn = node.need(called).strip()
     match = _ARN.fullmatch(arn)
@@ -77,9 +78,7 @@ def _filter(node: Node | None) -> tuple[str, str]:
             rule.only("Name", "Value")
             name = rule.need("Name").strip().lower()
             if name not in ("prefix", "suffix") or name in found:
-                raise S3Error(
-                    "InvalidArgument", "filter rule name must be either prefix or suffix, each once"
-                )
+                raise S3Error("InvalidArgument", "FilterRule.Name is prefix or suffix, each once.")
             found[name] = rule.get("Value") or ""
     return found.get("prefix", ""), found.get("suffix", "")
 

@@ -6,6 +6,7 @@ import re
 
 from aiohttp import web
 
+from peer.base.documents import read_each
 from peer.bucketsettings.website import OtherSite, RoutingRule, Website
 from peer.errors import Invalid
 from peer.s3.answers import xml_answer
@@ -48,7 +49,7 @@ async def read(call: S3Call) -> Website:
         site.redirect_all = OtherSite(host=place.need("HostName"), protocol=place.get("Protocol"))
     if (rules := asked.one("RoutingRules")) is not None:
         rules.only("RoutingRule")
-        site.rules = [_rule(node) for node in rules.all("RoutingRule")]
+        site.rules = read_each("Rule", rules.all("RoutingRule"), _rule)
         if not site.rules:
             raise malformed("RoutingRules lacks RoutingRule")
     return site
@@ -80,5 +81,5 @@ def _rule(node: Node) -> RoutingRule:
 
 def _status(name: str, text: str) -> int:
     if not re.fullmatch("[0-9]{3}", text):
-        raise Invalid(f"{name} is a status of HTTP, not {text[:80]!r}")
+        raise Invalid(f"{name} is an HTTP status of three digits, not {text[:80]!r}")
     return int(text)

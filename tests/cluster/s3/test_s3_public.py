@@ -223,6 +223,8 @@ def test_the_command_line_sets_public_access_cors_and_lifecycle_rules(
     rules = b'{"Rules": [{"ID": "a", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}]}'
     assert atoll("bucket", "lifecycle", box, "--set", "-", stdin=rules).code == 0
     assert atoll("bucket", "lifecycle", box, "-o", "json").json["rules"][0]["expire"] == {"days": 3}
+    wrong = atoll("bucket", "lifecycle", box, "--set", "-", stdin=rules.replace(b"3", b"0"))
+    assert wrong.code == 2 and "rule 1 ('a'): Expiration.Days must be from 1" in wrong.err
 
 
 def test_wildcards_in_a_public_prefix_are_pointed_out(

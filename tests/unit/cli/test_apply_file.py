@@ -80,7 +80,15 @@ MISTAKES = {
     '[buckets.loki]\npolicy.Statement = [{ Effect = "Allow", Principal.AWS = "ann", Action = "s3:Nothing",'
     ' Resource = "arn:aws:s3:::loki/*" }]':
         "policy: ",
-    '[buckets.loki]\ncors.rules = [{ origins = ["*"], methods = ["FETCH"] }]': "Unsupported method is FETCH",
+    '[buckets.loki]\ncors.rules = [{ origins = ["*"], methods = ["FETCH"] }]':
+        "cors: rule 1: a method is one of GET, PUT, HEAD, POST, DELETE, not 'FETCH'",
+    '[buckets.loki]\nexpire = "200000d"': "expire: give at most 100000 days",
+    '[buckets.loki]\nlock = { mode = "governance", days = 1.5 }': "lock: days: give",
+    "[buckets.loki]\nquota_objects = true": "quota_objects: give",
+    '[buckets.loki]\nnotify = [{ to = "a" }, { to = "b", suffix = 1 }]': "notify: rule 2: suffix: give a text",
+    '[buckets.loki]\nnotify = { to = "A" }': "the rule for A (keys '*'): 'A' is not a valid target name; use",
+    '[buckets.loki]\nnotifications.rules = [{ to = "a" }]': "rule 1 has the unknown field 'to'; it takes id, target",
+    '[buckets.loki]\nlifecycle.rules = [{ expire.weeks = 1 }]': "rule 1: expire has no field 'weeks'; it takes days, date",
     "[buckets.loki]\ntagging = { team = 1 }": "tagging: the document: tags is missing",
     '[buckets.loki]\nnotify = [{ to = "a" }, { to = "b" }]': "match the same change",
     '[buckets.loki]\nnotify = { to = "a", events = "get" }': "give put, delete, expire",

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any, Final, NoReturn, cast
 
 import msgspec
 
 from peer.api.arguments import decode
-from peer.base.documents import RepeatedKey, parse_json
+from peer.base.documents import RepeatedKey, parse_json, read_each
+from peer.base.lifecycle_names import s3_names
 from peer.bucketsettings import policies
 from peer.bucketsettings.setting import Change, Setting
 from peer.bucketsettings.table import (
@@ -25,6 +26,7 @@ from peer.bucketsettings.table import (
     VERSIONING,
 )
 from peer.errors import Invalid
+from peer.objects.lifecycle.rules import MAX_DAYS
 from peer.objects.versions.locks import Default
 from peer.runtime.option import parse_time
 from tools.cli.apply.tables import Table, as_flag, as_text, converted, error_context, suggestion, type_name
@@ -95,7 +97,10 @@ def _lock(value: Any) -> bool | Json:
             f'give true, or a table as in {{ mode = "governance", days = 30 }}, not {type_name(value)}'
         )
     _reject_unknown(value, options)
-    given = {key: converted(options[key], item) for key, item in value.items()}
+    given = {}
+    for key, item in value.items():
+        with error_context(key):
+            given[key] = converted(options[key], item)
     return Default(**{"mode": "", "days": 0, "years": 0} | given).check()._asdict()
 
 
@@ -107,7 +112,7 @@ def _expand(key: str, value: Any, bucket: str) -> Any:
             raise Invalid('give true or false without quotes, or how the public keys begin, as in "site/"')
         return bucket_settings.public_policy(bucket, "" if value is True else value)
     if key == "notify":
-        return {"rules": [_notification(item) for item in (value if isinstance(value, list) else [value])]}
+        return {"rules": read_each("rule", value if isinstance(value, list) else [value], _notification)}
     if value in ("none", "never"):
         return False
     days = 0.0
@@ -115,6 +120,8 @@ def _expand(key: str, value: Any, bucket: str) -> Any:
         days = parse_time(value) / DAY_S if isinstance(value, str) else 0.0
     if days < 1 or days % 1:
         raise Invalid('give whole days in quotes, as in "30d", or "never"')
+    if days > MAX_DAYS:
+        raise Invalid(f'give at most {MAX_DAYS} days, or "never"')
     return {"rules": [{"id": "expire", "expire": {"days": int(days)}}]}
 
 
@@ -123,9 +130,13 @@ def _notification(given: Any) -> Json:
         raise Invalid('give tables as in [{ to = "hooks", events = "put", suffix = ".jpg" }]')
     _reject_unknown(given, ("to", "events", "prefix", "suffix"))
     events = given.get("events", option_keys(bucket_settings.notify)["events"].default)
-    listed = ",".join(map(as_text, events if isinstance(events, list) else [events]))
-    rule = {key: as_text(given[key]) for key in ("prefix", "suffix") if key in given}
-    return rule | {"target": as_text(given["to"]), "events": bucket_settings.events_in(listed)}
+    with error_context("events"):
+        listed = ",".join(map(as_text, events if isinstance(events, list) else [events]))
+        rule: dict[str, Any] = {"events": bucket_settings.events_in(listed)}
+    for key, field in (("to", "target"), ("prefix", "prefix"), ("suffix", "suffix")):
+        with error_context(key):
+            rule[field] = as_text(given.get(key, ""))
+    return rule
 
 
 def _reject_unknown(given: Json, known: Any) -> None:
@@ -150,11 +161,12 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
         raise Invalid(
             f"give a table, a text with a JSON object, or false to remove it, not {type_name(given)}"
         )
-    if setting.name in _FROM_AWS and _FROM_AWS[setting.name][0] in given:
+    if is_aws := setting.name in _FROM_AWS and _FROM_AWS[setting.name][0] in given:
         given = _FROM_AWS[setting.name][1](given)
     if setting is POLICY and "policy" not in given:
         given = {"policy": json.dumps(given)}
-    value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
+    with s3_names() if is_aws else nullcontext():
+        value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
     if setting is LIFECYCLE and (warnings := list(null_warnings(given))):

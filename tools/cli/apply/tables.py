@@ -12,9 +12,9 @@ from typing import Any
 
 import click
 
-from peer.base.documents import BadDocument, parse_toml
+from peer.base.documents import BadDocument, located, parse_toml
 from peer.base.textfile import read_text
-from peer.errors import AtollError, Invalid
+from peer.errors import Invalid
 from tools.clikit.session import read_secret
 
 
@@ -42,12 +42,10 @@ def heading(kind: str, name: str) -> str:
 def error_context(location: str) -> Iterator[None]:
     """Prefix the message of any error with `location`. An AtollError keeps its class and code."""
     try:
-        yield
+        with located(location):
+            yield
     except click.UsageError as cause:
         raise Invalid(f"{location}: {cause.message}") from None
-    except AtollError as cause:
-        cause.args = (f"{location}: {cause}",)
-        raise
 
 
 class Table:
@@ -60,6 +58,7 @@ class Table:
             )
         self._folder = folder
         self.values: dict[str, Any] = {}
+        self._written: dict[str, str] = {}
         known = list(known)
         for written, value in given.items():
             key = written.replace("_", "-")
@@ -70,13 +69,14 @@ class Table:
             if key not in known:
                 raise Invalid(_unknown_key_message(kind, name, written, value, known))
             self.values[key] = value
+            self._written[key] = written
 
     def options(self, options: Mapping[str, click.Option]) -> dict[str, Any]:
         """Convert the keys that are command options. The result is keyed by parameter name."""
         parsed = {}
         for key, option in options.items():
             if key in self.values:
-                with error_context(key):
+                with error_context(self._written[key]):
                     parsed[str(option.name)] = converted(option, self.values[key])
         return parsed
 
@@ -94,11 +94,11 @@ class Table:
         """The text in the file `WORD-file`, or in the variable `WORD-env`; None if neither is given."""
         self.at_most_one(file := f"{word}-file", variable := f"{word}-env")
         if file in self.values:
-            with error_context(file):
+            with error_context(self._written[file]):
                 return read_secret(str(self.path(file)))
         if variable not in self.values:
             return None
-        with error_context(variable):
+        with error_context(self._written[variable]):
             name = as_text(self.values[variable])
             if value := os.environ.get(name, "").strip():
                 return value

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, time
 from typing import Any
 
+from peer.base.documents import read_each
 from peer.errors import Invalid
 
 Json = Mapping[str, Any]
@@ -36,14 +37,32 @@ def cors_to_aws(cors: Json) -> Json:
 def cors_from_aws(given: Json) -> Json:
     """The CORS rules of `aws s3api put-bucket-cors` as the API takes them. Raises Invalid."""
     rules = _listed(_only(given, "the document", "CORSRules"), "CORSRules")
-    return {"rules": [_renamed(rule, "a rule", _CORS, "AllowedMethods", "AllowedOrigins") for rule in rules]}
+    return {"rules": read_each("rule", rules, _cors_rule)}
+
+
+def _cors_rule(given: Any) -> Json:
+    """Checks the types, too, because a peer's error would have the API's names."""
+    rule = _renamed(given, "a rule", _CORS, "AllowedMethods", "AllowedOrigins")
+    for name, value in given.items():
+        if name == "MaxAgeSeconds":
+            fits, form = (
+                type(value) is int and 0 <= value <= 999_999_999,
+                "a whole number from 0 to 999999999",
+            )
+        elif name == "ID":
+            fits, form = type(value) is str, "a text"
+        else:
+            fits, form = type(value) is list and all(type(text) is str for text in value), "a list of texts"
+        if not fits:
+            raise Invalid(f"{name} is {form}, not {value!r:.80}", code="InvalidArgument")
+    return rule
 
 
 def lifecycle_from_aws(given: Json) -> Json:
     """The rules of `aws s3api put-bucket-lifecycle-configuration` as the API takes them. Raises Invalid."""
     # The size has no effect, because Atoll has no transitions.
     given = _only(given, "the document", "Rules", "TransitionDefaultMinimumObjectSize")
-    return {"rules": [_rule(rule) for rule in _listed(given, "Rules")]}
+    return {"rules": read_each("rule", _listed(given, "Rules"), _rule)}
 
 
 def _rule(given: Any) -> Json:
@@ -97,7 +116,7 @@ def _day(given: Any) -> str:
             return when.date().isoformat()
     except (ValueError, TypeError, OverflowError, OSError):
         pass
-    raise Invalid(f"a Date is at midnight UTC, as in 2027-01-31T00:00:00Z, not {str(given)[:80]}")
+    raise Invalid(f"Expiration.Date is at midnight UTC, as in 2027-01-31T00:00:00Z, not {str(given)[:80]}")
 
 
 def _only(given: Any, what: str, *names: str) -> Json:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import click
 from click.core import ParameterSource
 
 from peer.base.denials import policy_warnings
-from peer.base.documents import BadDocument, parse_json
+from peer.base.documents import BadDocument, located, parse_json
+from peer.base.lifecycle_names import s3_names
 from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
@@ -58,9 +59,11 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
     `-o json` prints the rules in the form that --set reads.
     """
     rules = None if source is None else _read(source, '{"rules": [...]}')
-    if rules is not None and "Rules" in rules:
-        rules = _converted(lifecycle_from_aws, rules, f"lifecycle rules of {name}")
-    with connect() as client:
+    is_aws = "Rules" in (rules or {})
+    if rules and is_aws:
+        with located(f"lifecycle rules of {name}"):
+            rules = lifecycle_from_aws(rules)
+    with connect() as client, s3_names() if is_aws else nullcontext():
         if remove or rules is not None:
             client.set_lifecycle(name, rules)
             note(f"the lifecycle rules of {name} were {'removed' if remove else 'set'}")
@@ -212,7 +215,8 @@ def cors(name: str, source: str | None, remove: bool) -> None:
         return
     rules = None if source is None else _read(source, '{"CORSRules": [...]}')
     if rules is not None and "rules" not in rules:
-        rules = _converted(cors_from_aws, rules, f"CORS rules of {name}")
+        with located(f"CORS rules of {name}"):
+            rules = cors_from_aws(rules)
     _change(profile, name, "cors", rules)
     emit_done()
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
@@ -444,13 +448,6 @@ def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
     text = f"{len(before) - len(after)} of {count_text(len(before), 'rule')} of {name} removed"
     changed = sum(rule not in before for rule in after)
     return f"{text}; {count_text(changed, 'rule')} kept with fewer events" if changed else text
-
-
-def _converted(convert: Callable[[Json], Json], given: Json, about: str) -> Json:
-    try:
-        return convert(given)
-    except Invalid as error:
-        raise Invalid(f"{about}: {error}") from None
 
 
 # Earlier peers have policy and CORS rules only on their S3 port.
