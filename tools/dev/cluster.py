@@ -238,9 +238,13 @@ class DevCluster:
         self._reap(peer)
 
     async def revive(self, peer: Peer, deadline_s: float) -> None:
-        """Start a dead peer, and wait until each peer is ready, dead, or unready only for a full disk. Raises DevError
-        if this one dies, or after `deadline_s` seconds."""
+        """Start a dead peer, and `wait_for` it."""
         self._spawn(peer)
+        await self.wait_for(peer, deadline_s)
+
+    async def wait_for(self, peer: Peer, deadline_s: float) -> None:
+        """Wait until each peer is ready, dead, or unready only for a full disk. Raises DevError if this one dies, or
+        after `deadline_s` seconds."""
         try:
             async with asyncio.timeout(deadline_s):
                 await self._all_ready()

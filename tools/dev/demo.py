@@ -13,13 +13,14 @@ import tempfile
 import textwrap
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
-from peer.base.words import seconds_text
+from peer.base.words import counted, listed, seconds_text
 from peer.client import AsyncClient, AtollError, ClusterInfo, NotFound
 from tools.clikit.exits import sentence
 from tools.clikit.output import size_text, write
@@ -27,8 +28,12 @@ from tools.dev.cluster import DevCluster, Peer
 from tools.dev.layout import DevError, Layout, check_ports, free_port
 from tools.dev.run import signals, unless
 
-PEERS = 3
-FILE_BYTES = 8 << 20
+T = TypeVar("T")
+
+PEERS = COPIES = 3
+FILE, FILE_BYTES = "holiday.mp4", 12 << 20
+MISSED_FILE = "new.txt"
+GOSSIP_STATES = {"peer_alive": "alive", "peer_suspect": "suspect", "peer_dead": "dead"}
 READING_S = 2.0
 """Pause for reading each step, on a terminal."""
 START_S, CHANGE_S = 120.0, 120.0
@@ -39,10 +44,10 @@ LOOK_S = 0.2
 @click.command()
 @click.option("--fast", is_flag=True, help="Without pauses for reading.")
 @click.option("-q", "--quiet", is_flag=True, help="Print nothing unless something fails, and make no pauses.")
-@click.option("--port", type=click.IntRange(1, 65513), help="First port of the three peers.  [free ones]")
+@click.option("--port", type=click.IntRange(1, 65513), help="First port of the four peers.  [free ones]")
 def demo(fast: bool, quiet: bool, port: int | None) -> None:
-    """Watch a tour of less than a minute. It starts a cluster, stores files as two users, kills a peer, reads
-    everything back, and shows the cluster heal.
+    """Watch a tour of about a minute. It starts a cluster, and shows where files lie on the ring, how gossip notices a
+    killed peer, how that peer catches up, and how a new one joins.
 
     The cluster lives in a temporary folder of this machine. The end of the tour or Ctrl-C removes it.
     """
@@ -60,8 +65,8 @@ def demo(fast: bool, quiet: bool, port: int | None) -> None:
 
 def _layout(folder: Path, port: int | None) -> Layout:
     """A layout in `folder` with free ports. Raises DevError if there are none."""
-    layout = Layout(folder, PEERS, port or free_port(PEERS), 3)
-    check_ports(layout.places)
+    layout = Layout(folder, PEERS, port or free_port(PEERS + 1), COPIES)
+    check_ports(layout.grown().places)
     return layout
 
 
@@ -112,12 +117,13 @@ class _Tour:
         self._cluster = cluster
         self._guide = guide
         self._urls = [peer.place.api_url for peer in cluster.peers]
+        self._file = os.urandom(FILE_BYTES)
 
     async def run(self) -> None:
         """Run all steps. Raises DevError if the cluster does not do what the text says, AtollError if a request fails."""
         guide, peers = self._guide, self._cluster.peers
         await guide.explain(
-            "Three peers found a cluster on this machine. They are equal: none of them is a leader."
+            "Three peers form a cluster on this machine. They are equal: none of them is a leader."
         )
         began_s = time.monotonic()
         await self._cluster.start(START_S)
@@ -127,24 +133,33 @@ class _Tour:
             await guide.explain(
                 "Two people get accounts, through different peers. Every peer knows every account."
             )
-            keys = [await self._account(name, root, at) for at, name in enumerate(("ann", "bob"))]
-            guide.show("ann and bob have access keys")
+            keys = [await self._account(name, root, peers[at]) for at, name in enumerate(("ann", "bob"))]
+            for peer in peers:
+                for key in keys:
+                    async with self._client(key, peer) as user:
+                        await user.buckets()
+            guide.show("all three peers accept the access keys of ann and bob")
             async with self._client(keys[0]) as ann, self._client(keys[1]) as bob:
                 await self._privacy(ann, bob)
-                await self._failure(operator, ann, bob, peers[1])
+                await guide.explain(
+                    "A file is cut into chunks, and each chunk's hash picks a partition of the ring, which three peers own."
+                )
+                await self._show_chunks(operator)
+                await self._failure(operator, ann, peers[1])
+                await self._hints(operator, bob, peers[1])
+            await self._join(operator, keys[0])
         await guide.explain("The tour is over. The peers stop, and their folder is removed.")
         guide.show("`atoll dev` runs such a cluster and keeps its data")
 
     async def _privacy(self, ann: AsyncClient, bob: AsyncClient) -> None:
-        """Have both users store a file, whose bytes are kept for `_failure`. Raises DevError if a user sees another
+        """Have both users store a file. Raises DevError if a user sees another
         bucket than their own, or if bob can see ann's file."""
         guide = self._guide
-        await guide.explain("Each stores a file. Every byte is kept three times, on three peers.")
-        self._file = os.urandom(FILE_BYTES)
+        await guide.explain("Each of them stores a file.")
         for name, client in (("ann", ann), ("bob", bob)):
             await client.create_bucket(f"{name}-files")
             began_s = time.monotonic()
-            stored = await client.put(f"{name}-files", "holiday.mp4", self._file)
+            stored = await client.put(f"{name}-files", FILE, self._file)
             took = seconds_text(time.monotonic() - began_s)
             guide.show(f"{name} stored {stored.bucket}/{stored.key}, {size_text(stored.size)}, in {took}")
         await guide.explain("Neither of them sees the other's data.")
@@ -153,50 +168,100 @@ class _Tour:
             _expect(seen == [f"{name}-files"], f"{name} sees the buckets {seen}")
             guide.show(f"{name} sees one bucket: {seen[0]}")
         try:
-            await bob.stat("ann-files", "holiday.mp4")
+            await bob.stat("ann-files", FILE)
         except NotFound:
             guide.show("bob asks for ann's file, and the answer is that there is none")
         else:
             raise DevError("bob can see ann's file")
 
-    async def _failure(self, operator: AsyncClient, ann: AsyncClient, bob: AsyncClient, victim: Peer) -> None:
-        """Kill a peer, read and write without it, start it again, and wait until all copies are restored. Raises
-        DevError if the file has changed, or if a wait runs out."""
+    async def _show_chunks(self, operator: AsyncClient) -> None:
+        placement = await _observe(
+            lambda: operator.lookup("ann-files", FILE, chunks=True),
+            lambda answer: all(_all_hold(_owners(chunk)) for chunk in answer["object"]["chunks"]),
+            "ann's file still lacks a copy",
+        )
+        for number, chunk in enumerate(placement["object"]["chunks"], 1):
+            owners = listed(sorted(owner["name"] for owner in _owners(chunk)))
+            self._guide.show(f"ann's chunk {number} hashes to partition {chunk['partition']}, on {owners}")
+
+    async def _failure(self, operator: AsyncClient, ann: AsyncClient, victim: Peer) -> None:
         guide, name = self._guide, victim.place.name
         await guide.explain(f"{name} is killed, as by a power cut. The other peers are not told.")
+        killed_at = datetime.now(UTC)
         await self._cluster.kill(victim)
-        began_s = time.monotonic()
-        _expect(
-            await (await ann.get("ann-files", "holiday.mp4")).read() == self._file, "ann's file has changed"
+        guide.show(f"ann reads her file in {await self._read(ann)}: the other peers have it, too")
+        await guide.explain(
+            "Peers ping each other and gossip about the answers: a silent peer is first suspect, and then dead."
         )
-        guide.show(
-            f"ann reads her file in {seconds_text(time.monotonic() - began_s)}: the other peers have it, too"
+        # The journals also have a suspicion that began and ended between two polls.
+        log = await _observe(
+            operator.log, lambda log: _is_dead_for_all(log, name), f"gossip has not declared {name} dead"
         )
-        await bob.put("bob-files", "new.txt", b"written while a peer was dead")
-        guide.show("bob stores another file: two of three copies are a majority")
-        await until(
-            partial(_fulfils, operator, lambda info: _state(info, name) != "alive"),
-            f"{name} still seems to be alive",
+        for event in _gossip_about(log, name):
+            after_s = (datetime.fromisoformat(event["time"]) - killed_at).total_seconds()
+            if after_s >= 0:
+                observer, state = event["node"]["name"], GOSSIP_STATES[event["code"]]
+                guide.show(f"{seconds_text(after_s)} after the kill, {observer} considers {name} {state}")
+
+    async def _hints(self, operator: AsyncClient, bob: AsyncClient, victim: Peer) -> None:
+        guide, name = self._guide, victim.place.name
+        await guide.explain(
+            f"Writes go on, and each one that {name} misses leaves a note for it, called a hint."
         )
-        guide.show(f"the others have noticed that {name} is gone")
-        await guide.explain(f"{name} starts again, and fetches automatically what it has missed.")
+        await bob.put("bob-files", MISSED_FILE, b"written while a peer was dead")
+        guide.show(f"bob stores {MISSED_FILE}: two of three copies are a majority")
+        workers = await _observe(operator.workers, _waiting_hints, "no peer keeps a hint")
+        for keeper, count in _waiting_hints(workers).items():
+            guide.show(f"{keeper} keeps {counted(count, 'hint')}")
+        await guide.explain(f"{name} starts again, asks for its hints, and fetches what it has missed.")
         began_s = time.monotonic()
         await self._cluster.revive(victim, START_S)
-        await until(partial(_fulfils, operator, _is_whole), "the cluster has not healed")
+        await _observe(
+            operator.workers,
+            lambda answer: not answer["failed"] and not _waiting_hints(answer),
+            "a hint is still waiting",
+        )
+        await _observe(
+            lambda: operator.lookup("bob-files", MISSED_FILE, chunks=True),
+            lambda answer: _all_hold(answer["owners"]),
+            f"{MISSED_FILE} still lacks a copy",
+        )
+        guide.show(f"every hint is delivered, and {name} has {MISSED_FILE}")
+        await _observe(operator.cluster, lambda info: _is_whole(info, PEERS), "the cluster has not healed")
         guide.show(
             f"every object has its three copies again, after {seconds_text(time.monotonic() - began_s)}"
         )
 
-    def _client(self, keys: Sequence[str]) -> AsyncClient:
-        """A client with `keys` (access key, secret) that uses any of the peers."""
-        return AsyncClient(self._urls, access_key=keys[0], secret_key=keys[1])
+    async def _join(self, operator: AsyncClient, ann_keys: Sequence[str]) -> None:
+        guide = self._guide
+        await guide.explain(
+            "A fourth peer joins and takes over its share of the ring, so only that share moves."
+        )
+        joiner = await self._cluster.add()
+        await self._cluster.wait_for(joiner, START_S)
+        info = await _observe(
+            operator.cluster, lambda info: _is_whole(info, PEERS + 1), "the join has not finished"
+        )
+        shares = ", ".join(f"{node.name} {100 * node.raw['share']:.0f} %" for node in info.nodes)
+        guide.show(f"shares of the ring: {shares}")
+        await self._show_chunks(operator)
+        async with self._client(ann_keys, joiner) as ann:
+            guide.show(f"ann reads her file through {joiner.place.name} in {await self._read(ann)}")
 
-    async def _account(self, name: str, root: Sequence[str], peer: int) -> tuple[str, str]:
-        """Create a user with the `root` keys, through the peer with the index `peer`. Returns a new access key of the
-        user and its secret."""
-        async with AsyncClient(
-            self._urls[peer], access_key=root[0], secret_key=root[1], pin=True
-        ) as operator:
+    async def _read(self, ann: AsyncClient) -> str:
+        """Read and check ann's file. Returns how long that took."""
+        began_s = time.monotonic()
+        _expect(await (await ann.get("ann-files", FILE)).read() == self._file, "ann's file has changed")
+        return seconds_text(time.monotonic() - began_s)
+
+    def _client(self, keys: Sequence[str], peer: Peer | None = None) -> AsyncClient:
+        """A client with `keys` (access key, secret) that uses only `peer`, or else any peer."""
+        urls = peer.place.api_url if peer else self._urls
+        return AsyncClient(urls, access_key=keys[0], secret_key=keys[1], pin=peer is not None)
+
+    async def _account(self, name: str, root: Sequence[str], peer: Peer) -> tuple[str, str]:
+        """Create a user through `peer`. Returns a new access key of the user and its secret."""
+        async with self._client(root, peer) as operator:
             await operator.create_user(name)
             key = await operator.create_access_key(user=name, label="demo")
         return key.access_key, key.secret_key or ""
@@ -204,32 +269,50 @@ class _Tour:
 
 async def until(holds: Callable[[], Awaitable[bool]], problem: str) -> None:
     """Wait for a condition. Raises DevError with `problem` after CHANGE_S."""
+    await _observe(holds, bool, problem)
+
+
+async def _observe(ask: Callable[[], Awaitable[T]], holds: Callable[[T], object], problem: str) -> T:
+    """Ask until `holds` accepts an answer, and return that answer. Raises DevError with `problem` after CHANGE_S."""
     try:
         async with asyncio.timeout(CHANGE_S):
-            while not await holds():  # noqa: ASYNC110  # it happens in other processes
+            while True:
+                with suppress(AtollError):  # requests may fail while peers stop and start
+                    if holds(answer := await ask()):
+                        return answer
                 await asyncio.sleep(LOOK_S)
     except TimeoutError:
         raise DevError(f"{problem} after {CHANGE_S:.0f} s") from None
 
 
-async def _fulfils(client: AsyncClient, holds: Callable[[ClusterInfo], bool]) -> bool:
-    """Whether `holds` is true of the cluster's state. False after an AtollError."""
-    try:
-        return holds(await client.cluster())
-    except AtollError:  # may fail while peers stop and start
-        return False
+def _owners(chunk: dict[str, Any]) -> list[dict[str, Any]]:
+    return list(chunk["copies"][:COPIES])  # former owners follow, until they have deleted their copies
 
 
-def _state(info: ClusterInfo, name: str) -> str:
-    """The state of the peer with this name, such as "alive"; "unknown" if it is not listed."""
-    return next((node.state for node in info.nodes if node.name == name), "unknown")
+def _all_hold(owners: Sequence[dict[str, Any]]) -> bool:
+    return len(owners) == COPIES and all(owner["holds"] for owner in owners)
 
 
-def _is_whole(info: ClusterInfo) -> bool:
-    """Whether all peers are alive, the verdict is "healthy" and every object has all its copies."""
+def _gossip_about(log: dict[str, Any], name: str) -> list[dict[str, Any]]:
+    return [event for event in log["events"] if event["code"] in GOSSIP_STATES and name in event["about"]]
+
+
+def _is_dead_for_all(log: dict[str, Any], name: str) -> bool:
+    latest = {event["node"]["name"]: event["code"] for event in _gossip_about(log, name)}
+    return list(latest.values()) == ["peer_dead"] * (PEERS - 1)
+
+
+def _waiting_hints(workers: dict[str, Any]) -> dict[str, int]:
+    """The number of undelivered hints, by the name of each peer that has some."""
+    rows = [row for row in workers["workers"] if row["worker"] == "hints"]
+    return {row["node"]["name"]: row["queue"] for row in rows if row["queue"]}
+
+
+def _is_whole(info: ClusterInfo, peers: int) -> bool:
+    """Whether that many peers are alive and own partitions, the cluster is healthy, and no object lacks a copy."""
     redundancy: Any = info.raw.get("redundancy") or {}
-    alive = all(node.state == "alive" for node in info.nodes)
-    return alive and info.verdict == "healthy" and redundancy.get("whole") is True
+    owners = [node for node in info.nodes if node.state == "alive" and node.raw["partitions"]]
+    return len(owners) == peers and info.verdict == "healthy" and redundancy.get("whole") is True
 
 
 def _expect(holds: bool, problem: str) -> None:

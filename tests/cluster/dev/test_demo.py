@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -18,7 +19,7 @@ DEADLINE_S = 400.0
 
 def start(folder: Path, *options: str) -> subprocess.Popen[str]:
     """Start the demo, with its temporary files in `folder`."""
-    command = [sys.executable, "-m", "atoll", "demo", "--port", str(free_base(3)), *options]
+    command = [sys.executable, "-m", "atoll", "demo", "--port", str(free_base(4)), *options]
     kept = {name: value for name, value in os.environ.items() if not name.startswith("ATOLL_")}
     return subprocess.Popen(
         command, env=kept | {"TMPDIR": str(folder)}, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -45,10 +46,19 @@ def test_the_whole_tour_succeeds_and_leaves_no_files_or_processes(tmp_path: Path
     with start(tmp_path, "--fast") as tour:
         told, problem = tour.communicate(timeout=DEADLINE_S)
     assert tour.returncode == 0, told + problem
-    assert (
-        "bob asks for ann's file, and the answer is that there is none" in told
-        and "three copies again" in told
+    observations = (
+        "bob asks for ann's file, and the answer is that there is none",
+        r"chunk 3 hashes to partition (\d+), on peer-1, peer-2 and peer-3",
+        "considers peer-2 dead",
+        "considers peer-2 dead",
+        r"peer-[13] keeps \d+ hint",
+        "every hint is delivered, and peer-2 has new.txt",
+        "three copies again",
+        r"peer-4 2\d %",
+        r"chunk 3 hashes to partition \1,",
+        "ann reads her file through peer-4",
     )
+    assert re.search(".*".join(observations), " ".join(told.split())), told
     assert not list(tmp_path.iterdir()) and not processes_in(tmp_path)
 
 
