@@ -62,6 +62,11 @@ class Server:
         return self._get("endpoint_url")
 
     @property
+    def api_url(self) -> str:
+        """The address for `atoll.Client` and the HTTP API. The peers share it like `endpoint_url`."""
+        return self._get("api_url")
+
+    @property
     def access_key(self) -> str:
         return self._get("access_key")
 
@@ -178,8 +183,9 @@ class _Supervisor:
 
 def _environment() -> dict[str, str]:
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("ATOLL_")}
+    master_key = {"ATOLL_ENCRYPTION_KEY": os.urandom(32).hex()}  # so every bucket is encrypted, as on AWS
     # These peers call nobody over TLS, and aiohttp would spend a tenth of the start on loading certificates.
-    return inherited | {"SSL_CERT_FILE": os.devnull}
+    return inherited | master_key | {"SSL_CERT_FILE": os.devnull}
 
 
 def _check_number(name: str, value: object, least: int, most: int) -> None:

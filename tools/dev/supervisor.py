@@ -55,10 +55,17 @@ class ForkedCluster:
             raise failure
         self.start(*range(self._layout.peers))
         access, secret = self._layout.credentials()
-        return {"endpoint_url": self._layout.places[0].s3_url, "access_key": access, "secret_key": secret}
+        first = self._layout.places[0]
+        return {
+            "endpoint_url": first.s3_url,
+            "api_url": first.api_url,
+            "access_key": access,
+            "secret_key": secret,
+        }
 
     def start(self, *indexes: int) -> None:
         self._s3.listen(BACKLOG)
+        self._api.listen(BACKLOG)
         for index in set(indexes) - set(self._running):
             self._running[index] = self._children.job(partial(self._run_peer, index))
         has_majority = 2 * len(self._running) > self._layout.peers
@@ -83,6 +90,7 @@ class ForkedCluster:
             self._board.clear(index)
             if not self._running:
                 self._s3.shutdown(socket.SHUT_RD)  # refuses connections, but keeps the port
+                self._api.shutdown(socket.SHUT_RD)
 
     def _run_peer(self, index: int) -> None:
         logs.PEER.has_siblings = True

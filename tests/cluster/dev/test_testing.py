@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import shutil
 import signal
@@ -21,7 +22,7 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.session import Session
 
-from atoll import testing
+from atoll import Client, testing
 from atoll.testing import Server
 from tests.support.deploy.neighbours import check_testing_page, write
 from tests.support.ports import free_port
@@ -87,11 +88,24 @@ def test_one_address_survives_each_peer_whatever_the_callers_variables(
             server.kill(peer)
         port = urlsplit(server.endpoint_url).port or 0
         assert reserve(port - port % BLOCK_PORTS) is None
-        with pytest.raises(ConnectionRefusedError):
-            socket.create_connection(("127.0.0.1", port))
+        for url in (server.endpoint_url, server.api_url):
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(("127.0.0.1", urlsplit(url).port))
         for peer in (2, 2, 1):
             server.start(peer)
         assert s3.get_object(Bucket="demo", Key="key")["Body"].read() == body
+        with Client(server.api_url, access_key=server.access_key, secret_key=server.secret_key) as client:
+            assert client.get("demo", "key").read() == body
+
+
+def test_buckets_are_encrypted_as_on_aws(temporary: Path) -> None:
+    with Server() as server, closing(server.client()) as s3:
+        s3.create_bucket(Bucket="demo")
+        for options in ({"ServerSideEncryption": "AES256"}, {}):
+            s3.put_object(Bucket="demo", Key="key", Body=(body := os.urandom(100_000)), **options)
+            answer = s3.get_object(Bucket="demo", Key="key")
+            assert (answer["Body"].read(), answer["ServerSideEncryption"]) == (body, "AES256")
+            assert answer["ETag"] == f'"{hashlib.md5(body).hexdigest()}"'
 
 
 @pytest.mark.parametrize("value", ["wrong", "true"])
@@ -218,7 +232,7 @@ def test_wrong_numbers_are_refused(wrong: Any) -> None:
 def test_the_interface_is_that_of_the_manual_and_needs_a_with_block() -> None:
     server = Server()
     public = {name for name in dir(server) if not name.startswith("_")}
-    assert public == {"endpoint_url", "access_key", "secret_key", "client", "kill", "start"}
+    assert public == {"endpoint_url", "api_url", "access_key", "secret_key", "client", "kill", "start"}
     for use in (lambda: server.endpoint_url, lambda: server.kill(0)):
         with pytest.raises(RuntimeError, match="with Server"):
             use()
