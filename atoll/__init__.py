@@ -15,8 +15,13 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from peer.client import *  # noqa: F403
 
+__version__: str
+
 
 def __getattr__(name: str) -> Any:
+    if name == "__version__":
+        _client()  # explains it if another package hides `peer`
+        return import_module("peer").__version__
     if name.startswith("__") and name != "__all__":
         raise AttributeError(f"module 'atoll' has no attribute {name!r}")
     if name == "testing":
@@ -25,7 +30,7 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *_client().__all__})
+    return sorted({*globals(), "__version__", *_client().__all__})
 
 
 def _client() -> Any:

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Collection, Mapping, Sequence
 from datetime import datetime
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, overload
 
 import aiohttp
 from yarl import URL
@@ -213,6 +213,32 @@ class AsyncClient(AllOperations, CoroutineClient):
             if page.next is None:
                 return
             after = page.next
+
+    @overload
+    def list(
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        delimiter: None = None,
+        after: str | None = None,
+        page_limit: int | None = None,
+        metadata: bool = False,
+        at: datetime | None = None,
+    ) -> AsyncIterator[ObjectInfo]: ...
+
+    @overload
+    def list(
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        delimiter: str | None,
+        after: str | None = None,
+        page_limit: int | None = None,
+        metadata: bool = False,
+        at: datetime | None = None,
+    ) -> AsyncIterator[ObjectInfo | Prefix]: ...
 
     async def list(
         self,

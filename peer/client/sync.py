@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, overload
 
 from peer.client.common import AllOperations
 from peer.client.content.bodies import BodyError, Data, Progress, source_of
@@ -207,6 +207,32 @@ class Client(AllOperations, BlockingClient):
             if page.next is None:
                 return
             after = page.next
+
+    @overload
+    def list(
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        delimiter: None = None,
+        after: str | None = None,
+        page_limit: int | None = None,
+        metadata: bool = False,
+        at: datetime | None = None,
+    ) -> Iterator[ObjectInfo]: ...
+
+    @overload
+    def list(
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        delimiter: str | None,
+        after: str | None = None,
+        page_limit: int | None = None,
+        metadata: bool = False,
+        at: datetime | None = None,
+    ) -> Iterator[ObjectInfo | Prefix]: ...
 
     def list(
         self,

@@ -17,7 +17,6 @@ from peer.backup.target.names import BUCKETS, folder_of, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.client.methods.backups import BackupInfo
-from peer.client.model import ObjectInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, NotFound
 from tools.clikit.output import count_text
@@ -198,7 +197,7 @@ def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str,
 def _long_keys_by_folder(client: Client, bucket: str, prefix: str) -> dict[str, str]:
     """Return the cluster's keys with this prefix whose folder names in a backup are shortened."""
     try:
-        keys = (info.key for info in client.list(bucket, prefix) if isinstance(info, ObjectInfo))
+        keys = (info.key for info in client.list(bucket, prefix))
         long_keys = {}
         for key in keys:
             folder = folder_of(bucket, key.encode())

@@ -120,7 +120,6 @@ def objects_below(client: Client, place: Below) -> Iterator[Entry]:
     """The objects of a place, each named by its key without the prefix. An object whose key is the prefix itself is
     left out."""
     for info in client.list(place.bucket, place.prefix, metadata=True):
-        assert isinstance(info, ObjectInfo)  # without a delimiter there are no prefixes
         name = info.key[len(place.prefix) :]
         if name:  # an object without a rest stands for the folder itself
             stored_ns = int(info.modified.timestamp()) * 10**9  # whole seconds, as `get` receives it
@@ -217,9 +216,7 @@ class Up(_IntoBucket[Path]):
         """The names that were both an object and a folder in the bucket before the run stored anything. A local folder
         has held at most one of the two, and nothing says which once it is gone."""
         place, shadows = self.destination, Shadows()
-        objects = (
-            info for info in self._client.list(place.bucket, place.prefix) if isinstance(info, ObjectInfo)
-        )
+        objects = self._client.list(place.bucket, place.prefix)
         return {name for info in objects for name in shadows.above(info.key[len(place.prefix) :])}
 
     def adopt(self, new: Entry, old: Entry) -> None:
