@@ -368,8 +368,10 @@ class Healing:
         digests, hints = self._replica.register_dataset.digests, self._chunks.hints
         losses_s = (hints.dropped_at_s, self.anti_entropy.late_recheck_s)
         dropped_at_s = max((at_s for at_s in losses_s if at_s is not None), default=None)
+        is_behind = self.behind or not self._storage.counted()
+        is_restoring = self.fragment_dataset.restoring > 0
         report: HealingReport = {
-            "behind": self.behind or not self._storage.counted() or self.fragment_dataset.restoring > 0,
+            "behind": is_behind or is_restoring,
             "recovering": self._replica.recovering,
             "merging": len(self.transition.pending),
             "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),
@@ -393,7 +395,8 @@ class Healing:
             report["spreading"] = True
         if self._is_relocating(has_work=bool(report["merging"] or report["fetching"])):
             report["relocating"] = True
-        if self.anti_entropy.is_new:
+        fills_new_seats = is_restoring and not is_behind and self._replica.epoch.unsettled
+        if self.anti_entropy.is_new or fills_new_seats:
             report["new"] = True
         if self._replica.throttle.bandwidth.is_slowing:
             report["throttled"] = True

@@ -6,6 +6,7 @@ from typing import Final
 
 from peer.reports.report import HealingReport
 from ring.epoch import Epoch
+from ring.members import LEAVING
 
 START_S: Final = 60.0
 """For this long, a peer that was started or admitted counts as starting."""
@@ -16,6 +17,7 @@ class Witness:
         self._order: tuple[int, int] | None = None
         self._starting_until_s = now_s + START_S
         self._new_until_s: dict[str, float] = {}  # has every member
+        self._needed: set[str] = set()
         self._kept_holders = False
         if epoch is not None:
             self.note(epoch, now_s)
@@ -32,8 +34,10 @@ class Witness:
             self._kept_holders = False  # whoever fills these seats must rebuild their fragments
         elif epoch.kind == "final" and not epoch.unsettled:
             self._kept_holders = True
-        elif not members.issuperset(known):
+        elif not members.issuperset(self._needed):
             self._kept_holders = False
+        # A leaving member goes after it has handed everything over, but before the ring is settled.
+        self._needed = {m.id for m in epoch.members if m.state != LEAVING or epoch.kind == "joint"}
 
     def report(self, now_s: float) -> HealingReport:
         return {

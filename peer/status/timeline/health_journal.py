@@ -88,10 +88,10 @@ class HealthJournal:
         """Write an entry if the verdict has changed, or a start or a move has turned into a fault."""
         verdict = health["verdict"]
         state: str = verdict
-        if verdict == "degraded" and self._cluster.is_only_moving(snapshot, health):
-            state = "moving data"
-        elif verdict != "healthy" and self._last_verdict in ("", STARTING) and _is_start(snapshot, health):
+        if verdict != "healthy" and self._last_verdict in ("", STARTING) and _is_start(snapshot, health):
             state = STARTING
+        elif verdict == "degraded" and self._cluster.is_only_moving(snapshot, health):
+            state = "moving data"
         if state == self._last_verdict:
             return
         self._last_verdict = state

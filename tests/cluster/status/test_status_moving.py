@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from peer.status.summary.facts import codes_of, is_only_moving
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
@@ -56,3 +59,35 @@ def test_a_removal_is_a_move_also_before_any_peer_has_begun_it(tmp_path: Path) -
         assert world.atoll("node", "remove", "peer-4", "--confirm", "peer-4").returncode == 0
         wait_until(lambda: "files are being moved" in world.atoll("status").stdout, "it is a move", 60)
         assert "metadata of 0 partition" not in world.atoll("status").stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", ["", "2+1"])
+def test_every_sample_of_a_join_and_a_removal_is_healthy_or_moving(tmp_path: Path, code: str) -> None:
+    with closing(ClusterWorld(tmp_path, peers=4)) as world, ThreadPoolExecutor() as pool:
+        samples = []
+
+        def is_healthy(peers: int) -> bool:
+            samples.append(cluster := world.json_of("/v1/cluster"))
+            return cluster["verdict"] == "healthy" and len(cluster["nodes"]) == peers
+
+        for peer in range(3):
+            world.start(peer)
+            world.wait_ready(peer)
+        if code:
+            world.set_code(code)
+        with world.client(0, pin=True) as client:
+            client.create_bucket("some")
+            for number in range(40):
+                client.put("some", str(number), os.urandom(1_500_000 if number < 12 else 1))
+        wait_until(lambda: is_healthy(3), "all copies exist", 120)
+        samples.clear()
+        world.start(3)
+        wait_until(lambda: is_healthy(4), "it has joined", 120)
+        pool.submit(world.atoll, "node", "remove", "peer-2", "--confirm", "peer-2")
+        wait_until(lambda: is_healthy(3), "it has left", 120)
+    assert any(map(is_only_moving, samples))
+    for cluster in samples:
+        # On a busy machine a peer may really miss a poll.
+        if cluster["reasons"] and "silent" not in codes_of(cluster["reasons"]):
+            assert is_only_moving(cluster), f"{cluster['epoch']} {cluster['redundancy']} {cluster['reasons']}"

@@ -178,3 +178,9 @@ def test_the_log_shows_a_start_and_a_move_calmly_until_they_become_faults() -> N
     assert written() == [("info", "the cluster is moving data")]
     world.dead.add("m2-1")
     assert written() == [("warning", "the cluster is degraded")]
+
+
+def test_a_removal_stays_a_move_between_the_departure_and_the_last_confirmation() -> None:
+    world = at_stage("leave", "ending", "2+1")
+    world.install(removed(world.epoch, world.member("m3-1").id))
+    assert is_only_moving(world.told())
