@@ -38,7 +38,7 @@ class HealingReport(TypedDict, total=False):
     behind: bool
     """Whether the peer may lack writes that it missed."""
     new: bool
-    """Whether it is `behind` only because it has just joined. Absent before 0.31."""
+    """Whether it is `behind` only because it has just joined, or fills new seats. Absent before 0.31."""
     recovering: bool
     """Whether it does not vote yet, after an operator's override."""
     merging: int
@@ -54,7 +54,7 @@ class HealingReport(TypedDict, total=False):
     admitted: list[str]
     """The members that it has just seen enter the ring."""
     kept_holders: bool
-    """Whether it knows that no member has gone, and no seat was vacant, since all fragments were last in place."""
+    """Whether it knows that no member was lost, and no seat was vacant, since all fragments were last in place."""
     moving_s: float | None
     """About how long `merging` and `fetching` still take; None while that is not known."""
     bytes_per_s: int
@@ -323,6 +323,8 @@ class Report(TypedDict, total=False):
     """Only in the answer to a check of links: whether its process has begun to stop."""
     resigning: bool | None
     """Whether it will end by itself; None unless it has found its disk read-only or hanging."""
+    dev: bool
+    """Whether `atoll dev` runs it."""
     arriving: dict[str, str]
     """By name, the zones of peers that wait to be admitted, or that `atoll dev` is starting."""
     journal: list[int]

@@ -143,7 +143,7 @@ class Assembly:
         self.machine_config = replace(config, zone=shared.machine) if shared and shared.machine else config
         """For the name in certificates and alerts. A moved disk starts in the zone of its former machine."""
         self._budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
-        self.running = Running()
+        self.running = Running(is_dev=bool(dev_socket()))
         cluster_keys(config, directory)
         self.watermark = watermark.read(directory.segments_path)
         """The watermark as it was before this start."""

@@ -25,6 +25,7 @@ class Column:
     title: str
     text: Callable[[Any], str]
     right: bool = False
+    wraps: bool = True
 
 
 def is_for_people() -> bool:
@@ -120,7 +121,7 @@ def print_table(columns: Sequence[Column], cells: Sequence[Sequence[str]]) -> No
         table.add_column(
             column.title,
             justify="right" if column.right else "left",
-            no_wrap=not sys.stdout.isatty(),
+            no_wrap=not (column.wraps and sys.stdout.isatty()),
             overflow="fold",
         )
     for row in cells:

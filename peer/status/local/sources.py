@@ -67,6 +67,8 @@ class Running:
     lacked_chunks: bool = False
     """Whether the disk lacked chunks at the start, as an older or unfinished copy does."""
     keys: BucketKeys | None = None
+    is_dev: bool = False
+    """Whether `atoll dev` runs this peer."""
 
     # Functions that return a part of the report. Their defaults return an empty value.
     notifications: Callable[[], dict[str, Backlog]] = dict

@@ -52,6 +52,11 @@ def is_only_moving(cluster: ClusterFacts) -> bool:
     return codes <= PLANNED_CODES and ("peer_down" not in codes or may_be_starting(cluster))
 
 
+def repeats_tolerance(warning: Reason) -> bool:
+    """Whether a warning says only that no peer may fail, as the answer to that question does."""
+    return warning["code"] == "no_failures_tolerated" and "remedy" not in warning
+
+
 def message_of(cluster: ClusterFacts, code: str) -> str:
     """The message of the first reason with this code; "" if there is none. Warnings do not count."""
     return next((reason["message"] for reason in cluster["reasons"] if reason["code"] == code), "")

@@ -266,7 +266,7 @@ def _repair_done(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Reply:
     if is_whole and codes_of(cluster["reasons"]) <= NEED_NO_REPAIR:
         if any(warning.get("case") == MIRROR_COMPARING for warning in cluster["warnings"]):
             return "Not yet", "Atoll is comparing the copies", CAUTION
-        return "Now", "nothing waits for repair", FINE
+        return "Not needed", "nothing waits for repair", FINE
     if obstacle := _obstacle_to_repair(cluster, hangs):
         return "Not yet", f"when {obstacle}", CAUTION
     limit = redundancy.get("bytes_per_s")

@@ -215,8 +215,8 @@ def _the_others(cluster: ClusterFacts) -> str:
 
 def _redundancy_text(cluster: ClusterFacts) -> str:
     """How safe the data is in a cluster that has no fault."""
-    if cluster["warnings"]:
-        return cluster["warnings"][0]["message"]
+    if warnings := [warning for warning in cluster["warnings"] if not facts.repeats_tolerance(warning)]:
+        return warnings[0]["message"]
     is_one_machine = facts.is_by_machine(cluster) and len(cluster["machines"]["each"]) == 1
     return cluster["redundancy"]["message"].rstrip(".") + (", all on one machine" if is_one_machine else "")
 

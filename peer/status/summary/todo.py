@@ -158,6 +158,8 @@ def _stop_nothing(cluster: ClusterFacts) -> str:
         return ""
     peers_with_data = sum(node.get("ring") != "drained" for node in cluster["nodes"])
     copies = min(cluster.get("replicas", peers_with_data), peers_with_data)
+    if len(cluster["nodes"]) == 1:
+        return "For data that matters, use 3 peers and 3 replicas."
     if copies < 3:
         return "Do not stop any peer. To tolerate a failure, the cluster needs 3 peers and 3 replicas."
     return "Do not stop any peer until all have caught up."

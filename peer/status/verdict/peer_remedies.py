@@ -31,6 +31,8 @@ def absent(snapshot: Snapshot) -> set[str]:
 
 def remedy_for_down_peer(snapshot: Snapshot, member: Member) -> str:
     """The remedy for a member that is down for an unknown cause, while the others have a majority."""
+    if command := _dev_start(snapshot, {member.id}):
+        return f"Start {member.name} again{command}.{_offer_removal(snapshot, [member], member.name)}"
     machine = member.zone
     running_siblings = [other for other in snapshot.answering if other.zone == machine]
     if not running_siblings and snapshot.by_machine:
@@ -46,6 +48,14 @@ def remedy_for_down_peer(snapshot: Snapshot, member: Member) -> str:
         removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GIVE_SAME_OPTIONS}."
     )
     return f"Start {member.name} again.{alternative}"
+
+
+def _dev_start(snapshot: Snapshot, ids: Collection[str]) -> str:
+    """A colon and the commands that start these members, if `atoll dev` runs them; otherwise ""."""
+    if not all((snapshot.info(id) or snapshot.info(snapshot.me)).get("dev") for id in ids):
+        return ""
+    names = sorted(member.name for member in snapshot.epoch.members if member.id in ids)
+    return ": " + ", ".join(f"`atoll dev start {quote(name)}`" for name in names)
 
 
 def _ran_under_same_supervisor(snapshot: Snapshot, member: Member, siblings: Sequence[Member]) -> bool:
@@ -120,7 +130,8 @@ def remedy_for_lost_majority(snapshot: Snapshot) -> str:
         others = absent_ids - snapshot.rolled_back
         first = f"Bring back {snapshot.describe(others)}, or" if others else "To go on,"
         return f"A peer that was rolled back does not vote. {first} {see_manual}"
-    remedy = f"{'Bring back' if snapshot.by_machine else 'Start'} {snapshot.describe(missing)}."
+    verb = "Bring back" if snapshot.by_machine else "Start"
+    remedy = f"{verb} {snapshot.describe(missing)}{_dev_start(snapshot, missing)}."
     if _any_one_is_enough(snapshot, missing):
         remedy += " One of them is enough."
     return f"{remedy} If that cannot be done, {see_manual}"
@@ -171,6 +182,8 @@ def machine_argument(snapshot: Snapshot, machine: str) -> str:
 
 def remedy_to_add_peer(snapshot: Snapshot) -> str:
     """The remedy for fewer peers than replicas, if they are started one by one."""
+    if snapshot.info(snapshot.me).get("dev"):
+        return "Start another peer: `atoll dev add`."
     return f"Start another peer: `{_join_command(snapshot, 'peer --data DIR')}`. {GIVE_SAME_OPTIONS}."
 
 

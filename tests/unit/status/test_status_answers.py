@@ -39,7 +39,7 @@ def short(told: dict[str, Any]) -> tuple[str, ...]:
 
 def test_a_healthy_cluster_is_all_well_with_nothing_to_do() -> None:
     told = summarize(cluster())
-    assert short(told) == ("All is well", "Yes", "No", "Yes, one", "Now")
+    assert short(told) == ("All is well", "Yes", "No", "Yes, one", "Not needed")
     assert (told["told"], told["todo"], told["remedies"]) == (WHOLE, None, [])
 
 

@@ -12,7 +12,7 @@ from peer.errors import Unavailable
 from peer.status.node_status import free_bytes
 from tools.cli.cluster import ringchange
 from tools.cli.cluster.rotate_key import rotate_key
-from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade
+from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade, used_text
 from tools.cli.cluster.text import epoch as epoch_text
 from tools.clikit.candidates import objects, peers
 from tools.clikit.common_options import connects, current, lists
@@ -34,8 +34,10 @@ NODE_COLUMNS = (
     Column("RING", lambda row: str(row.get("ring", ""))),
     Column("ZONE", lambda row: str(row.get("zone", ""))),
     Column("API", lambda row: str(row.get("api_url") or "")),
-    Column("HEARD", lambda row: "" if row.get("self") else seconds_text(row.get("last_heard_s")), right=True),
-    Column("USED", lambda row: size_text(row.get("used_bytes")), right=True),
+    Column(
+        "LAST SEEN", lambda row: "" if row.get("self") else seconds_text(row.get("last_heard_s")), right=True
+    ),
+    Column("USED", lambda row: used_text(row.get("used_bytes")), right=True),
     Column("FREE", lambda row: size_text(free_bytes(cast("NodeFacts", row))), right=True),
     Column("CAPACITY", lambda row: size_text(row.get("capacity_bytes")), right=True),
     Column("SHARE", lambda row: share_text(row.get("share")), right=True),

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 import time
+from dataclasses import replace
 from importlib import import_module
 
 import click
@@ -16,11 +18,13 @@ from tools.cli.cluster.commands import NODE_COLUMNS
 from tools.cli.root import tell
 from tools.clikit.common_options import Seconds, connects, current, lists
 from tools.clikit.exits import DEGRADED, DOWN, sentence
-from tools.clikit.output import Column, clean, emit_one, print_table, write
+from tools.clikit.output import Column, clean, emit_one, is_for_people, print_table, write
 from tools.clikit.rules import excludes, needs
 from tools.clikit.session import connect, note
 
 _HEALTH = {"healthy": 0, "degraded": DEGRADED}
+MINOR_COLUMNS = ("EPOCH", "RING", "FLAGS", "ZONE")
+"""The least useful first. STATE already shows the worst of RING and FLAGS."""
 
 
 @click.command()
@@ -78,16 +82,27 @@ def _show(client: Client, plain: bool) -> None:
 def _show_table(info: ClusterInfo) -> None:
     """Print the cluster's summary, then a table of its peers, by machine if it has `machines`."""
     cluster = text.judged(info.raw)
-    for line in text.summary(cluster):
+    for line in text.summary(cluster, for_people=is_for_people()):
         write(clean(line))
     write("")
     if "machines" in cluster:
         columns = [Column(title, str, right=title in ("USED", "FREE", "SHARE")) for title in text.TITLES]
-        print_table(columns, list(text.by_machine(cluster)))
+        _print_fitted(columns, list(text.by_machine(cluster)))
         return
     rows = [{**node, "state": node["standing"]["word"]} for node in cluster["nodes"]]
     columns = [column for column in NODE_COLUMNS if column.title != "CAPACITY"]
-    print_table(columns, [[column.text(row) for column in columns] for row in rows])
+    _print_fitted(columns, [[column.text(row) for column in columns] for row in rows])
+
+
+def _print_fitted(columns: list[Column], rows: list[list[str]]) -> None:
+    """Print a table with whole URLs. A narrow terminal loses the MINOR_COLUMNS before other cells are wrapped."""
+    cells = {column.title: [row[at] for row in rows] for at, column in enumerate(columns)}
+    for minor in MINOR_COLUMNS if is_for_people() else ():
+        width = len("  ".join(max([title, *texts], key=len) for title, texts in cells.items()))
+        if width > shutil.get_terminal_size().columns:
+            cells.pop(minor, None)
+    kept = [replace(column, wraps=column.title != "API") for column in columns if column.title in cells]
+    print_table(kept, list(zip(*cells.values(), strict=True)))
 
 
 def _watch_screen(client: Client, interval_s: float) -> None:

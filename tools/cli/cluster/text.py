@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 from peer.base.words import counted, rate_text, seconds_text, share_text
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
-from peer.status.summary.facts import is_only_moving
+from peer.status.summary.facts import is_only_moving, repeats_tolerance
 from tools.clikit.output import size_text, time_text
 
 if TYPE_CHECKING:
@@ -49,6 +49,11 @@ def _headline(cluster: Cluster) -> str:
     return f"moving: {cluster['summary']['tolerance']}" if is_only_moving(cluster) else verdict(cluster)
 
 
+def used_text(used_bytes: int | None) -> str:
+    """Small objects are in the database, which peers count in whole MiB. So 0 does not mean that nothing is stored."""
+    return "< 1 MiB" if used_bytes == 0 else size_text(used_bytes)
+
+
 def scrubbed(cluster: Cluster) -> str:
     """When all stored data was last verified; "" if the peer does not report it."""
     if "losses" not in cluster:
@@ -84,7 +89,7 @@ def space(cluster: Cluster, before: str = "code ") -> str:
     if "coding" not in cluster:
         return room
     told = cluster["coding"]
-    parts = [f"{before}{told['code'] or 'off'}: {size_text(told['used_bytes'])} stored{room and f', {room}'}"]
+    parts = [f"{before}{told['code'] or 'off'}: {used_text(told['used_bytes'])} stored{room and f', {room}'}"]
     if told["copy_bytes"]:
         parts.append(f"{size_text(told['copy_bytes'])} are still copies")
     if told["moving_bytes"]:
@@ -124,10 +129,8 @@ def coded(one: Reason) -> str:
 
 
 def partitions(cluster: Cluster) -> str:
-    """How many partitions have all their owners, are degraded, or are unavailable."""
-    words = (
-        "partitions: {full} of {total} with all their owners, {degraded} {state}, {unavailable} unavailable"
-    )
+    """How many partitions are healthy, degraded or unavailable."""
+    words = "partitions: {full} of {total} healthy, {degraded} {state}, {unavailable} unavailable"
     return words.format(**cluster["partitions"], state="moving" if is_only_moving(cluster) else "degraded")
 
 
@@ -151,9 +154,10 @@ def upgrade(state: Mapping[str, object]) -> str:
     return f"all peers read format level {level}: `atoll ring upgrade` lets them use it" if level else ""
 
 
-def summary(cluster: Cluster) -> Iterator[str]:
+def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
     """The lines that `atoll status` prints above its table: a title, four questions with their answers, what to do
-    first and about each reason, disk or machine, and the verdict with its reasons, warnings and notes."""
+    first and about each reason, disk or machine, and the verdict with its reasons, warnings and notes.
+    `for_people` leaves out the lines that repeat the title or an answer, and that scripts may search for."""
     short = cluster["summary"]
     if short["title"]:
         yield f"{short['title']}. {short['told']}"
@@ -172,10 +176,13 @@ def summary(cluster: Cluster) -> Iterator[str]:
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
     yield from filter(None, [space(cluster), scrubbed(cluster), round_trips(cluster)])
     yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
-    yield f"{_headline(cluster)}, seen by {cluster['peer']['name']}"
+    is_brief = for_people and bool(short["title"])
+    warnings = [warning for warning in cluster["warnings"] if not (is_brief and repeats_tolerance(warning))]
+    if not is_brief or cluster["verdict"] != "healthy" or warnings:
+        yield f"{_headline(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
         yield whole
-    yield from (f"  {coded(one)}" for one in (*cluster["reasons"], *cluster["warnings"]))
+    yield from (f"  {coded(one)}" for one in (*cluster["reasons"], *warnings))
     yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
     if offered := offer(cluster):
         yield f"Note: {offered}"
@@ -246,7 +253,7 @@ def _figures(nodes: Sequence[Node]) -> list[str]:
     """What these peers use and have free, as far as they answer, and their share."""
     used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
     free, share = [free_bytes(node) or 0 for node in nodes], sum(node["share"] for node in nodes)
-    return [*(size_text(sum(sizes) if used else None) for sizes in (used, free)), share_text(share)]
+    return [used_text(sum(used) if used else None), size_text(sum(free) if used else None), share_text(share)]
 
 
 def state(word: object) -> str:
@@ -265,11 +272,11 @@ def node(entry: Node) -> str:
     if "disk" in entry:
         parts.append(f"disk {entry['disk']['path']}")
     if entry.get("used_bytes") is not None:
-        parts.append(f"{size_text(entry['used_bytes'])} used, {size_text(free_bytes(entry))} free")
+        parts.append(f"{used_text(entry['used_bytes'])} used, {size_text(free_bytes(entry))} free")
     if isinstance(entry.get("share"), int | float):
         parts.append(f"{share_text(entry['share'])} of the ring")
     if not entry.get("self") and entry.get("last_heard_s") is not None:
-        parts.append(f"last heard {seconds_text(entry['last_heard_s'])} ago")
+        parts.append(f"last seen {seconds_text(entry['last_heard_s'])} ago")
     if entry.get("whole") is False:
         parts.append("does not count as a copy now")
     if entry.get("flags"):
