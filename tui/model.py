@@ -209,16 +209,16 @@ def headline(cluster: Cluster) -> str:
 
 
 def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
-    """(words, colour) for the full, degraded and unavailable partitions. The last two are left out if there are none;
+    """(words, colour) for the healthy, degraded and unavailable partitions. The last two are left out if there are none;
     an unknown count is a dash."""
     found = []
     for key, colour in (("full", "green"), ("degraded", "yellow"), ("unavailable", "red")):
-        count = cluster.told["partitions"].get(key)
+        count, word = cluster.told["partitions"].get(key), "healthy" if key == "full" else key
         if not isinstance(count, int):
-            found.append((f"{DASH} {key}", "bright_black"))
+            found.append((f"{DASH} {word}", "bright_black"))
         elif count or key == "full":
             is_move = key == "degraded" and is_only_moving(cluster.told)
-            found.append((f"{count:,} {'moving' if is_move else key}", colour))
+            found.append((f"{count:,} {'moving' if is_move else word}", colour))
     return found
 
 

@@ -57,7 +57,7 @@ def test_every_usual_size_shows_verdict_reason_ring_peers_epoch_and_keys(size: t
             "epoch 1.3",
             "age 0.0 s",
             "q quit",
-            "0 full, 4,096 degraded",
+            "0 healthy, 4,096 degraded",
             "1 Overview",
             "2 Peers",
         ):

@@ -6,7 +6,9 @@ import asyncio
 import json
 import re
 from base64 import b64encode
+from collections import Counter
 from collections.abc import Callable
+from itertools import combinations
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -20,7 +22,6 @@ from textual.widgets import Static
 import tui
 from peer.client import Event
 from peer.errors import Invalid, NotFound, Unavailable
-from peer.status.placement.partitions import CLASSES
 from tests.support.status.busy_join import busy_join
 from tests.support.terminal.canned import (
     JSON,
@@ -37,7 +38,8 @@ from tests.support.terminal.recordings import DATA
 from tui.app import TopApp
 from tui.model import cluster_of
 from tui.partitions.found import FOUND_COLUMNS, FoundRow, rows_of, summary
-from tui.partitions.mapview import MapView
+from tui.partitions.heatmap import WORDS
+from tui.partitions.mapview import AXIS, MapView
 from tui.partitions.ringwords import _append_owners
 from tui.reading import lookup as found_of
 from tui.widgets.footer import Keys
@@ -92,13 +94,12 @@ async def shown(app: TopApp, pilot: Pilot[None], *keys: str) -> str:
 
 
 def drawn(app: TopApp) -> str:
-    """The map's cells, without the numbers of the rows."""
+    """The map's cells, without the names of the bands."""
     view = app.query_one(MapView)
-    return "".join(view.render_line(y).text[6:] for y in range(view.size.height))
+    return "".join(view.render_line(y).text[AXIS * view.has_bands :] for y in range(view.size.height))
 
 
-ONE_TO_ONE = (136, 70)
-"""A size at which each of 4,096 partitions is one character."""
+LARGE = (160, 48)
 
 
 async def answered(app: TopApp, pilot: Pilot[None], holds: Callable[[], bool]) -> None:
@@ -125,11 +126,11 @@ def test_every_usual_size_shows_the_map_its_legend_and_the_selected_partition(si
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
         for words in (
-            "full 4,096",
+            "healthy 4,096",
             "degraded 0",
             "unavailable 0",
             "partition 0",
-            "3 of 3 replicas live: full",
+            "3 of 3 replicas live: healthy",
         ):
             assert words in text, (words, text)
         for name in ("peer-1", "peer-2", "peer-3"):
@@ -149,13 +150,73 @@ def test_without_colour_or_unicode_cells_show_owners_and_trouble(
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
-        assert "1234512345" in text and "5  peer-5 20.0 %" in text
+        assert all(f"peer-{n}" in drawn(app) for n in range(1, 6)) and "5  peer-5 20.0 %" in text
         assert no_color or text.isascii()
         await tell(app, pilot, Event("cluster", nodes(5, 2, 3)))
-        assert "!!-4-!!-4-" in screen(app)
-        assert "!!232!!232" in await shown(app, pilot, "d") and "! unavailable 1,639" in screen(app)
+        assert all(words in drawn(app) for words in ("peer-2 dead", "! unavailable !", "- degraded -"))
+        assert "! unavailable 1,639" in await shown(app, pilot, "d")
+        assert all(sign * 20 in drawn(app) for sign in "!23")
 
-    play(events(), story, unicode=no_color, size=ONE_TO_ONE)
+    play(events(), story, unicode=no_color, size=LARGE)
+
+
+def painted(app: TopApp) -> Counter[str]:
+    """The number of the map's characters on each peer's colour, by the peer's name."""
+    view, names = app.query_one(MapView), {peer.colour: peer.name for peer in app.state.peers}
+    return Counter(
+        names[segment.style.bgcolor.name]
+        for y in range(view.size.height)
+        for segment in view.render_line(y)
+        if segment.style.bgcolor.name in names
+        for _ in segment.text
+    )
+
+
+@pytest.mark.parametrize(("members", "seats"), [(4, 0), (7, 6), (8, 4)])
+def test_colours_agree_with_the_shares_and_a_death_changes_only_that_peers_copies(
+    members: int, seats: int
+) -> None:
+    """Goal: also where one peer is the first owner of most partitions. The 70 sets of 4 among 8 are drawn as bars."""
+    rows = [list(row) for row in combinations(range(members), seats or 3)]
+    changes = {"code": f"{seats - 2}+2", "holders": rows} if seats else {"owners": rows}
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await shown(app, pilot, "3")
+        before = painted(app)
+        assert app.query_one(MapView).has_bands == (members < 8)
+        assert [n / before.total() for n in before.values()] == pytest.approx(
+            [1 / members] * members, abs=0.01
+        )
+        await tell(app, pilot, Event("cluster", nodes(members, 2)))
+        assert "peer-2 dead" in drawn(app) and "--" in drawn(app)
+        del before["peer-2"]
+        assert painted(app) == pytest.approx(before, rel=0.04)
+        back = nodes(members)
+        back["nodes"][1]["whole"] = False
+        await tell(app, pilot, Event("cluster", back))
+        assert "peer-2 catching up" in drawn(app)
+
+    play(events(nodes(members), wide_ring(len(rows), members, **changes)), story)
+
+
+@pytest.mark.parametrize("members", [5, 300])
+def test_one_bad_partition_among_thousands_shows_in_bands_and_in_bars(members: int) -> None:
+    ring = wide_ring(members=members)
+    ring["owners"][2000] = [0, 0, 1]
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await shown(app, pilot, "3", "end")
+        assert "?" in drawn(app)
+
+    play(events(nodes(members), ring), story)
+
+
+def test_the_first_screen_of_dev_has_a_ring_and_all_peers_at_80_by_24() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = await shown(app, pilot)
+        assert all(words in text for words in ("⣿", "3 of 3", "peer-3", "last seen")), text
+
+    play(healthy_events(), story, panel=[("API", PEERS[0])] * 9)
 
 
 def test_a_map_without_the_focus_has_no_cursor() -> None:
@@ -179,15 +240,15 @@ def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once()
         await shown(app, pilot, "3")
         await tell(app, pilot, Event("cluster", nodes(5, 1)))
         text = screen(app)
-        assert "2 of 3 replicas live: degraded" in text and "✗ peer-1 dead" in text and "full 0" in text
+        assert "2 of 3 replicas live: degraded" in text and "✗ peer-1 dead" in text and "healthy 0" in text
         part = nodes(5)
         part["nodes"][0]["whole"] = False
         await tell(app, pilot, Event("cluster", part))
         text = screen(app)
         assert "3 of 3 owners up, 1 unconfirmed: degraded" in text and "◒ peer-1 catching up" in text
-        assert "degraded 2,458" in text and "full 1,638" in text
+        assert "degraded 2,458" in text and "healthy 1,638" in text
         await tell(app, pilot, Event("cluster", nodes(5)))
-        assert "full 4,096" in screen(app)
+        assert "healthy 4,096" in screen(app)
 
     play(events(), story)
 
@@ -197,8 +258,8 @@ def test_the_legend_counts_no_more_full_partitions_than_the_peer_reports() -> No
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
-        assert "full 4,000" in text and "degraded 96" in text
-        assert "96 fewer are full than the map shows" in text
+        assert "healthy 4,000" in text and "degraded 96" in text
+        assert "96 fewer are healthy than the map shows" in text
 
     told = nodes(5, partitions={"total": 4096, "full": 4000, "degraded": 96, "unavailable": 0})
     play(events(told), story)
@@ -209,8 +270,10 @@ def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends
     Afterwards all of that disappears."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        text = await shown(app, pilot, "3", "d")
-        assert "+ moved 256  ~ moving 256" in text and "full 3,584" in text
+        await shown(app, pilot, "3", "d")
+        app.query_one(MapView).go(0)
+        text = await shown(app, pilot)
+        assert "moved 256  ~ moving 256" in text and "healthy 3,584" in text
         assert "256 of 512 partitions have moved" in text
         assert "yet to move" in text
         assert "before 1 ● peer-1 alive  2 ● peer-2 alive  3 ● peer-3 alive" in text
@@ -218,7 +281,7 @@ def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends
         await tell(app, pilot, Event("ring", draining(range(0))))
         text = screen(app)
         assert "512 of 512 partitions have moved; the change is about to end" in text
-        assert "its new owners have it, the change goes on" in text and "+ moved 512" in text
+        assert "its new owners have it, the change goes on" in text and "moved 512" in text
         after = draining(range(0))["owners"]
         final = wide_ring(owners=after, epoch={"generation": 1, "number": 5, "kind": "final"})
         await tell(app, pilot, Event("ring", final))
@@ -261,21 +324,27 @@ def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> Non
     """Goal: keys and mouse reach every partition, and `n` jumps to the next one with a problem."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        text = await shown(app, pilot, "3", "end", *["full_stop"] * 5)
-        assert "partition 4,095" in text and "hash fff00000 to ffffffff" in text
-        assert "partition 1 " in await shown(app, pilot, "home", "full_stop")
+        assert "partition 1 " in await shown(app, pilot, "3", "full_stop")
         view = app.query_one(MapView)
-        await shown(app, pilot, "home", "down", "right")
-        assert view.cursor == (view.fit.columns + 1) * view.fit.per_cell
+        view.go(4094)
+        text = await shown(app, pilot, "full_stop", "full_stop")
+        assert "partition 4,095" in text and "hash fff00000 to ffffffff" in text and 4095 in view.under
+        await shown(app, pilot, "home", "down")
+        assert view.cursor == 0
+        await shown(app, pilot, "right")
+        assert 0 not in view.under
         await shown(app, pilot, "n")
         assert "every partition has all its live replicas" in screen(app)
         bad = wide_ring()
         bad["owners"][3001] = [0, 1]
         await tell(app, pilot, Event("ring", bad))
         assert "partition 3,001  its owners are not known" in await shown(app, pilot, "n")
+        assert "?" in drawn(app)
+        await shown(app, pilot, "end")
+        last = view.cursor
         await shown(app, pilot, "home")
         await pilot.click(MapView, offset=(view.size.width - 1, 3))
-        assert view.cursor == (4 * view.fit.columns - 1) * view.fit.per_cell
+        assert view.cursor == last != 0
 
     play(events(), story)
 
@@ -285,14 +354,16 @@ def test_o_highlights_the_partitions_of_each_peer_in_turn() -> None:
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3", "o")
-        assert "peer-1 owns 2,458 partitions" in text and "··1  ··1  ··1  " in text
+        assert "peer-1 owns 2,458 partitions" in text and set(re.findall(r"peer-\d", drawn(app))) == {
+            "peer-1"
+        }
         assert "peer-2 owns" in await shown(app, pilot, "o")
         assert "peer-1 owns" in await shown(app, pilot, "O")
         assert "owns 2," not in await shown(app, pilot, "escape")
         assert "peer-5 owns" in await shown(app, pilot, "O")
         assert "owns 2," not in await shown(app, pilot, "o")
 
-    play(events(), story, size=ONE_TO_ONE)
+    play(events(), story, size=LARGE)
 
 
 @pytest.mark.parametrize("field", ["before", "former"])
@@ -307,12 +378,12 @@ def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
         assert "peer-5 takes 1,024 from peer-1, 1,024 from peer-2" in text and "degraded 2,048" in text
-        assert "5 ··5 ··" in text and "~" in drawn(app) and "-" not in drawn(app)
+        assert "1→5" in text and "░" in drawn(app) and "--" not in drawn(app)
         assert "peer-1 gives 1,024 to peer-5" in await shown(app, pilot, "o")
         await tell(app, pilot, Event("cluster", failed))
-        assert "-" in drawn(app) and "~" not in drawn(app)
+        assert "--" in drawn(app) and "peer-1 dead" in drawn(app)
 
-    play(events(told, ring), story, size=ONE_TO_ONE)
+    play(events(told, ring), story, size=LARGE)
 
 
 @pytest.mark.parametrize(
@@ -326,7 +397,7 @@ def test_a_move_does_not_hide_that_an_earlier_owner_lacks_copies(code: str, flag
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         assert "peer-1 gives 1 to peer-5" in await shown(app, pilot, "3")
-        assert "-" in drawn(app)
+        assert "--" in drawn(app)
 
     play(events(told, ring), story)
 
@@ -434,11 +505,11 @@ def test_highlighting_a_peer_hides_the_marks_of_a_key_until_escape() -> None:
         await pilot.press(*asks("photos/a/b.jpg"), "enter")
         await answered(app, pilot, lambda: bool(app.query_one("#ring-rows", Rows).rows))
         text = await shown(app, pilot, "o")
-        assert "peer-1 owns" in text and "··1  ··1  ··1  " in text
+        assert "peer-1 owns" in text and set(re.findall(r"peer-\d", drawn(app))) == {"peer-1"}
         text = await shown(app, pilot, "escape")
         assert "owns 2," not in text and "◉" in text
 
-    play(events(), story, size=ONE_TO_ONE, client=Asked(answer()))
+    play(events(), story, size=LARGE, client=Asked(answer()))
 
 
 def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup() -> None:
@@ -558,7 +629,7 @@ def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
         ):
             await tell(app, pilot, Event("cluster", told), Event("ring", ring), Event("requests", {}))
             assert not drawn.called
-        assert "full 65,536" in screen(app)
+        assert "healthy 65,536" in screen(app)
 
     partitions = {"total": 65_536, "full": 65_536, "degraded": 0, "unavailable": 0}
     play(events(nodes(300, partitions=partitions), wide_ring(65_536, 300)), story, size=(200, 60))
@@ -583,14 +654,16 @@ def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: st
             ):
                 app.redraw()
                 words = str(app.query_one("#ring-legend", Static).content).split()
-                count = {name: int(words[words.index(name) + 1]) for name in CLASSES if name in words}
+                count = {name: int(words[words.index(name) + 1]) for name in WORDS if name in words}
                 whole = app.state.cluster.told["partitions"]
-                assert count["full"] <= (whole["full"] or 0) and count["unavailable"] == whole["unavailable"]
+                assert (
+                    count["healthy"] <= (whole["full"] or 0) and count["unavailable"] == whole["unavailable"]
+                )
                 assert sum(count.values()) == 256
                 seen.append(count)
 
     play([], story)
-    assert seen[0]["full"] == seen[-1]["full"] == 256
+    assert seen[0]["healthy"] == seen[-1]["healthy"] == 256
     worst = seen[len(seen) // 3]
     if name == "killed":
         assert worst["degraded"] == 154
@@ -624,7 +697,7 @@ def test_a_join_of_two_disks_is_legible_while_all_peers_catch_up(size: tuple[int
         text = await shown(app, pilot, "3")
         assert "3 of 3 owners up, 3 unconfirmed" in text and "degraded 4,096" in text
         assert "nas-2-disk1, nas-2-disk2 take 1," in text and text.count("+2,048") == 2
-        assert "more: o" not in text and "~" in drawn(app) and "-" not in drawn(app)
+        assert "more: o" not in text and "░" in drawn(app) and "--" not in drawn(app)
         assert any(line.partition("now    ")[2].count("nas-") == 3 for line in text.splitlines())
         await pilot.press(*asks("a/b"), "enter")
         await answered(app, pilot, lambda: "owner 1" in screen(app))
@@ -649,7 +722,7 @@ def test_top_imports_no_private_module_of_textual() -> None:
 
 
 @pytest.mark.parametrize("size", [(80, 24), (160, 48)])
-def test_a_planned_join_counts_as_moving_and_shows_old_owners_until_data_has_moved(
+def test_a_planned_join_counts_as_moving_and_shows_the_copies_on_their_way(
     size: tuple[int, int],
 ) -> None:
     told, ring = busy_join()
@@ -659,7 +732,6 @@ def test_a_planned_join_counts_as_moving_and_shows_old_owners_until_data_has_mov
         text = await shown(app, pilot, "3")
         assert all(words in text for words in ("MOVING", "moved 1,024", "moving 3,072", "degraded 0"))
         assert text.count("degraded") == 1
-        labels = [label for label, _ in app.page._owners]
-        assert (set(labels[:1024]), set(labels[1024:])) == (set("45"), set("123"))
+        assert "░" in drawn(app) and "▒" not in drawn(app)
 
     play(events(told, ring), story, size=size)

@@ -1,6 +1,6 @@
 """`python -m tools.dev.picture`: saves the picture of `atoll top` in the README, taken of a live cluster.
 
-Founds four peers in a temporary directory, stores objects, looks one up, and lets a fifth peer join. When part of its
+Founds three peers in a temporary directory, stores objects, and lets a fourth peer join. When part of its
 partitions have moved, it saves the Ring page as an SVG. Nothing in the picture is drawn by hand.
 """
 
@@ -25,11 +25,11 @@ from tui.app import TopApp
 from tui.partitions.owners import moves_of
 from tui.source import Live
 
-PEERS = 4
-SIZE = (136, 40)
+PEERS = 3
+SIZE = (124, 30)
 OBJECTS, OBJECT_BYTES = 4, 12 << 20
 PARTITION_POWER = 11
-"""Each partition gets a cell of its own at this SIZE."""
+"""With so many partitions, the throttled join lasts long enough to be seen."""
 DEADLINE_S = 120.0
 FONTS = '"Fira Code", "DejaVu Sans Mono", Menlo, Consolas, monospace'
 
@@ -69,7 +69,6 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
 
             await until(has_ring, "the view did not show the ring")
             await pilot.press("3")
-            await pilot.press("slash", *"photos/1.mp4", "enter")
             new = await cluster.add()
 
             async def under_way() -> bool:
@@ -81,9 +80,10 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
                 ranking = app.state.ranking()
                 if ranking.table is None or len(ranking.table.members) == PEERS:
                     return False
-                return 0.2 < len(ranking.pending) / max(1, len(moves_of(ranking.table))) < 0.75
+                return 0.4 < len(ranking.pending) / max(1, len(moves_of(ranking.table))) < 0.75
 
             await until(under_way, "the view did not show the join half done")
+            app.screen.set_focus(None)  # hides the cursor
             app.redraw()
             await pilot.pause()
             return app.export_screenshot(title="atoll top")

@@ -169,12 +169,13 @@ def _draw_labels(cells: Drawing, arcs: Sequence[Arc]) -> None:
 
 
 def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:
-    """Write the lines into the centre, each cut to the room inside the circle."""
+    """Write the lines into the centre, unless one is too long for the room inside the circle."""
     height, width = len(cells), len(cells[0])
     room = int(min(width, height * 2) * (CIRCLE_AT - 0.12))
     first = (height - len(lines)) // 2
-    for offset, line in enumerate(lines):
-        text = line[:room]
+    if any(len(text) > room for text in lines):
+        return
+    for offset, text in enumerate(lines):
         start = (width - len(text)) // 2
         for index, char in enumerate(text):
             if 0 <= first + offset < height and 0 <= start + index < width:

@@ -25,8 +25,11 @@ from tui.widgets.rows import Rows
 Lines = Sequence[tuple[str, str]]
 
 LOW, LOW_WITH_PANEL = 20, 30
-RING_LEAST = 7
+RING_ROWS = 7
+RING_LEAST = 5
 """With fewer rows a ring cannot be recognised."""
+BESIDE_COLUMNS = 76
+"""The width that a small ring and the table need side by side."""
 REASONS_PART = 4
 """The reasons may take one row in this many before they are shortened."""
 FACTS_MOST = 10
@@ -98,8 +101,8 @@ class Overview(ActsOnPeers):
 
         The table gets at most half, or FEW rows if that is more. If the peers need more rows, those in trouble come
         first, and a machine that is well takes one row.
-        In a wide terminal the table also gets the rows that the facts leave. In any other the ring is hidden if
-        fewer than RING_LEAST rows are left for it.
+        In a wide terminal the table also gets the rows that the facts leave. In any other the ring moves beside the
+        table if fewer than RING_ROWS rows are left above it.
         """
         cluster = state.cluster
         peers: Sequence[Peer] = state.peers
@@ -117,7 +120,10 @@ class Overview(ActsOnPeers):
         layout = f"{max(1, min(above, FACTS_MOST))} 1fr" if wide else f"1fr {wanted}"
         if layout != self._layout:
             self._layout = body.styles.grid_rows = layout
-        self.set_class(above < RING_LEAST and not wide, "-cramped")
+        is_cramped = above < RING_ROWS and not wide
+        fits_beside = height >= RING_LEAST and body.size.width >= BESIDE_COLUMNS
+        self.set_class(is_cramped and fits_beside, "-cramped")
+        self.set_class(is_cramped and not fits_beside, "-ringless")
         if (
             height and len(peers) >= wanted and not by_machine
         ):  # the table's own height changes only after this

@@ -1,11 +1,11 @@
 """The widget that draws the map of all partitions, fitted to its size, with a cursor.
 
-Rows are stretched to the widget's width. The map is drawn again only when its contents or its size change.
+The map is drawn again only when its contents or its size change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import groupby
@@ -19,34 +19,39 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from peer.status.placement.partitions import DEGRADED, MOVING, class_of
+from peer.status.placement.partitions import UNKNOWN
+from tui.partitions.bands import Copy, Groups, bands_fit, bands_of, bars_of, cells_of
 from tui.partitions.heatmap import (
+    COLOURS,
+    FILLS,
     INK,
     SPOTS,
-    Badge,
-    Fit,
     Tile,
-    cells_of,
     colour_of,
-    fit,
+    copy_tile,
+    health_tile,
     next_trouble,
     run_text,
     sign_of,
-    spots_of,
-    tile_of,
+    with_health,
     worst_in,
 )
 
-AXIS = 6
-"""Columns for the number of the first partition of a row."""
-AXIS_FROM = 36
+AXIS = 9
+"""Columns for the names of the bands."""
+MAX_LANE_LINES = 6
 
 
 @dataclass(frozen=True, slots=True)
 class Marks:
-    """What the map shows beside health: an owner for each partition, and the `spots` of a key and its chunks."""
+    """What the map shows beside health. `tiles`: by the member and the giver of a `Copy`. `spots`: the partitions of a
+    key and of its chunks."""
 
-    owners: Sequence[Badge | None] = ()
+    groups: Groups = field(default_factory=dict)
+    pending: frozenset[int] = frozenset()
+    tiles: Mapping[tuple[str, str | None], Tile] = field(default_factory=dict)
+    selected: str | None = None
+    is_coded: bool = False
     spots: Mapping[int, str] = field(default_factory=dict)
 
 
@@ -54,7 +59,9 @@ class Marks:
 def _style(tile: Tile, colour: bool, dim: bool) -> Style:
     if not (colour and tile.colour):
         return Style(reverse=tile.solid, bold=tile.solid, dim=dim and not tile.solid)
-    return Style(color=INK, bgcolor=tile.colour) if tile.solid else Style(color=tile.colour, dim=dim)
+    if tile.solid:
+        return Style(color=INK, bgcolor=COLOURS[UNKNOWN] if dim else tile.colour, bold=True)
+    return Style(color=tile.colour, dim=dim)
 
 
 class MapView(Widget, can_focus=True):
@@ -85,11 +92,14 @@ class MapView(Widget, can_focus=True):
         super().__init__(id=id)
         self.unicode = self.colour = True
         self.digits = False
-        self.fit = Fit()
+        self.has_bands = True
         self._ranks = b""
         self._marks = Marks()
-        self._tiles: list[Tile] = []
+        self._cells: list[list[list[Copy]]] = []
+        self._tiles: list[list[Tile]] = []
+        self._spots: dict[tuple[int, int], str] = {}
         self._dim = False
+        self._lane = self._x = 0
         self._cursor, self.exact = 0, False
 
     # --- what is shown
@@ -105,59 +115,101 @@ class MapView(Widget, can_focus=True):
 
     def relay(self) -> None:
         """Fit the map to the current size and draw it."""
-        self.fit = fit(len(self._ranks), self._across, self.size.height)
-        cells, marks = cells_of(self._ranks, self.fit), self._marks
-        # The peers' colours recede if something else must stand out.
-        worst = class_of(max(cells, default=0))
-        is_calm = worst < DEGRADED and (worst == MOVING or not marks.spots) and not self._dim
-        self._tiles = []
-        for cell, rank in enumerate(cells):
-            owners = marks.owners[cell * self.fit.per_cell : (cell + 1) * self.fit.per_cell]
-            if self.digits:
-                self._tiles.append(Tile(sign_of(rank), colour_of(rank)))
-            else:
-                self._tiles.append(tile_of(rank, owners, solid=is_calm and self.colour, unicode=self.unicode))
-        for cell, kind in spots_of(marks.spots, self.fit).items():
-            self._tiles[cell] = Tile(" ", "", solid=True, label=SPOTS[kind][not self.unicode])
-        self.refresh()
+        marks, ranks, (width, height) = self._marks, self._ranks, self.size
+        self.has_bands = bands_fit(marks.groups, width - AXIS, height)
+        if self.has_bands:
+            lanes = bands_of(marks.groups, ranks, marks.pending)
+        else:
+            lanes = bars_of(marks.groups, ranks, marks.pending, [member for member, _ in marks.tiles], height)
+        self._cells = cells_of(lanes, max(1, width - self._axis))
+        self._tiles = [[self._tile(cell) for cell in lane] for lane in self._cells]
+        if self.has_bands:
+            self._tiles.append(
+                [health_tile(self._rank(cell), unicode=self.unicode) for cell in self._cells[0]]
+            )
+        # KEY sorts after CHUNK, so the key's mark wins where both are in one cell.
+        self._spots = {
+            (lane, x): SPOTS[kind][not self.unicode]
+            for lane, cells in enumerate(self._cells if marks.spots else ())
+            for x, cell in enumerate(cells)
+            if (kind := max(marks.spots.get(copy.partition, "") for copy in cell))
+        }
+        self._place_cursor(self._lane, self._x)
 
-    @property
-    def _across(self) -> int:
-        return self.size.width - self._axis
+    def _rank(self, cell: list[Copy]) -> int:
+        return max(self._ranks[copy.partition] for copy in cell)
+
+    def _tile(self, cell: list[Copy]) -> Tile:
+        marks, rank = self._marks, self._rank(cell)
+        if self.digits:
+            return Tile(sign_of(rank), colour_of(rank))
+        vacant = copy_tile(None, is_behind=False, unicode=self.unicode)
+        tiles = [
+            marks.tiles.get((copy.member, copy.giver), vacant)
+            for copy in cell
+            if marks.selected is None or marks.selected in (copy.member, copy.giver)
+        ] or [Tile(FILLS["other"][not self.unicode], COLOURS[UNKNOWN])]
+        tile = next((tile for tile in tiles if tile.fill in FILLS["down"]), tiles[len(tiles) // 2])
+        return tile if self.has_bands else with_health(tile, rank)
 
     @property
     def _axis(self) -> int:
-        """The width of the row labels in columns; 0 if the widget is too narrow for them."""
-        return AXIS if self.size.width >= AXIS_FROM else 0
+        return AXIS if self.has_bands else 0
+
+    @property
+    def _lane_lines(self) -> int:
+        """The height of a lane, with the gap below it."""
+        # Bands end with the line of health. The last bar needs no gap.
+        height = self.size.height + (-1 if self.has_bands else 1)
+        return max(1, min(MAX_LANE_LINES, height // max(1, len(self._cells))))
 
     @property
     def cursor(self) -> int | None:
-        """The partition under the cursor: the one given to the last `go` if that was `exact`, else the worst of its
+        """The partition under the cursor: the one given to `go` while `exact`, else the worst of its
         cell. None while the map is empty."""
         if not self._ranks:
             return None
         return self._cursor if self.exact else worst_in(self._ranks, self.under)
 
     @property
-    def under(self) -> range:
+    def under(self) -> set[int]:
         """All partitions of the cell under the cursor."""
-        return self.fit.within(self.fit.cell_of(self._cursor)) or range(self._cursor, self._cursor + 1)
+        return (
+            {copy.partition for copy in self._cells[self._lane][self._x]} if self._cells else {self._cursor}
+        )
 
-    def go(self, partition: int, *, exact: bool) -> None:
-        """Put the cursor on a partition if `exact`, else on the worst partition of its cell. Posts `Moved`, even if it
-        was there already. Does nothing while the map is empty."""
-        if not self._ranks:
-            return
-        self._cursor, self.exact = max(0, min(partition, len(self._ranks) - 1)), exact
-        self.refresh()
+    def go(self, partition: int) -> None:
+        """Put the cursor on a partition, and post `Moved`."""
+        self._cursor, self.exact = max(0, min(partition, len(self._ranks) - 1)), True
+        self._place_cursor(self._lane, self._x)
         self.post_message(self.Moved())
+
+    def _go_to_cell(self, lane: int, x: int) -> None:
+        self.exact = False
+        self._place_cursor(lane, x)
+        self.post_message(self.Moved())
+
+    def _place_cursor(self, lane: int, x: int) -> None:
+        """Draw the cursor on the nearest cell, or, if it is `exact`, on the first copy of its partition."""
+        if self.exact:
+            places = (
+                (index, column)
+                for index, cells in enumerate(self._cells)
+                for column, cell in enumerate(cells)
+                if any(copy.partition == self._cursor for copy in cell)
+            )
+            lane, x = next(places, (lane, x))
+        if self._cells:
+            self._lane = max(0, min(lane, len(self._cells) - 1))
+            self._x = max(0, min(x, len(self._cells[self._lane]) - 1))
+        self.refresh()
 
     def go_to_trouble(self) -> bool:
         """Put the cursor on the next partition whose health class is not FULL, wrapping around. Returns False if there
         is none."""
         found = next_trouble(self._ranks, self.cursor or 0)
         if found is not None:
-            self.go(found, exact=True)
+            self.go(found)
         return found is not None
 
     # --- drawing
@@ -168,47 +220,44 @@ class MapView(Widget, can_focus=True):
         self.post_message(self.Moved())
 
     def render_line(self, y: int) -> Strip:
-        """Draw line `y`: the number of its first partition if there is room, then its cells."""
-        surface, dim = self.rich_style, self._dim or bool(self._marks.spots)
-        cells = [cell for x in range(self._across) if (cell := self._cell_at(x, y)) is not None]
-        is_top = y % self.fit.zoom_y == 0
-        segments = []
-        if cells and self._axis:
-            label = f"{cells[0] * self.fit.per_cell} " if is_top else ""
-            segments.append(Segment(label.rjust(AXIS), surface + Style(dim=True)))
-        for tile, run in groupby(cells, key=self._tile):
-            text = run_text(tile if is_top else tile._replace(label=""), len(list(run)))
-            segments.append(Segment(text, surface + _style(tile, self.colour, dim)))
-        return Strip(segments).adjust_cell_length(self.size.width, surface)
+        surface, (lane, line) = self.rich_style, divmod(y, self._lane_lines)
+        is_health = lane == len(self._cells)
+        lines = 1 if is_health else max(1, self._lane_lines - 1)
+        if lane >= len(self._tiles) or line >= lines:
+            return Strip.blank(self.size.width, surface)
+        is_middle = line == lines // 2
+        name = "health" if is_health else "fragment" if self._marks.is_coded else f"copy {lane + 1}"
+        axis = (name if is_middle else "").ljust(AXIS)[: self._axis]
+        segments = [Segment(axis, surface + Style(dim=True))]
+        edge = " " if self.colour and self.has_bands else FILLS["edge"][not self.unicode]
+        for tile, run in groupby(self._tiles[lane]):
+            text = run_text(tile, len(list(run)), edge, labelled=is_middle)
+            segments.append(Segment(text, surface + _style(tile, self.colour, self._dim)))
+        strip = Strip(segments).adjust_cell_length(self.size.width, surface)
+        return self._with_signs(strip, lane) if line == 0 else strip
 
-    def _cell_at(self, x: int, y: int) -> int | None:
-        return self.fit.cell_at(x * self.fit.columns * self.fit.zoom_x // self._across, y)
-
-    def _tile(self, cell: int) -> Tile:
-        tile = self._tiles[cell]
-        is_cursor = self.has_focus and cell == self.fit.cell_of(self._cursor)
-        # A spot has no colour, and keeps its sign under the cursor.
-        return Tile(" ", "", solid=True, label=">") if is_cursor and tile.colour else tile
+    def _with_signs(self, strip: Strip, lane: int) -> Strip:
+        """The first line of a lane, with the cursor and the spots on it."""
+        cursor = {(self._lane, self._x): ">"} if self.has_focus else {}
+        for (index, x), sign in (cursor | self._spots).items():
+            if index == lane:
+                mark = Strip([Segment(sign, self.rich_style + Style(bold=True))])
+                strip = Strip.join([strip.crop(0, self._axis + x), mark, strip.crop(self._axis + x + 1)])
+        return strip
 
     # --- keys and mouse
 
     def action_move(self, across: int, down: int) -> None:
-        """Move the cursor by `across` cells and `down` rows. A move past the end of a row continues in the adjacent
-        row. A move beyond the first or the last cell does nothing."""
-        cell = self.fit.cell_of(self._cursor) + across + down * self.fit.columns
-        if 0 <= cell < self.fit.cells:
-            self.go(self.fit.within(cell).start, exact=False)
+        """Move the cursor by `across` cells and `down` lanes, at most to the edge."""
+        self._go_to_cell(self._lane + down, self._x + across)
 
     def action_end(self, which: int) -> None:
-        """Move the cursor to the first cell if `which` is negative, else to the last."""
-        self.go(0 if which < 0 else len(self._ranks) - 1, exact=False)
+        """Move the cursor to the first cell of its lane if `which` is negative, else to the last."""
+        self.action_move(which * self.size.width, 0)
 
     def action_step(self, by: int) -> None:
-        """Move the cursor by so many partitions, not cells."""
-        self.go((self.cursor or 0) + by, exact=True)
+        """Move the cursor by so many partitions, in the order of their hashes."""
+        self.go((self.cursor or 0) + by)
 
     def on_click(self, event: events.Click) -> None:
-        """Move the cursor to the clicked cell, if there is one."""
-        cell = self._cell_at(event.x - self._axis, event.y)
-        if event.x >= self._axis and cell is not None:
-            self.go(self.fit.within(cell).start, exact=False)
+        self._go_to_cell(event.y // self._lane_lines, event.x - self._axis)

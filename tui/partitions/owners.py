@@ -15,7 +15,7 @@ from rich.text import Text
 from peer.status.placement.partitions import UNAVAILABLE, Ownership, Standing
 from tui.clean import clean
 from tui.model import Cluster, Peer, share_words
-from tui.partitions.heatmap import COLOURS, INK
+from tui.partitions.heatmap import COLOURS, INK, Tile, arriving_tile, copy_tile
 
 MAX_NAME = 20
 BAR = 20
@@ -65,35 +65,32 @@ def catching_up(moves: Moves, standing: Standing, cluster: Cluster) -> frozenset
     return behind - {taker for row in moves.values() for giver, taker in row if giver not in intact}
 
 
-def shown_owners(
-    table: Ownership, moves: Moves, pending: Collection[int], selected: str | None
-) -> list[str | None]:
-    """For each partition, the member in whose colour the map draws it, if any."""
-    shown: list[str | None] = [None] * table.partitions
-    if selected is not None:
-        for placement in filter(None, (table.now, table.seats)):
-            for partition in placement.held.get(selected, ()):
-                shown[partition] = selected
-    elif moves:
-        for partition, ((giver, taker), *_) in moves.items():
-            shown[partition] = giver if partition in pending else taker
-    else:
-        for partition in range(table.partitions):
-            if owners := table.owners(partition):
-                shown[partition] = owners[0][0]
-    return shown
+def tiles_of(
+    peers: Mapping[str, Peer], moves: Moves, whole: Collection[str], *, unicode: bool
+) -> dict[tuple[str, str | None], Tile]:
+    """The look of a copy, by its member and its giver: None if it does not move, "" if the giver is not known."""
+    tiles: dict[tuple[str, str | None], Tile] = {
+        (peer.id, None): copy_tile(peer, is_behind=peer.id not in whole, unicode=unicode)
+        for peer in peers.values()
+    }
+    for giver, taker in {Move(None, member) for member in peers}.union(*moves.values()):
+        if peer := peers.get(taker or ""):
+            arriving = arriving_tile(peers.get(giver or ""), peer, unicode=unicode)
+            tiles[peer.id, giver or ""] = tiles[peer.id, None] if peer.standing["down"] else arriving
+    return tiles
 
 
-def caption(table: Ownership, moves: Moves, selected: str | None) -> str:
-    """Says what `shown_owners` draws."""
+def caption(table: Ownership, selected: str | None, *, has_bands: bool) -> str:
+    """Says how to read the map."""
     if selected is not None:
         words = f"{dict(table.members)[selected]} owns {len(table.now.held[selected]):,} partitions"
         if table.seats is not None:
             words += f", and holds fragments of {len(table.seats.held[selected]):,}"
         return words
-    if moves:
-        return "A partition that moves shows its old owner (~), then its new one."
-    return "A hash puts all data into partitions. Each shows the first peer that owns it."
+    if not has_bands:
+        return f"A peer's bar is as long as its share of all {'fragments' if table.seats else 'copies'}."
+    band = "one fragment of all large objects" if table.seats else "one copy of all data"
+    return f"Each band is {band}, sorted by who keeps it."
 
 
 def transfers(table: Ownership, moves: Moves, selected: str | None) -> str:
@@ -117,10 +114,10 @@ def transfers(table: Ownership, moves: Moves, selected: str | None) -> str:
             for other, count in others.most_common()
         ]
         if len(parts) > 5:
-            parts[3:] = [f"the rest {direction} {len(parts) - 3} more"]
+            parts[2:] = [f"the rest {direction} {len(parts) - 2} more"]
         if parts:
             sentences.append(f"{who} {verb}{'s' if len(members) == 1 else ''} {', '.join(parts)}")
-    return "; ".join(sentences)
+    return ("metadata: " if table.seats and sentences else "") + "; ".join(sentences)
 
 
 def badge(peer: Peer) -> Text:
@@ -131,27 +128,28 @@ def badge(peer: Peer) -> Text:
 def shares_legend(
     table: Ownership, peers: Collection[Peer], selected: str | None, size: tuple[int, int], *, unicode: bool
 ) -> Text:
-    """Each peer's share of all copies, within `size` (columns, lines). Peers that are down come first."""
+    """Each peer's share of all copies or fragments, within `size` (columns, lines). Peers that are down come first."""
     width, lines = size
     old = table.before or table.former
     name_width = min(MAX_NAME, max((len(peer.name) for peer in peers), default=0))
-    most = max([1, *map(len, table.now.held.values())])
+    drawn = table.seats or table.now
+    most = max([1, *map(len, drawn.held.values())])
     entries, selected_at = [], 0
     # Peers that join or leave come before those that stay.
     staying = {one for one, held in table.now.held.items() if not old or (held and old.held.get(one))}
     for index, peer in enumerate(
         sorted(peers, key=lambda one: (not one.standing["down"], one.id in staying))
     ):
-        held = len(table.now.held.get(peer.id, ()))
+        held = len(drawn.held.get(peer.id, ()))
         name = Text(clean(peer.name, unicode=unicode)[-name_width:].ljust(name_width))
         if peer.id == selected:
             name.stylize("bold reverse")
             selected_at = index
-        share = share_words(held / max(1, table.partitions * table.now.width))
+        share = share_words(held / max(1, table.partitions * drawn.width))
         entry = Text.assemble(badge(peer), " ", name, f" {share:>6}")
         if len(peers) <= lines and width >= name_width + BAR + 32:
             entry.append(" " + (("━" if unicode else "=") * round(BAR * held / most)).ljust(BAR), peer.colour)
-        if old is not None and (gain := held - len(old.held.get(peer.id, ()))):
+        if old and not table.seats and (gain := held - len(old.held.get(peer.id, ()))):
             entry.append(f" {gain:+,}", "bold")
         if peer.standing["down"]:
             entry.append(" ").append(peer.look.word, f"bold #ffffff on {COLOURS[UNAVAILABLE]}")

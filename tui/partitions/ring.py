@@ -25,8 +25,9 @@ from peer.status.summary.facts import is_only_moving
 from tui.clean import clean, clean_name
 from tui.model import Peer, age_words
 from tui.page import Page
+from tui.partitions.bands import Groups, groups_of
 from tui.partitions.found import FOUND_COLUMNS, rows_of, spots_of, summary
-from tui.partitions.heatmap import CHUNK, KEY, SPOTS, Badge
+from tui.partitions.heatmap import CHUNK, KEY, SPOTS, Tile
 from tui.partitions.lookup import Lookup
 from tui.partitions.mapview import MapView, Marks
 from tui.partitions.owners import (
@@ -35,7 +36,7 @@ from tui.partitions.owners import (
     catching_up,
     moves_of,
     shares_legend,
-    shown_owners,
+    tiles_of,
     transfers,
 )
 from tui.partitions.ringwords import about, epoch_note, legend, progress
@@ -43,10 +44,12 @@ from tui.state import State
 from tui.widgets.rows import Rows
 
 MEANING = (
-    "A hash assigns each object and chunk to a partition, and each partition has a few owners. The map is the ring, cut"
-    " into rows. A peer that joins takes a few partitions from each of the others; the rest stays in place. Percentages"
-    " are shares of all copies. Moved partitions may count as degraded until their owners catch up.\n\n"
-    "~ a new owner must fetch it     - a copy or fragment may be missing\n"
+    "A hash assigns each object and chunk to a partition, and a few peers keep a copy of each partition, or a fragment"
+    " under an erasure code. The map has a band for each copy, in the colours of the peers. Partitions and their copies"
+    " are sorted by peer, not by hash or seat. If there are too many sets of owners for that, each peer gets a bar.\n\n"
+    "Faint copies are on their way to a new owner, shaded ones belong to a peer that catches up, and those of a peer that"
+    " is down are struck out. Percentages are shares of the map.\n\n"
+    "- a copy or fragment may be missing\n"
     "! too few of its peers are up   ? its owners are not known\n\n"
     "A cell of several partitions has the health of the worst. Arrows move the cursor; comma and full stop move it by one"
     " partition."
@@ -79,7 +82,9 @@ class Ring(Page):
         self._whose: str | None = None
         self._table: Ownership | None = None
         self._moves: Moves = {}
-        self._owners: list[Badge | None] = []
+        self._groups: Groups = {}
+        self._order: list[str] = []
+        self._tiles: dict[tuple[str, str | None], Tile] = {}
         self._transfers = ""
         self._drawn_ranks = self._worded_ranks = b""
         self._most_pending = 0
@@ -123,21 +128,21 @@ class Ring(Page):
         self._epoch = epoch
         if (table := self._ranking.table) is None:
             return
-        if table is not self._table:
+        if table is not self._table or self._order != list(self._peers):
             self._table, self._moves = table, moves_of(table)
+            self._order = list(self._peers)
+            self._groups = groups_of(table, self._moves, self._order)
             self.set_class(bool(self._moves), "moving")
         if self._whose not in table.now.held:
             self._whose = None
         standing = standing_of(peer.node for peer in state.peers)
         self._drawn_ranks = self._ranking.ranks
         if state.cluster and (behind := catching_up(self._moves, standing, state.cluster)):
-            ranks = ranks_of(table, Standing(standing.voting, standing.whole | behind))
-            self._drawn_ranks = with_pending(ranks, self._ranking.pending)
+            standing = Standing(standing.voting, standing.whole | behind)
+            self._drawn_ranks = with_pending(ranks_of(table, standing), self._ranking.pending)
         is_planned = state.cluster is not None and is_only_moving(state.cluster.told)
         self._worded_ranks = self._drawn_ranks if is_planned else self._ranking.ranks
-        badges = {peer.id: (peer.label, peer.colour) for peer in state.peers}
-        shown = shown_owners(table, self._moves, self._ranking.pending, self._whose)
-        self._owners = [badges.get(member or "") for member in shown]
+        self._tiles = tiles_of(self._peers, self._moves, standing.whole, unicode=self.unicode)
         self._transfers = clean(transfers(table, self._moves, self._whose), unicode=self.unicode)
 
     # --- drawing
@@ -154,7 +159,7 @@ class Ring(Page):
             self._draw_owners(self._table, view)
 
     def _draw_owners(self, table: Ownership, view: MapView) -> None:
-        words = "" if view.digits else caption(table, self._moves, self._whose)
+        words = "" if view.digits else caption(table, self._whose, has_bands=view.has_bands)
         if self._marks().spots:
             key, chunk = (SPOTS[kind][not self.unicode] for kind in (KEY, CHUNK))
             spots = f"{key} the name hashes to this partition  {chunk} its chunks hash to these"
@@ -177,7 +182,9 @@ class Ring(Page):
     def _marks(self) -> Marks:
         """A selected peer hides the spots of the looked-up key."""
         found = self._lookup.found
-        return Marks(self._owners, {} if found is None or self._whose else spots_of(found))
+        spots = {} if found is None or self._whose else spots_of(found)
+        is_coded = self._table is not None and self._table.seats is not None
+        return Marks(self._groups, self._ranking.pending, self._tiles, self._whose, is_coded, spots)
 
     def _legend(self, state: State, view: MapView) -> Text:
         """The number of partitions in each class, and a note if the ring's epoch is
@@ -275,7 +282,7 @@ class Ring(Page):
         put the cursor on the partition that was found."""
         found = self._lookup.found
         if first and found is not None and "partition" in found:
-            self.query_one(MapView).go(found["partition"], exact=True)
+            self.query_one(MapView).go(found["partition"])
         self.refresh_bindings()
         self.top.redraw_page()
 
@@ -301,7 +308,7 @@ class Ring(Page):
         self.top.redraw_page()
 
     def action_trouble(self) -> None:
-        """Put the cursor on the next partition that the map does not show as full, wrapping around. If there is none,
+        """Put the cursor on the next partition that the map does not show as healthy, wrapping around. If there is none,
         say so in the journal. Does nothing until the ring is known."""
         if self._ranking.ranks and not self.query_one(MapView).go_to_trouble():
             self.top.say("every partition has all its live replicas")
@@ -322,11 +329,11 @@ class Ring(Page):
         return self._lookup.has_further if action == "further" else True
 
     def commands(self) -> Iterable[SystemCommand]:
-        """The palette's commands: look up a key, and go to the next partition that is not full."""
+        """The palette's commands: look up a key, and go to the next partition that is not healthy."""
         yield SystemCommand(
             "Where is a key", "owners of bucket/key and its chunks (/)", self.top.action_filter
         )
-        yield SystemCommand("Next trouble", "the next partition that is not full (n)", self.action_trouble)
+        yield SystemCommand("Next trouble", "the next partition that is not healthy (n)", self.action_trouble)
 
     def copied(self) -> str:
         """The text for the clipboard: the legend, the progress of a change, the partition under the cursor, and the

@@ -23,7 +23,7 @@ from peer.status.placement.partitions import (
 )
 from tui.clean import clean
 from tui.model import LOOKS, Peer, epoch_words, numbers_of
-from tui.partitions.heatmap import COLOURS, MISSING, SIGNS, colour_of
+from tui.partitions.heatmap import COLOURS, MISSING, SIGNS, WORDS, colour_of
 from tui.partitions.owners import badge
 
 BAR = 24
@@ -35,15 +35,17 @@ def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Te
     live replicas. `catching_up`: it draws degraded partitions as a move.
 
     Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
-    map shows as full although they are not."""
+    map shows as healthy although they are not."""
     text = Text()
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:
             continue
         sign = MISSING if number == DEGRADED and not digits else SIGNS.get(number, "")
+        if number < DEGRADED and not digits:
+            sign = ""
         text.append("  " if text else "")
         text.append(f"{sign} " if sign else "", style=COLOURS[number])
-        text.append(f"{name} ")
+        text.append(f"{WORDS[number]} ")
         text.append(f"{counts[name]:,}", style=f"bold {COLOURS[number]}")
     if digits:
         text.append("  digits: confirmed copies", style="bright_black")
@@ -51,7 +53,7 @@ def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Te
         text.append("  owners are catching up", style="dim")
     if fewer:
         text.append(
-            f"\n{fewer:,} fewer are full than the map shows; the peer that answers does not report which",
+            f"\n{fewer:,} fewer are healthy than the map shows; the peer that answers does not report which",
             style="yellow",
         )
     return text
@@ -80,7 +82,7 @@ def about(
     ranking: Ranking,
     partition: int,
     rank: int,
-    cell: range,
+    cell: Collection[int],
     peers: Mapping[str, Peer],
     width: int,
     *,
@@ -116,7 +118,7 @@ def about(
     first, last = hash_range(partition, (table.partitions - 1).bit_length())
     where = f"\nhash {first} to {last}"
     if len(cell) > 1:
-        where += f", {'the worst' if worst else 'one'} of its cell, {cell.start:,} to {cell.stop - 1:,}"
+        where += f", {'the worst' if worst else 'one'} of {len(cell):,} at the cursor"
     return text.append(where, style="not bold bright_black")
 
 
@@ -132,8 +134,8 @@ def _state(rank: int, table: Ownership, up: int) -> str:
         return "its owners are not known"
     width = max(table.now.width, live_of(rank))
     if up > live_of(rank):
-        return f"{up} of {width} owners up, {up - live_of(rank)} unconfirmed: {CLASSES[class_of(rank)]}"
-    return f"{live_of(rank)} of {width} replicas live: {CLASSES[class_of(rank)]}"
+        return f"{up} of {width} owners up, {up - live_of(rank)} unconfirmed: {WORDS[class_of(rank)]}"
+    return f"{live_of(rank)} of {width} replicas live: {WORDS[class_of(rank)]}"
 
 
 def _seats(

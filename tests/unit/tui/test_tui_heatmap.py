@@ -1,4 +1,4 @@
-"""The map of partitions: every partition is in exactly one cell, and no cell looks healthier than its partitions are."""
+"""The map of partitions: every copy is drawn, and no cell looks healthier than its partitions are."""
 
 from __future__ import annotations
 
@@ -30,56 +30,12 @@ from peer.status.placement.partitions import (
 from tests.support.terminal.canned import JSON, cluster, node, ring
 from tui import reading
 from tui.model import cluster_of
-from tui.partitions.heatmap import (
-    CHUNK,
-    KEY,
-    Fit,
-    cells_of,
-    fit,
-    next_trouble,
-    shade,
-    spots_of,
-    worst_in,
-)
+from tui.partitions.bands import bands_of, bars_of, cells_of, groups_of
+from tui.partitions.heatmap import next_trouble
 from tui.partitions.owners import moves_of
 from tui.partitions.ringwords import hash_range
 
 PLACES = st.integers(1, 260)
-
-
-@given(st.integers(1, 20_000) | st.sampled_from([256, 4096, 65_536]), PLACES, PLACES)
-def test_every_partition_is_in_exactly_one_cell(partitions: int, width: int, height: int) -> None:
-    """Goal: the cells cover all partitions in order, without gaps, and fit the given space."""
-    fitted = fit(partitions, width, height)
-    seen = [partition for cell in range(fitted.cells) for partition in fitted.within(cell)]
-    assert seen == list(range(partitions))
-    assert all(fitted.cell_of(p) == c for c in (0, fitted.cells - 1) for p in fitted.within(c))
-    assert fitted.columns * fitted.zoom_x <= width and fitted.rows * fitted.zoom_y <= height
-    assert fitted.columns * fitted.rows >= fitted.cells
-    drawn = {
-        fitted.cell_at(x, y) for y in range(0, height, fitted.zoom_y) for x in range(0, width, fitted.zoom_x)
-    }
-    assert drawn - {None} == set(range(fitted.cells))
-
-
-def test_a_cell_holds_one_partition_if_there_is_room_and_small_rings_are_enlarged() -> None:
-    """Goal: a cell holds one partition if there is room, and small rings are drawn larger."""
-    assert fit(4096, 72, 24) == Fit(4096, 3, 64, 22, 1, 1)
-    assert fit(4096, 134, 100) == Fit(4096, 1, 128, 32, 1, 2)
-    assert fit(256, 72, 20) == Fit(256, 1, 32, 8, 2, 2)
-    assert fit(65_536, 104, 100) == Fit(65_536, 7, 104, 91, 1, 1)
-    assert fit(0, 10, 10) == fit(10, 0, 10) == Fit()
-
-
-@given(st.binary(min_size=1, max_size=600), PLACES, PLACES)
-def test_a_cell_has_the_state_of_its_worst_partition(ranks: bytes, width: int, height: int) -> None:
-    """Goal: a cell has the state of its worst partition, which is also the one that is described."""
-    fitted = fit(len(ranks), width, height)
-    cells = cells_of(ranks, fitted)
-    assert len(cells) == fitted.cells
-    for cell, rank in enumerate(cells):
-        within = fitted.within(cell)
-        assert rank == max(ranks[p] for p in within) == ranks[worst_in(ranks, within)]
 
 
 def ids(*numbers: int) -> frozenset[str]:
@@ -200,12 +156,27 @@ def test_the_legend_uses_the_counts_of_the_peer_if_they_are_worse_than_the_map()
     assert told(16, 0, 16) == (dict(zip(CLASSES, (0, 0, 0, 0, 16, 0), strict=True)), 10)
 
 
-def test_cells_mark_the_share_of_a_peer_and_the_locations_of_a_key() -> None:
-    """Goal: cells show a peer's share of partitions and the places of a key. No, some and all partitions look different."""
-    fitted = Fit(16, 4, 4, 1)
-    assert [shade(share, 4, unicode=True) for share in range(5)] == ["·", "░", "▒", "▓", "█"]
-    assert [shade(share, 1000, unicode=False) for share in (0, 1, 999, 1000)] == [".", ",", "%", "#"]
-    assert spots_of({0: KEY, 1: CHUNK, 9: CHUNK, 99: KEY}, fitted) == {0: KEY, 2: CHUNK}
+@given(OWNERS, OWNERS, st.sets(st.integers(0, 7)), PLACES, st.integers(1, 6), st.booleans())
+def test_bands_and_bars_have_every_copy_once_and_their_cells_omit_none(
+    owners: list[Any], before: list[Any], pending: set[int], width: int, height: int, is_coded: bool
+) -> None:
+    holders = [[*row, None] for row in reversed(owners)]
+    table = table_of(five(owners, before=before) | ({"code": "2+2", "holders": holders} if is_coded else {}))
+    members = [member for member, _ in table.members]
+    expected = sorted(
+        (partition, "" if index is None else members[index])
+        for partition, row in enumerate(holders if is_coded else owners)
+        for index in row
+    )
+    groups = groups_of(table, moves_of(table), members)
+    bands, bars = bands_of(groups, bytes(8), pending), bars_of(groups, bytes(8), pending, members, height)
+    assert len(bars) <= height
+    assert all(len({copy.partition for copy in column}) == 1 for column in zip(*bands, strict=True))
+    for lanes in (bands, bars):
+        assert sorted(copy[:2] for lane in lanes for copy in lane) == expected
+        assert {copy.partition for lane in lanes for copy in lane if copy.giver is not None} <= pending
+        for lane, cells in zip(lanes, cells_of(lanes, width), strict=True):
+            assert len(cells) <= width and all(cells) and set().union(*cells) == set(lane)
 
 
 def test_hash_ranges_of_partitions_adjoin_and_end_at_the_highest_hash() -> None:
