@@ -224,7 +224,7 @@ class MapView(Widget, can_focus=True):
         is_health = lane == len(self._cells)
         lines = 1 if is_health else max(1, self._lane_lines - 1)
         if lane >= len(self._tiles) or line >= lines:
-            return Strip.blank(self.size.width, surface)
+            return self._with_signs(Strip.blank(self.size.width, surface), lane, line)
         is_middle = line == lines // 2
         name = "health" if is_health else "fragment" if self._marks.is_coded else f"copy {lane + 1}"
         axis = (name if is_middle else "").ljust(AXIS)[: self._axis]
@@ -234,12 +234,13 @@ class MapView(Widget, can_focus=True):
             text = run_text(tile, len(list(run)), edge, labelled=is_middle)
             segments.append(Segment(text, surface + _style(tile, self.colour, self._dim)))
         strip = Strip(segments).adjust_cell_length(self.size.width, surface)
-        return self._with_signs(strip, lane) if line == 0 else strip
+        return self._with_signs(strip, lane, line)
 
-    def _with_signs(self, strip: Strip, lane: int) -> Strip:
-        """The first line of a lane, with the cursor and the spots on it."""
-        cursor = {(self._lane, self._x): ">"} if self.has_focus else {}
-        for (index, x), sign in (cursor | self._spots).items():
+    def _with_signs(self, strip: Strip, lane: int, line: int) -> Strip:
+        """Add the cursor and the spots. Spots go below a lane of one line, where they hide no name."""
+        spots = self._spots if line == (1 if self._lane_lines == 2 else 0) else {}
+        cursor = {(self._lane, self._x): ">"} if self.has_focus and line == 0 else {}
+        for (index, x), sign in (cursor | spots).items():
             if index == lane:
                 mark = Strip([Segment(sign, self.rich_style + Style(bold=True))])
                 strip = Strip.join([strip.crop(0, self._axis + x), mark, strip.crop(self._axis + x + 1)])

@@ -44,13 +44,10 @@ from tui.state import State
 from tui.widgets.rows import Rows
 
 MEANING = (
-    "A hash assigns each object and chunk to a partition, and a few peers keep a copy of each partition, or a fragment"
-    " under an erasure code. The map has a band for each copy, in the colours of the peers. Partitions and their copies"
-    " are sorted by peer, not by hash or seat. If there are too many sets of owners for that, each peer gets a bar.\n\n"
-    "Faint copies are on their way to a new owner, shaded ones belong to a peer that catches up, and those of a peer that"
-    " is down are struck out. Percentages are shares of the map.\n\n"
-    "- a copy or fragment may be missing\n"
-    "! too few of its peers are up   ? its owners are not known\n\n"
+    "A hash puts all data into partitions, and a few peers keep a copy or fragment of each. The map has a band for each"
+    " copy, sorted by peer, not by hash or seat. If bands would not be legible, each peer gets a bar. Faint copies are"
+    " moving, shaded ones are catching up, and those of a peer that is down are struck out.\n\n"
+    "- may lack a copy   ! too few peers are up   ? owners not known\n\n"
     "A cell of several partitions has the health of the worst. Arrows move the cursor; comma and full stop move it by one"
     " partition."
 )

@@ -31,7 +31,7 @@ SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 
 def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Text:
-    """The map's legend: each class with its count, and its sign if it has one. `digits`: the map shows
+    """The map's legend: each class with its count, and its sign if the map has it. `digits`: the map shows
     live replicas. `catching_up`: it draws degraded partitions as a move.
 
     Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
@@ -41,7 +41,7 @@ def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Te
         if not counts[name] and number not in SHOWN_ALWAYS:
             continue
         sign = MISSING if number == DEGRADED and not digits else SIGNS.get(number, "")
-        if number < DEGRADED and not digits:
+        if not counts[name] or (number < DEGRADED and not digits):
             sign = ""
         text.append("  " if text else "")
         text.append(f"{sign} " if sign else "", style=COLOURS[number])
