@@ -735,3 +735,17 @@ def test_a_planned_join_counts_as_moving_and_shows_the_copies_on_their_way(
         assert "░" in drawn(app) and "▒" not in drawn(app)
 
     play(events(told, ring), story, size=size)
+
+
+def test_a_joining_peer_that_was_not_heard_yet_is_not_drawn_as_a_failure() -> None:
+    ring = wide_ring(
+        members=4, before=wide_ring(members=3)["owners"], pending=draining(range(4096))["pending"]
+    )
+    told = nodes(4, verdict="degraded", redundancy={"moving": True})
+    told["nodes"][3] = node(4, "unknown", whole=False)
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = await shown(app, pilot, "3")
+        assert "MOVING" in text and "degraded 0" in text and "1→4" in text and "╱" not in text
+
+    play(events(told, ring), story)

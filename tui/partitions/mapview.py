@@ -239,7 +239,7 @@ class MapView(Widget, can_focus=True):
     def _with_signs(self, strip: Strip, lane: int, line: int) -> Strip:
         """Add the cursor and the spots. Spots go below a lane of one line, where they hide no name."""
         spots = self._spots if line == (1 if self._lane_lines == 2 else 0) else {}
-        cursor = {(self._lane, self._x): ">"} if self.has_focus and line == 0 else {}
+        cursor = {(self._lane, self._x): ">"} if self.has_focus and self._cells and line == 0 else {}
         for (index, x), sign in (cursor | spots).items():
             if index == lane:
                 mark = Strip([Segment(sign, self.rich_style + Style(bold=True))])

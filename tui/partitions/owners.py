@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from itertools import zip_longest
 from typing import NamedTuple
 
@@ -63,6 +64,10 @@ def catching_up(moves: Moves, standing: Standing, cluster: Cluster) -> frozenset
     }
     intact = standing.whole | behind
     return behind - {taker for row in moves.values() for giver, taker in row if giver not in intact}
+
+
+def as_up(peer: Peer) -> Peer:
+    return replace(peer, node=peer.node | {"standing": peer.standing | {"down": False}})
 
 
 def tiles_of(

@@ -12,10 +12,12 @@ from textual.containers import Container
 from textual.widgets import Static
 
 from peer.status.placement.partitions import (
+    MOVING,
     Ownership,
     Ranking,
     Standing,
     agreed,
+    class_of,
     counts_of,
     ranks_of,
     standing_of,
@@ -32,6 +34,7 @@ from tui.partitions.lookup import Lookup
 from tui.partitions.mapview import MapView, Marks
 from tui.partitions.owners import (
     Moves,
+    as_up,
     caption,
     catching_up,
     moves_of,
@@ -138,6 +141,12 @@ class Ring(Page):
             standing = Standing(standing.voting, standing.whole | behind)
             self._drawn_ranks = with_pending(ranks_of(table, standing), self._ranking.pending)
         is_planned = state.cluster is not None and is_only_moving(state.cluster.told)
+        if is_planned:
+            # Nobody has failed, so a peer that counts as down is joining and was not heard yet.
+            self._peers = {peer.id: as_up(peer) for peer in state.peers}
+            standing = Standing(frozenset(self._peers), frozenset(self._peers))
+            unfinished = [part for part, rank in enumerate(self._drawn_ranks) if class_of(rank) >= MOVING]
+            self._drawn_ranks = with_pending(ranks_of(table, standing), unfinished)
         self._worded_ranks = self._drawn_ranks if is_planned else self._ranking.ranks
         self._tiles = tiles_of(self._peers, self._moves, standing.whole, unicode=self.unicode)
         self._transfers = clean(transfers(table, self._moves, self._whose), unicode=self.unicode)
