@@ -13,7 +13,7 @@ from functools import partial
 from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
-from peer.base.words import seconds_text, share_text
+from peer.base.words import seconds_text, share_text, size_text
 from peer.status.node_status import used_part
 from peer.status.summary.facts import is_only_moving
 from tui import reading
@@ -234,16 +234,7 @@ def shares(peers: Iterable[Peer]) -> list[tuple[Peer, float]]:
 
 def size_words(count: int | None) -> str:
     """Bytes for a narrow column: 0 B, 999 B, 1.5 KiB, 12 GiB. None gives a dash."""
-    if count is None:
-        return DASH
-    if count < 1000:
-        return f"{count} B"
-    scaled = float(count)
-    for unit in ("KiB", "MiB", "GiB", "TiB", "PiB"):
-        scaled /= 1024
-        if scaled < 999.5 or unit == "PiB":
-            break
-    return f"{scaled:.0f} {unit}" if scaled >= 9.95 else f"{scaled:.1f} {unit}"
+    return DASH if count is None else size_text(count)
 
 
 age_words = partial(seconds_text, unknown=DASH)

@@ -9,7 +9,7 @@ from typing import Final
 
 NAMED_MOST: Final = 3
 _NOT_IN_A_LINE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]")
-_UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
+_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _SPELLED: Final = {
     **dict.fromkeys(range(0x300, 0x370), ""),
     **dict(zip(map(ord, "øłđðħ\u0131æœþ"), [*"olddhi", "ae", "oe", "th"], strict=True)),
@@ -80,10 +80,10 @@ def progress_text(part: float | None, unknown: str = "") -> str:
 
 
 def size_text(size: float) -> str:
-    """A number of bytes as the console shows it, rounded and in powers of 1,000: `4.2 GB`."""
+    """A number of bytes as the web UI and `atoll top` show it, in three digits at most: `4.2 GiB`."""
     unit = 0
     while size >= 999.5 and unit < len(_UNITS) - 1:
-        size, unit = size / 1000, unit + 1
+        size, unit = size / 1024, unit + 1
     return f"{size:.1f} {_UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {_UNITS[unit]}"
 
 

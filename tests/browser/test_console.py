@@ -192,7 +192,7 @@ def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
             until(room, "All is well")
             check_reading(room)
             upload(page, big)
-            until(page, " MB of 101 MB")
+            until(page, " MiB of 96 MiB")
             world.signal(1, signal.SIGSTOP)
             world.kill(0)
             # Three parts are read and hashed for each of three peers. On a busy machine, each takes over ten seconds.

@@ -346,14 +346,14 @@ def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
         page.set_viewport_size({"width": 390, "height": 844})
         assert "secret-plans" not in until(page, "anybody may read files")
         assert page.locator(".setting > button:visible").count() == 1
-        command = take(page, ("Change: Quota", {"Space": "40 KB"}, "nothing more can be stored"))
-        until(page, "50 KB of 40 KB")
+        command = take(page, ("Change: Quota", {"Space": "40 KiB"}, "nothing more can be stored"))
+        until(page, "49 KiB of 40 KiB")
         run(atoll, f"atoll bucket set {bucket} --quota none && {command}")
-        assert cluster.json_of(f"/v1/buckets/{bucket}")["limits"]["bytes"] == 40_000
+        assert cluster.json_of(f"/v1/buckets/{bucket}")["limits"]["bytes"] == 40 << 10
 
         visit(page, "~control/people", "New user")
         page.get_by_label("Find by name").fill(owner.name)
-        assert "50 KB" in until(page, "1 user", ".folk")
+        assert "49 KiB" in until(page, "1 user", ".folk")
         press(page, "New user").get_by_label("Name", exact=True).fill(f"Zoë {mark}")
         until(page, "within 7 days", "dialog")
         command = str(page.locator("dialog .same code").text_content())

@@ -18,11 +18,11 @@ from tests.support.console.steps import PASSWORD, enter
 def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
     """Goal: only codes that fit are offered; `auto` shows its choice with the plan.
     Then the page shows space and progress, an object's fragments, and what a dead peer means."""
-    with ClusterWorld(tmp_path, 3, environment={"ATOLL_CAPACITY": "1GB"}) as world, world.client() as client:
+    with ClusterWorld(tmp_path, 3, environment={"ATOLL_CAPACITY": "1GiB"}) as world, world.client() as client:
         operator = {"name": "olga", "password": PASSWORD, "role": "operator"}
         assert world.call("POST", "/v1/users", json.dumps(operator).encode()).status == 201
         client.create_bucket("films")
-        client.put("films", "a", random.Random(1).randbytes(3_000_000))
+        client.put("films", "a", random.Random(1).randbytes(3 << 20))
         client.command_workers("pause", "coder")
         with browsers() as browser, page_of(browser, f"{world.api_url()}/admin") as page:
             enter(page, "olga")
@@ -38,14 +38,14 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             assert confirm.is_disabled()
             field.select_option("auto")
             plan = until(page, "Usable space", "dialog")
-            assert "3 copies\t2+1" in plan and "1.0 GB\t2.0 GB" in plan and "1 disk\t1 disk" in plan
+            assert "3 copies\t2+1" in plan and "1.0 GiB\t2.0 GiB" in plan and "1 disk\t1 disk" in plan
             assert "The loss of 2 disks can then destroy" in plan and "set-replicas" not in plan
             assert not (found := violations(page)), found
             confirm.click()
             until(page, "stored as 2+1", ".toasts")
 
-            facts = until(page, "3.0 MB to code", ".coding")
-            assert "0 % done" in facts and "Data\n3.0 MB" in facts
+            facts = until(page, "3.0 MiB to code", ".coding")
+            assert "0 % done" in facts and "Data\n3.0 MiB" in facts
             page.get_by_role("searchbox", name="Drive and path").fill("films/a")
             page.keyboard.press("Enter")
             assert "fragments" not in until(page, "Chunk 1", ".close-up")

@@ -215,12 +215,12 @@ def test_a_large_folder_is_read_again_and_counted_only_on_request(page: Page, an
 
     page.route(LISTING, seven_pages)
     clock = PageClock(page, f"{ann.drive}/")
-    assert "At least 5.0 MB in 5,000 files" in until(page, "too large to update by itself")
+    assert "At least 4.8 MiB in 5,000 files" in until(page, "too large to update by itself")
     assert not listings(clock.advance(80, 20))
     page.get_by_role("button", name="Refresh").click()
     assert listings(clock.settle()) == 7
     page.get_by_role("button", name="Calculate size").click()
-    assert "At least" not in until(page, "7.0 MB in 7,000 files", "aside")
+    assert "At least" not in until(page, "6.7 MiB in 7,000 files", "aside")
     assert not listings(clock.advance(80, 20))
     page.clock.resume()
     assert not violations(page)

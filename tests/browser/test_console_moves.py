@@ -299,12 +299,12 @@ def test_a_move_warns_of_the_backup_is_one_request_and_can_be_undone(
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "moves-hal")
         store(owner, page, "Photos/a", "Photos/b")
-        much = {"complete": True, "backup_bytes": 3 * 10**9, "locked": None}
+        much = {"complete": True, "backup_bytes": 3 << 30, "locked": None}
         page.route("**/moves/preview", lambda route: route.fulfill(json=much))
         cut_off(page, after=0)
         for button in ("Cancel", "Continue"):
             rename(page, "Photos", "Albums")
-            until(page, "The backup will send 3.0 GB again")
+            until(page, "The backup will send 3.0 GiB again")
             page.get_by_role("button", name=button).click()
         page.get_by_role("button", name="Undo").click()
         wait_until(lambda: list(listed(owner)) == ["Photos/a", "Photos/b"], "the move is undone")

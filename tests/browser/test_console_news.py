@@ -39,10 +39,10 @@ def test_marks_come_without_a_reload_and_go_with_a_look(
             page.get_by_role("link", name="Drives New").click()
         page.get_by_role("link", name="Shared by me New").click()
         dots.first.wait_for(state="hidden")
-        assert "New" in until(page, "3 B of 2.0 GB received", "main") and not violations(page)
+        assert "New" in until(page, "3 B of 2.0 GiB received", "main") and not violations(page)
         cluster.call("PUT", f"{link}/b.txt", b"abc", authorised=False)
         page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
-        until(page, "6 B of 2.0 GB received")
+        until(page, "6 B of 2.0 GiB received")
 
         page.locator("a[href$='~you']:visible").click()
         page.get_by_role("button", name="Add", exact=True).click()

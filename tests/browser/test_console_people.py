@@ -285,11 +285,11 @@ def test_escape_leaves_a_cleared_search_and_the_total_follows_the_list(
         show(page, f"{ann.drive}/", "sea.txt")
         page.get_by_role("searchbox").fill("sea")
         until(page, "“sea”", ".crumbs")
-        ann.store("large.bin", body=bytes(3_000_000))
+        ann.store("large.bin", body=bytes(3 << 20))
         page.get_by_role("searchbox").fill("")
         page.keyboard.press("Escape")
         page.get_by_role("button", name="Upload", exact=True).first.wait_for()
-        until(page, "3.0 MB in all", "aside")
+        until(page, "3.0 MiB in all", "aside")
 
 
 @pytest.mark.slow

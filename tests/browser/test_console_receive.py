@@ -24,10 +24,10 @@ def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(
         page.locator(".row", has_text="Party").click()
         page.get_by_role("button", name="Share").first.click()
         page.get_by_role("button", name="Receive files…").click()
-        page.get_by_label("Size in GB").fill("0.001")
+        page.get_by_label("Size in GiB").fill("0.001")
         page.get_by_label("Password").fill("correct horse")
         page.get_by_role("button", name="Make a link").click()
-        until(page, "0 B of 1.0 MB received", "dialog")
+        until(page, "0 B of 1.0 MiB received", "dialog")
         (link,) = owner.call("GET", "/v1/shares").json["shares"]
 
         with page_of(browser, link["url"], 390) as guest:
@@ -42,11 +42,11 @@ def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(
             ]
             guest.locator("input").set_input_files(files)
             told = until(guest, "2 files have arrived. 1 could not be sent.")
-            assert "takes only 700 KB more" in told and "Party" not in told and not violations(guest)
+            assert "takes only 756 KiB more" in told and "Party" not in told and not violations(guest)
 
         page.get_by_role("button", name="Done").click()
         page.get_by_role("link", name="Shared by me").click()
-        until(page, "300 KB of 1.0 MB received")
+        until(page, "293 KiB of 1.0 MiB received")
         stored = owner.call("GET", "/v1/buckets/<drive>/objects?prefix=Party/").json["objects"]
         assert [one["size"] for one in stored] == [0, 300_000, 3, 0] and stored[3]["key"] == "Party/b #?%.txt"
 

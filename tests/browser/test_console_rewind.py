@@ -209,7 +209,7 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
         wait_until(
             lambda: owner.call("GET", "/v1/usage").json["buckets"][0]["bytes"] == 1001, "it is counted"
         )
-        preview(page, second, "This needs 1.0 KB, but the drive's quota leaves 499 B")
+        preview(page, second, "This needs 1.0 KiB, but the drive's quota leaves 499 B")
         page.keyboard.press("Escape")
         assert (
             cluster.call("PATCH", f"/v1/buckets/{owner.drive}", b'{"limits": {"bytes": 1000}}').status == 200

@@ -22,7 +22,7 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
     with browsers() as browser, page_of(browser, f"{cluster.api_url()}/admin") as page:
         enter(page, "rooms-operator")
         for key, words in (
-            ("4", "Which peers consider each other alive"),
+            ("4", "Gossip: which peers consider each other alive"),
             ("3", "partitions, 3 copies each"),
             ("6", "has started, version"),
         ):

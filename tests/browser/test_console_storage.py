@@ -17,7 +17,7 @@ from tests.support.console.browser import drop, page_of, until, violations
 from tests.support.console.steps import Owner, choose, upload
 from tests.support.waiting import wait_until
 
-KB = 1000
+KIB = 1024
 DRIVE = "/v1/buckets/<drive>"
 
 
@@ -36,27 +36,27 @@ class Keeper(Owner):
 
     def put(self, key: str, *sizes_kb: int) -> None:
         for size_kb in sizes_kb or (1,):
-            self.store(key, body=bytes(size_kb * KB))
+            self.store(key, body=bytes(size_kb * KIB))
 
     def delete(self, *keys: str) -> None:
         self.do("POST", "/delete", {"objects": [{"key": key} for key in keys]})
 
     def begin(self, key: str, size_kb: int) -> None:
         path = f"/uploads/{quote(key, safe='')}"
-        self.do("PUT", f"{path}?upload={self.do('POST', path)['upload']}&part=1", bytes(size_kb * KB))
+        self.do("PUT", f"{path}?upload={self.do('POST', path)['upload']}&part=1", bytes(size_kb * KIB))
 
     def keys(self) -> list[str]:
         return [one["key"] for one in self.do("GET", "/objects")["objects"]]
 
     def versions(self) -> list[tuple[str, int | None]]:
-        """Keys and sizes in KB; None for a marker."""
+        """Keys and sizes in KiB; None for a marker."""
         listed = self.do("GET", "/versions")["versions"]
-        return [(one["key"], None if one["marker"] else one["size"] // KB) for one in listed]
+        return [(one["key"], None if one["marker"] else one["size"] // KIB) for one in listed]
 
     def counted(self, size_kb: int) -> None:
         """Wait until the quota counts this much."""
         used = lambda: self.call("GET", "/v1/usage").json["tenants"][0]["bytes"]  # noqa: E731
-        wait_until(lambda: used() == size_kb * KB, f"the quota counts {size_kb} KB")
+        wait_until(lambda: used() == size_kb * KIB, f"the quota counts {size_kb} KiB")
 
     def limit(self, **limits: int) -> None:
         body = json.dumps({"limits": limits}).encode()
@@ -86,7 +86,7 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
     """Goal: a folder is one entry, and returns without what was deleted in it a moment earlier. The warning about the
     quota leads to Storage, whose sums are the quota's, and which frees each kind."""
     film = tmp_path / "film.mp4"
-    film.write_bytes(bytes(315 * KB))
+    film.write_bytes(bytes(315 * KIB))
     with keeper(cluster, browser, "tidy-ann") as ann:
         page, docs = ann.page, ["Docs/Empty/", "Docs/Taxes/2025/final.txt", "Docs/letter.txt"]
         ann.put(docs[0], 0)
@@ -95,40 +95,40 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
         ann.put("Docs/earlier.txt", 7)
         ann.put("film.mp4", 315)
         ann.begin("Films/half.mp4", 40)
-        ann.limit(bytes=400 * KB)
+        ann.limit(bytes=400 * KIB)
         page.reload()
         choose(page, "Docs")
         ann.delete("Docs/earlier.txt", "film.mp4")
         page.keyboard.press("Delete")
         until(page, "“Docs” deleted")
-        ann.go("~deleted", "4 files, 332 KB")
+        ann.go("~deleted", "4 files, 332 KiB")
         shown = [
             (one[0], one[-3])
             for row in page.locator(".gone > li").all()
             if (one := row.inner_text().split("\n"))
         ]
-        assert sorted(shown) == [("Docs", "10 KB"), ("earlier.txt", "7.0 KB"), ("film.mp4", "315 KB")]
+        assert sorted(shown) == [("Docs", "10 KiB"), ("earlier.txt", "7.0 KiB"), ("film.mp4", "315 KiB")]
         ann.click("Restore: “Docs”")
-        until(page, "2 files, 322 KB")
+        until(page, "2 files, 322 KiB")
         assert ann.keys() == docs
 
         ann.go(f"{ann.drive}/", "Docs")
         upload(page, film)
         page.locator("dialog").get_by_role("button", name="Free up space").click()
         text = until(page, "Largest files", ".sheet")
-        assert "372 KB of 400 KB used" in text and "Quotas count" not in text
-        expect(page.locator(".kinds b")).to_have_text(["8.0 KB", "2.0 KB", "322 KB", "40 KB"])
+        assert "372 KiB of 400 KiB used" in text and "Quotas count" not in text
+        expect(page.locator(".kinds b")).to_have_text(["8.0 KiB", "2.0 KiB", "322 KiB", "40 KiB"])
         ann.counted(372)
         for button, told, left_kb in (
-            ("Empty Deleted", "Deleting 2 files frees 322 KB", 50),
-            ("Delete all old versions", "1 old version frees 2.0 KB", 48),
-            ("Delete all unfinished uploads", "1 upload frees 40 KB", 8),
+            ("Empty Deleted", "Deleting 2 files frees 322 KiB", 50),
+            ("Delete all old versions", "1 old version frees 2.0 KiB", 48),
+            ("Delete all unfinished uploads", "1 upload frees 40 KiB", 8),
         ):
             ann.click(button)
             ann.sure(told)
             ann.counted(left_kb)
-            until(page, f"{left_kb:.1f} KB" if left_kb < 10 else f"{left_kb} KB", ".summed")
-        until(page, "8.0 KB of 400 KB used", ".rail")
+            until(page, f"{left_kb:.1f} KiB" if left_kb < 10 else f"{left_kb} KiB", ".summed")
+        until(page, "8.0 KiB of 400 KiB used", ".rail")
         assert ann.versions() == list(zip(docs, (0, 3, 5), strict=True))
 
 
@@ -144,7 +144,7 @@ def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
         bob.do("POST", "/move", {"key": "moved", "to_key": "new name", "rename": True})
         bob.put("moved", 4)
         bob.delete("anew", "gone", "moved", "restored")
-        bob.go("~deleted", "4 files, 13 KB")
+        bob.go("~deleted", "4 files, 13 KiB")
         bob.click("Empty")
         bob.put("anew", 3)
         bob.delete("later")
@@ -156,7 +156,7 @@ def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
 
         bob.page.route("**/delete", restore_first, times=1)
         bob.sure("4 files frees")
-        until(bob.page, "7.0 KB freed. What was restored meanwhile stays")
+        until(bob.page, "7.0 KiB freed. What was restored meanwhile stays")
         assert bob.versions() == [
             ("anew", 3), ("anew", None), ("anew", 2), ("anew", 1), ("later", None), ("later", 2), ("later", 1),
             ("moved", None), ("moved", 1), ("new name", 2), ("restored", 2), ("restored", 1),
@@ -170,11 +170,11 @@ def test_locked_files_are_named_and_stay_deleted(cluster: ClusterWorld, browser:
         cy.do("PUT", "/lock", {"mode": "governance", "days": 1})
         cy.put("Books/locked", 3)
         cy.delete("Books/free", "Books/locked")
-        cy.go("~deleted", "2 files, 5.0 KB")
+        cy.go("~deleted", "2 files, 5.0 KiB")
         cy.click("Delete forever: “Books”")
         cy.sure("2 files frees")
         until(cy.page, "Books/locked")
-        assert "retention" in until(cy.page, "2.0 KB freed", "dialog")
+        assert "retention" in until(cy.page, "2.0 KiB freed", "dialog")
         assert not violations(cy.page)
         assert cy.versions() == [("Books/locked", None), ("Books/locked", 3)]
 
@@ -186,7 +186,7 @@ def test_a_file_stored_anew_under_the_null_version_stays(cluster: ClusterWorld, 
         di.put("a", 1)
         di.do("PUT", "/versioning", {"versioning": "suspended"})
         di.delete("a")
-        di.go("~deleted", "1 file, 1.0 KB")
+        di.go("~deleted", "1 file, 1.0 KiB")
 
         def store_first(route: Route) -> None:
             di.put("a", 2)
@@ -210,7 +210,7 @@ def test_a_large_folder_and_odd_names_are_restored_found_and_freed(
         for number in range(1, 1100):
             ed.put(f"Many/{number:04}")
         for key in odd:
-            ed.do("PUT", f"/objects/?key={quote(key)}", bytes(KB))
+            ed.do("PUT", f"/objects/?key={quote(key)}", bytes(KIB))
         ed.do("POST", "/uploads/?key=..")
         ed.delete(*odd)
         page.reload()
@@ -275,15 +275,15 @@ def test_phones_reach_storage_from_every_warning_and_look_into_folders(
         page.locator(".sheet").get_by_role("link", name="Storage").click()
         page.get_by_role("link", name="A", exact=True).click()
         page.get_by_role("link", name="B", exact=True).click()
-        until(page, "91 KB", ".summed")
+        until(page, "91 KiB", ".summed")
         assert not violations(page)
         flo.click("Delete forever: the old versions of “large”")
-        flo.sure("frees 20 KB")
-        until(page, "71 KB", ".summed")
+        flo.sure("frees 20 KiB")
+        until(page, "71 KiB", ".summed")
         flo.click("Delete: “larger”")
         flo.click("Empty Deleted")
-        flo.sure("1 file frees 41 KB")
-        until(page, "30 KB", ".summed")
+        flo.sure("1 file frees 41 KiB")
+        until(page, "30 KiB", ".summed")
         assert flo.versions() == [("A/B/large", 30), ("top", 5)]
 
 
@@ -325,14 +325,14 @@ def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
         assert hal.call("PUT", "/v1/buckets/tidy-plain", b'{"shards": 1}').status == 201
         hal.drive = "tidy-plain"
         hal.put("a", 10)
-        hal.limit(bytes=10 * KB)
+        hal.limit(bytes=10 * KIB)
         hal.page.reload()
-        hal.go("tidy-plain/", "10 KB")
+        hal.go("tidy-plain/", "10 KiB")
         until(hal.page, "Free up space", ".rail")
-        choose(hal.page, "10 KB")
+        choose(hal.page, "10 KiB")
         hal.page.keyboard.press("Delete")
         hal.page.locator("dialog").get_by_role("button", name="Delete").click()
-        until(hal.page, "0 B of 10 KB used", ".rail")
+        until(hal.page, "0 B of 10 KiB used", ".rail")
 
 
 @pytest.mark.slow
@@ -344,7 +344,7 @@ def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
     def enlarge(route: Route) -> None:
         told = route.fetch().json()
         for line in told["buckets"]:
-            line.update(objects=line["objects"] + 1_000_000, bytes=line["bytes"] + 2_000_000 * KB)
+            line.update(objects=line["objects"] + 1_000_000, bytes=line["bytes"] + 2_000_000 * KIB)
         route.fulfill(json=told)
 
     with keeper(cluster, browser, "tidy-large") as jo:
@@ -356,11 +356,11 @@ def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
         jo.go("~deleted", "Nothing here")
         jo.put("b.txt", 1)  # after the page has learnt the totals
         jo.counted(4)
-        assert "2.0 GB" in jo.go("~storage", "1,000,002 files")
+        assert "1.9 GiB" in jo.go("~storage", "1,000,002 files")
         jo.page.unroute("**/versions?*")
         jo.delete("a.txt")
         wait_until(lambda: jo.call("GET", "/v1/usage").json["buckets"][0]["old_objects"] == 1, "it is old")
-        jo.go("~deleted", "1 file, 3.0 KB")
+        jo.go("~deleted", "1 file, 3.0 KiB")
 
 
 @pytest.mark.slow
@@ -376,7 +376,7 @@ def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld,
         for key in ("whole", "half"):
             path = f"/uploads/{key}?upload={ida.do('POST', f'/uploads/{key}')['upload']}"
             for size_kb in (1, 16):
-                ida.do("PUT", f"{path}&part=1", bytes(size_kb * KB))
+                ida.do("PUT", f"{path}&part=1", bytes(size_kb * KIB))
             if key == "whole":
                 ida.do("POST", path, {})
         ida.do("PUT", "/versioning", {"versioning": "suspended"})
@@ -391,11 +391,11 @@ def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld,
         ida.page.reload()
         ida.go("~storage", "Largest files")
         sums = ida.page.locator(".kinds b").all_inner_texts
-        wait_until(lambda: sums() == ["98 KB", "23 KB", "8.0 KB", "16 KB"], "both drives are summed up")
+        wait_until(lambda: sums() == ["98 KiB", "23 KiB", "8.0 KiB", "16 KiB"], "both drives are summed up")
         assert "Quotas count" not in ida.page.inner_text(".sheet")
         ida.click("Delete all old versions")
         ida.sure("4 old versions frees")
-        assert "whole" in until(ida.page, "7.0 KB freed")
+        assert "whole" in until(ida.page, "7.0 KiB freed")
         ida.counted(138)
 
 
@@ -405,7 +405,7 @@ def test_a_file_that_is_purged_during_its_restore_is_named(cluster: ClusterWorld
         zoe.put("a")
         [stored] = zoe.do("GET", "/versions")["versions"]
         zoe.delete("a")
-        zoe.go("~deleted", "1 file, 1.0 KB")
+        zoe.go("~deleted", "1 file, 1.0 KiB")
 
         def purge_first(route: Route) -> None:
             zoe.do("DELETE", f"/objects/a?version={stored['version']}")

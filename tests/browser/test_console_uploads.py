@@ -64,7 +64,7 @@ def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_p
         assert cluster.call("PATCH", user, b'{"limits": {"bytes": 25000000}}').status == 200
 
         page.reload()
-        until(page, "17 MB of 22 MB", ".tray")
+        until(page, "16 MiB of 21 MiB", ".tray")
         (other / film.name).write_bytes(b"another one")
         with page.expect_file_chooser() as chooser:
             page.get_by_role("button", name="Choose it again").click()
@@ -116,8 +116,8 @@ def begin_elsewhere(ann: Owner, file: Path) -> str:
 
 def sent_bytes(page: Page) -> float:
     """What the tray shows of the one upload."""
-    shown = re.search(r"([\d.]+)\s([MG])B of", page.inner_text(".tray"))
-    return float(shown[1]) * {"M": 1e6, "G": 1e9}[shown[2]] if shown else 0
+    shown = re.search(r"([\d.]+)\s([MG])iB of", page.inner_text(".tray"))
+    return float(shown[1]) * {"M": 2**20, "G": 2**30}[shown[2]] if shown else 0
 
 
 @pytest.mark.soak

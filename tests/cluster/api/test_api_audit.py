@@ -38,7 +38,7 @@ def test_a_change_says_what_was_changed(cluster: ClusterWorld, bucket: str) -> N
         ({"role": "viewer", "state": "disabled", "tenant": team}, "role from user to viewer; disabled"),
         (
             {"limits": {"bytes": 5 * 10**9}, "email": f"{ann}@example.org"},
-            "quota 5.0 GB; e-mail address changed",
+            "quota 4.7 GiB; e-mail address changed",
         ),
         ({"policies": ["readonly"]}, "policies: readonly; limited to what policies allow"),
         ({"end_sessions": True}, "signed out everywhere"),

@@ -125,7 +125,7 @@ def upload(page: Page) -> None:
     with page.expect_file_chooser() as chooser:
         _upload(page)
     chooser.value.set_files(film.name)
-    until(page, "MB of 4.2 GB")
+    until(page, "MiB of 3.9 GiB")
 
 
 def upload_again(page: Page) -> None:
@@ -364,7 +364,7 @@ SCENES: Final = (
     Scene("ring-down", OPERATOR, f"{ROOM}/ring", "with 2 of 3 copies", down=True),
     Scene("repair-down", OPERATOR, f"{ROOM}/repair", "peer-2", down=True),
     Scene(
-        "beliefs-down", OPERATOR, f"{ROOM}/ring/beliefs", "Which peers consider each other alive", down=True
+        "beliefs-down", OPERATOR, f"{ROOM}/ring/beliefs", "Gossip: which peers consider each other alive", down=True
     ),
     Scene("break-down", OPERATOR, f"{ROOM}/break", "Bring", down=True),
     Scene("log-down", OPERATOR, f"{ROOM}/log", "is dead", down=True),

@@ -333,7 +333,7 @@ def test_a_disk_that_cannot_run_has_its_own_remedy_and_no_other(state: str, noti
     assert codes == [f"disk_{state}", "no_failures_tolerated"]
     assert told["reasons"][0]["message"] == f"/mnt/disk2 on m2: {TROUBLES[state][0]}"
     assert actions(told) == [[*MENDS[state], "run"]]
-    assert state == "waiting" or "an empty disk of at least 1.0 TB" in told["summary"]["advice"][0]
+    assert state == "waiting" or "an empty disk of at least 931 GiB" in told["summary"]["advice"][0]
     assert told["summary"]["answers"][2]["because"].endswith("only m2 may be stopped")
     assert [one["word"] for one in told["machines"]["each"]] == ["alive", "1 of 2 down", "alive"]
 

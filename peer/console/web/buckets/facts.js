@@ -37,7 +37,7 @@ export const marks = (bucket, own) =>
     ),
   ]);
 
-/** "2 GB of 5 GB", with a meter if there is a quota. @param {{bytes: number} | undefined} held @param {number} most */
+/** "2 GiB of 5 GiB", with a meter if there is a quota. @param {{bytes: number} | undefined} held @param {number} most */
 export function used(held, most) {
   const words = `${held ? size(held.bytes) : "–"}${most ? ` of ${size(most)}` : ""}`;
   const part = most && held ? held.bytes / most : 0;

@@ -147,7 +147,7 @@ export function room() {
     untracked(mayAct) ? watch() : () => {},
     // The list behind `?` shows the shortcut first that was registered last.
     shortcut("p", "Pause what is shown, or continue", pause),
-    shortcut("4", "Which peers consider each other alive", () => go("~control", "ring", "beliefs")),
+    shortcut("4", "Gossip: which peers consider each other alive", () => go("~control", "ring", "beliefs")),
     ...PAGES.toReversed().flatMap(({ key, title, name }) =>
       key ? [shortcut(key, title, () => go("~control", ...(name ? [name] : [])))] : []
     ),

@@ -1,7 +1,7 @@
 /** Sizes, times and counts for people, in the format of the browser's language. */
 
 export const DAY_MS = 86_400_000;
-const UNITS = ["B", "KB", "MB", "GB", "TB", "PB"];
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 const number = new Intl.NumberFormat();
 const lists = new Intl.ListFormat("en-GB");
 const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit" });
@@ -19,16 +19,18 @@ export const listed = (words) => lists.format(words);
 /** "1 file", "3 files". @param {number} value @param {string} noun */
 export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 
-/** Three digits at most: 812 MB, 4.2 GB. With `binary`, as `df` and `atoll status` give disks: 3.9 GiB.
- * @param {number} bytes */
-export function size(bytes, binary = false) {
+/** One decimal. A tie goes to the even digit, as in `atoll status`. @param {number} value */
+export const tenths = (value) => (value % 1 === 0.25 ? value - 0.01 : value).toFixed(1);
+
+/** Three digits at most, as in `atoll top`: 812 MiB, 4.2 GiB. @param {number} bytes */
+export function size(bytes) {
   let unit = 0;
   while (bytes >= 999.5 && unit < UNITS.length - 1) {
-    bytes /= binary ? 1024 : 1000;
+    bytes /= 1024;
     unit += 1;
   }
-  const name = binary && unit ? `${UNITS[unit]?.[0]}iB` : UNITS[unit];
-  return `${unit && bytes < 9.95 ? bytes.toFixed(1) : Math.round(bytes)} ${name}`;
+  const whole = bytes % 2 === 0.5 ? bytes - 0.5 : Math.round(bytes);
+  return `${unit && bytes < 9.95 ? tenths(bytes) : whole} ${UNITS[unit]}`;
 }
 
 /** A duration in its largest fitting unit: seconds, minutes, hours, days. @param {number} s */

@@ -6,7 +6,7 @@
 const PAUSES_S = [1, 3, 10, 20];
 /** An upload that makes no progress for so long is given up. */
 const STALLED_MS = 90_000;
-const UNITS = ["B", "KB", "MB", "GB", "TB", "PB"];
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 /** @param {string} selector @param {ParentNode} within */
 const part = (selector, within = document) => /** @type {HTMLElement} */ (within.querySelector(selector));
@@ -19,7 +19,7 @@ let queue = Promise.resolve();
 /** @param {number} size */
 function sized(size) {
   let unit = 0;
-  for (; size >= 999.5 && unit < UNITS.length - 1; unit += 1) size /= 1000;
+  for (; size >= 999.5 && unit < UNITS.length - 1; unit += 1) size /= 1024;
   return `${unit && size < 9.95 ? size.toFixed(1) : Math.round(size)} ${UNITS[unit]}`;
 }
 

@@ -84,7 +84,7 @@ export function setQuota(kind, one, held) {
   ];
   const plan = () => {
     const [space, number] = [bytes.value === before ? one.limits.bytes : bytesIn(bytes.value), countIn(objects.value)];
-    if (space === null) return { wrong: "Type a size like 500 GB or 1.5 TB." };
+    if (space === null) return { wrong: "Type a size like 500 GiB or 1.5 TiB." };
     if (number === null) return { wrong: "Type a whole number of objects." };
     const limits = {
       ...(space === one.limits.bytes ? {} : { bytes: space }),
@@ -93,7 +93,7 @@ export function setQuota(kind, one, held) {
     const options = Object.entries(limits).map(([name, most]) =>
       `--quota${name === "bytes" ? "" : "-objects"} ${most || "none"}`
     );
-    if (!options.length) return { wrong: "Type a size like 500 GB, or nothing for no limit." };
+    if (!options.length) return { wrong: "Type a size like 500 GiB, or nothing for no limit." };
     const quota = quotaOf({ bytes: space, objects: number });
     const full = held && ((space && held.bytes >= space) || (number && held.objects >= number));
     const says = [

@@ -20,7 +20,7 @@ async function newTenant() {
     [
       h("p", {}, "Its users share its drives."),
       field("Name", name, { required: true, autofocus: true, autocomplete: "off", autocapitalize: "none" }),
-      field("Space", space, { placeholder: "no limit", autocomplete: "off" }, "Like 500 GB."),
+      field("Space", space, { placeholder: "no limit", autocomplete: "off" }, "Like 500 GiB."),
     ],
     () =>
       ask("/v1/tenants", {

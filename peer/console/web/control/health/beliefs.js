@@ -73,7 +73,7 @@ function matrix(told) {
   return [
     h(
       "div",
-      { class: "scrolls", tabindex: 0, role: "region", "aria-label": "Views of the peers" },
+      { class: "scrolls", tabindex: 0, role: "region", "aria-label": "What each peer believes" },
       h(
         "table",
         { class: "matrix" },
@@ -105,7 +105,7 @@ export function beliefs() {
   );
   return [
     h("p", { class: "back" }, h("a", { href: to("~control", "ring") }, "← Ring")),
-    h("h1", {}, "Which peers consider each other alive"),
+    h("h1", {}, "Gossip: which peers consider each other alive"),
     h("p", { class: "lead", "aria-live": "polite" }, inShort),
     show(h("ul", { class: "reasons" }), () => said().slice(1).map((/** @type {string} */ one) => h("li", {}, one))),
     show(

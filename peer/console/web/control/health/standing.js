@@ -79,7 +79,7 @@ export function usedBar(peer) {
       () =>
         peer().used_bytes === null || peer().used_bytes === undefined
           ? "not known"
-          : `${size(peer().used_bytes, true)}, ${size(freeOf(peer()), true)} free`,
+          : `${size(peer().used_bytes)}, ${size(freeOf(peer()))} free`,
     ),
   );
 }

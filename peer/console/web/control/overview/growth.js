@@ -13,7 +13,7 @@ const date = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short"
 function trend({ daily_bytes: sizes, growth_bytes: growth, full_in_days: days }) {
   if (!growth) return sizes.length <= WEEK + 1 ? "a forecast needs a week" : "no steady growth";
   const full = days ? `; full in about ${days === 1 ? "1 day" : `${days} days`}` : "";
-  return `grows by about ${size(growth, true)} a day${full}`;
+  return `grows by about ${size(growth)} a day${full}`;
 }
 
 /** @param {number[]} sizes The last is today's. @param {number} today Days since 1970. */
@@ -22,7 +22,7 @@ function bars(sizes, today) {
   const day = (/** @type {number} */ ago) => date.format((today - ago) * DAY_MS);
   const bar = (/** @type {number} */ bytes, /** @type {number} */ at) => {
     const ago = sizes.length - 1 - at;
-    const words = `${day(ago)}: ${size(bytes, true)}`;
+    const words = `${day(ago)}: ${size(bytes)}`;
     return h(
       "li",
       { title: words, "aria-label": words, style: { "grid-column": String(DAYS + 1 - ago) } },
@@ -30,7 +30,7 @@ function bars(sizes, today) {
     );
   };
   return [
-    h("div", { class: "ends" }, size(top, true)),
+    h("div", { class: "ends" }, size(top)),
     h("ol", {}, ...sizes.map(bar)),
     h("div", { class: "ends" }, h("span", {}, day(DAYS)), h("span", {}, day(DAYS / 2)), h("span", {}, "Today")),
   ];
@@ -42,7 +42,7 @@ export function growth() {
   const sizes = () => room().daily_bytes ?? [];
   const today = () => Math.floor(Date.parse(states.value.cluster?.time) / DAY_MS);
   const drawn = derived(() => (sizes().length ? JSON.stringify([sizes(), today()]) : ""));
-  const figures = () => (sizes().length ? `${size(sizes().at(-1), true)} now, ${trend(room())}` : "");
+  const figures = () => (sizes().length ? `${size(sizes().at(-1))} now, ${trend(room())}` : "");
   const picture = () => {
     if (!drawn.value) return "";
     const [all, day] = JSON.parse(drawn.value);

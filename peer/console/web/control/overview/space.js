@@ -14,7 +14,7 @@ const row = (one) =>
     "tr",
     {},
     h("th", { scope: "row" }, () => one.value.title),
-    h("td", { class: "number" }, () => `${one.value.bytes < 0 ? "−" : ""}${size(Math.abs(one.value.bytes), true)}`),
+    h("td", { class: "number" }, () => `${one.value.bytes < 0 ? "−" : ""}${size(Math.abs(one.value.bytes))}`),
     h("td", { class: "soft" }, withCommands(() => one.value.hint)),
   );
 

@@ -2,7 +2,7 @@
 
 import { h, show, showFor } from "../../core/dom.js";
 import { each } from "../../core/each.js";
-import { count, duration, exactly, size, time } from "../../core/format.js";
+import { count, duration, exactly, size, tenths, time } from "../../core/format.js";
 import { to } from "../../core/route.js";
 import { derived, ended, signal, untracked } from "../../core/signal.js";
 import { ask } from "../../link/api.js";
@@ -89,7 +89,7 @@ function inFull(peer) {
           "p",
           { class: "soft" },
           showFor(h("span", {}), state, () => stateWord(peer.value)),
-          () => (peer.value.self ? ", serves you" : `, heard ${heardOf(peer.value)}`),
+          () => (peer.value.self ? ", serves you" : `, last seen ${heardOf(peer.value)}`),
           () => (told.value?.process && !told.value.silent ? `, up ${duration(told.value.process.uptime_s)}` : ""),
           () => `, version ${peer.value.version ?? "not known"}`,
         ),
@@ -177,7 +177,7 @@ function comeBack(peer, told) {
 
 /** Its share of the data, and the share that its capacity asks for if that is another one. @param {Peer} one */
 function share(one) {
-  const [has, fair] = [one.share, one.owned_fair].map((part) => `${(100 * part).toFixed(1)} %`);
+  const [has, fair] = [one.share, one.owned_fair].map((part) => `${tenths(100 * part)} %`);
   return has === fair ? `${has} of the data` : `${has} of the data; ${fair} by its capacity`;
 }
 

@@ -3,7 +3,7 @@
 import { addCommands } from "../../core/commands.js";
 import { h, show, showFor } from "../../core/dom.js";
 import { each } from "../../core/each.js";
-import { count, counted, size } from "../../core/format.js";
+import { count, counted, size, tenths } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { shortcut } from "../../core/keys.js";
 import { plain } from "../../core/plain.js";
@@ -69,7 +69,7 @@ const SHORT = [
   { name: "Requests", look: "number", by: (peer) => -(peer.all ?? -1), cell: live(requests) },
 ];
 /** @type {Column} */
-const HEARD = { name: "Heard", look: "number", by: (peer) => -(peer.last_heard_s ?? 1e9), cell: live(heardOf) };
+const HEARD = { name: "Last seen", look: "number", by: (peer) => -(peer.last_heard_s ?? 1e9), cell: live(heardOf) };
 /** @type {Column[]} */
 const FULL = [
   ...SHORT.slice(0, 3),
@@ -77,7 +77,7 @@ const FULL = [
     name: "Share",
     look: "number wide",
     by: (peer) => -peer.share,
-    cell: live((peer) => `${(100 * peer.share).toFixed(1)} %`),
+    cell: live((peer) => `${tenths(100 * peer.share)} %`),
   },
   ...SHORT.slice(3),
   { name: "In", look: "number wider", by: (peer) => -(peer.bytes_in ?? -1), cell: live((peer) => flow(peer.bytes_in)) },
@@ -210,7 +210,7 @@ function summed() {
       machines().length ? `on ${counted(zones, "machine")}` : `in ${counted(zones, "zone")}`
     }`,
     ill.size ? [...ill].map(([word, many]) => `${count(many)} ${word}`).join(", ") : "all alive",
-    `${size(used, true)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
+    `${size(used)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
     states.value.cluster?.room?.message,
     versions.size > 1 ? `versions ${[...versions].sort().join(", ")}` : "",
   ];

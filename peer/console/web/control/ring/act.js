@@ -99,7 +99,7 @@ export function setCapacity(peer) {
       return wanted && wanted !== peer.capacity_bytes ? { capacity_bytes: wanted } : null;
     },
     content: [
-      field("Capacity", asked, { autofocus: true, autocomplete: "off", onfocus: choose }, "Such as 500 GB or 4 TB."),
+      field("Capacity", asked, { autofocus: true, autocomplete: "off", onfocus: choose }, "Such as 500 GiB or 4 TiB."),
     ],
     command: () =>
       `atoll node set ${quoted(peer.name)} --capacity ${

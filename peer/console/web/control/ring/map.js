@@ -24,7 +24,7 @@ const EPOCHS_MOST = 12;
 
 /** The state of a run of partitions, in words. @param {Run} run @param {Told} ring */
 function words({ kind, seats, live, up }, { replicas: copies, holders }) {
-  if (kind === FULL) return holders ? "with all owners and holders" : "with all copies";
+  if (kind === FULL) return `healthy, with all copies${holders ? " and fragments" : ""}`;
   if (kind === MOVED) return "moved, waiting for the change to end";
   if (kind === MOVING) return "moving to new owners";
   if (kind === UNKNOWN) return "with unknown owners";
@@ -221,7 +221,11 @@ function ring() {
     h(
       "section",
       {},
-      h("h2", {}, h("a", { href: to("~control", "ring", "beliefs") }, "Which peers consider each other alive →")),
+      h(
+        "h2",
+        {},
+        h("a", { href: to("~control", "ring", "beliefs") }, "Gossip: which peers consider each other alive →"),
+      ),
       h("p", {}, inShort),
     ),
     h("section", {}, h("h2", {}, "Epochs"), history()),

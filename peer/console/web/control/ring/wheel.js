@@ -1,7 +1,7 @@
 /** Draws who owns what: the partitions around a circle, the peers' shares, and a close-up with every copy. */
 
 import { h, s, show } from "../../core/dom.js";
-import { count, counted } from "../../core/format.js";
+import { count, counted, tenths } from "../../core/format.js";
 import { derived, signal } from "../../core/signal.js";
 import { fragmentsOf, standingOf } from "../health/judged.js";
 import { asReceived, badgesOf, movesOf, NOBODY, runsOf, shownOwners, sliced, tally } from "./owners.js";
@@ -166,7 +166,7 @@ function shareButton({ member, words, share, bar }, selected) {
     },
     badge(member),
     h("b", {}, member.name, state),
-    h("span", {}, `${(100 * share).toFixed(1)} %`),
+    h("span", {}, `${tenths(100 * share)} %`),
     h("small", { class: "soft" }, words),
   );
 }

@@ -116,7 +116,7 @@ export class Sum {
     return all;
   }
 
-  /** Each kind that occurs, in words: "3 files come back (12 MB)". `rest`: how many of them are not named. */
+  /** Each kind that occurs, in words: "3 files come back (12 MiB)". `rest`: how many of them are not named. */
   told() {
     const occurring = Object.entries(this.#paired()).filter(([, { files, folders }]) => files + folders);
     return occurring.map(([name, { files, folders, bytes, named }]) => {

@@ -196,6 +196,6 @@ export const empty = (until, prefix, files, bytes) =>
     },
   );
 
-/** "Deleting 3 files frees 12 MB." @param {number} number @param {string} noun @param {number} bytes */
+/** "Deleting 3 files frees 12 MiB." @param {number} number @param {string} noun @param {number} bytes */
 export const frees = (number, noun, bytes) =>
   number ? `Deleting ${counted(number, noun)} frees ${size(bytes)}.` : "Only empty folders are deleted.";
