@@ -60,10 +60,10 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             world.kill(2)
             until(page, "No further disk", ".coding")
             page.keyboard.press("3")
-            until(page, "256 with 2 of 3 fragments", ".legend")
+            until(page, "256 degraded, with 2 of 3 fragments", ".legend")
             page.get_by_role("button", name="peer-1").click()
-            until(page, "a copy or a fragment on peer-1", ".wheel")
-            assert page.locator("path.band").count() == page.locator(".cells.degraded").count() == 1
+            until(page, "every fragment on peer-1", ".wheel")
+            assert page.locator(".band.held").count() == page.locator(".cells.degraded").count() == 1
             expect(page.locator(".wheel")).to_have_css("display", "grid")
             page.get_by_role("searchbox", name="Drive and path").fill("films/a")
             page.keyboard.press("Enter")

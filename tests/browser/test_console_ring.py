@@ -37,7 +37,7 @@ def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_dama
         page.route("**/*", serve)
         page.goto("http://localhost/")
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
-        until(page, "4,096 with 3 of 3 owners up, 3 unconfirmed", ".legend")
+        until(page, "4,096 degraded, with 3 of 3 owners up, 3 unconfirmed", ".legend")
         assert "are not confirmed yet" in until(page, "nas-1-disk2 (hangs at times): its copies", ".reasons")
         assert (page.locator(".cells.moving").count(), page.locator(".cells.degraded").count()) == (1, 0)
 

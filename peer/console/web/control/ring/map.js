@@ -12,7 +12,7 @@ import { beliefs, inShort } from "../health/beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
 import { asReceived, hasDamage, isOnlyMoving } from "./owners.js";
-import { CLASSES, DEGRADED, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
+import { CLASSES, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
 import { isDown, standingOf } from "../health/judged.js";
 import { viewOf, wheel } from "./wheel.js";
 
@@ -32,7 +32,7 @@ function words({ kind, seats, live, up }, { replicas: copies, holders }) {
   const left = up > live
     ? `${of} ${seats ? "holders" : "owners"} up, ${up - live} unconfirmed`
     : `${of} ${seats ? "fragments" : "copies"}`;
-  return kind === DEGRADED ? `with ${left}` : `${seats ? "unreadable" : "out of reach"}, with ${left}`;
+  return `${CLASSES[kind]}, with ${left}`;
 }
 
 /** Asks for an object, and moves the cursor to its partition.

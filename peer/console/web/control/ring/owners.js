@@ -3,7 +3,6 @@
  * A member is an index into the ring's `members`, or NOBODY. */
 
 import { isDown } from "../health/judged.js";
-import { pendingIn } from "./partitions.js";
 
 /** @typedef {Record<string, any>} Told */
 /** @typedef {{giver: number, taker: number}} Move */
@@ -13,7 +12,6 @@ const COLOURS = "#4e9fe5 #c77dff #2ec4b6 #f28ab2 #a3b18a #f4a259 #8d99ae #b08968
   " ",
 );
 const LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-const SLICES = 256;
 const DAMAGE = ["chunks_damaged", "rows_damaged", "chunks_missing", "objects_damaged", "recovering"];
 const MOVE = new Set([
   "ring_changing",
@@ -79,27 +77,6 @@ export function asReceived(ring, moves, nodes) {
   ) => (all.length && intact.has(one.id) && !restoring.has(one.id) ? { ...one, whole: true } : one));
 }
 
-/** Gives the coloured partitions of each slice the colour of the first, as stripes thinner than a pixel would blend.
- * @param {number[]} shown */
-export function sliced(shown) {
-  const size = Math.ceil(shown.length / SLICES);
-  const firsts = /** @type {number[]} */ ([]);
-  return shown.map((member, at) => (member === NOBODY ? NOBODY : (firsts[Math.floor(at / size)] ??= member)));
-}
-
-/** For each partition, the member in whose colour it is drawn.
- * @param {Told} ring @param {Move[][]} moves @param {number} selected @returns {number[]} */
-export function shownOwners(ring, moves, selected) {
-  const is_pending = pendingIn(ring.pending);
-  return ring.owners.map((/** @type {number[]} */ owners, /** @type {number} */ partition) => {
-    if (selected !== NOBODY) {
-      return owners.includes(selected) || ring.holders?.[partition].includes(selected) ? selected : NOBODY;
-    }
-    if (!moves.length) return owners[0] ?? NOBODY;
-    return moves[partition]?.[0]?.[is_pending(partition) ? "giver" : "taker"] ?? NOBODY;
-  });
-}
-
 /** How often each value occurs, the most frequent first. @template T @param {T[]} values @returns {Map<T, number>} */
 export function tally(values) {
   const counts = new Map();
@@ -107,15 +84,13 @@ export function tally(values) {
   return new Map([...counts].sort((a, b) => b[1] - a[1]));
 }
 
-/** The runs of each value, as [first, behind the last]. @param {ArrayLike<number>} values */
+/** The runs of equal values, as [first, behind the last]. @param {unknown[]} values */
 export function runsOf(values) {
-  /** @type {Map<number, [number, number][]>} */
-  const runs = new Map();
+  /** @type {[number, number][]} */
+  const runs = [];
   for (let from = 0, to = 1; to <= values.length; to += 1) {
-    const value = Number(values[from]);
-    if (values[to] === value) continue;
-    if (!runs.has(value)) runs.set(value, []);
-    runs.get(value)?.push([from, to]);
+    if (values[to] === values[from]) continue;
+    runs.push([from, to]);
     from = to;
   }
   return runs;

@@ -1,11 +1,12 @@
-/** Draws who owns what: the partitions around a circle, the peers' shares, and a close-up with every copy. */
+/** Draws who owns what: every copy around a circle, the peers' shares, and a close-up of some partitions. */
 
 import { h, s, show } from "../../core/dom.js";
 import { count, counted, tenths } from "../../core/format.js";
 import { derived, signal } from "../../core/signal.js";
 import { fragmentsOf, standingOf } from "../health/judged.js";
-import { asReceived, badgesOf, movesOf, NOBODY, runsOf, shownOwners, sliced, tally } from "./owners.js";
-import { CLASSES, DEGRADED, FULL, ranked } from "./partitions.js";
+import { columnsOf } from "./bands.js";
+import { asReceived, badgesOf, movesOf, runsOf, tally } from "./owners.js";
+import { CLASSES, FULL, ranked } from "./partitions.js";
 import { point } from "./ring.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -14,7 +15,8 @@ import { point } from "./ring.js";
 /** The partition under the cursor, and the id of the selected peer or "".
  * @typedef {{at: {value: number}, selected: {value: string}}} Choice */
 
-const [BAND, HEALTH, PINS] = [122, 152, 91];
+const [PINS, INNER, OUTER, HEALTH] = [66, 74, 148, 154];
+const LETTER_WIDTH = 6;
 const CLOSE_UP = 8;
 const NAMED_MOST = 4;
 
@@ -27,9 +29,9 @@ function membersOf(ring, nodes, machines) {
   const members = /** @type {{id: string, name: string}[]} */ (ring.members);
   const badges = badgesOf(nodes, machines);
   return members.map(({ id, name }, index) => {
-    const { place = -1, label = "–", colour = "gray" } = badges.get(id) ?? {};
-    const { word, look } = standingOf(nodes.find((node) => node.id === id) ?? { state: "unknown" });
-    return { id, name, index, place, word, look, label, style: { "--peer": colour } };
+    const { place = members.length, label = "–", colour = "gray" } = badges.get(id) ?? {};
+    const { word, look, down } = standingOf(nodes.find((node) => node.id === id) ?? { state: "unknown" });
+    return { id, name, index, place, word, look, down, label, style: { "--peer": colour } };
   });
 }
 
@@ -37,32 +39,60 @@ function membersOf(ring, nodes, machines) {
 export function viewOf(ring, nodes, machines, damaged) {
   const moves = movesOf(ring);
   const { kinds } = ranked(ring, damaged ? nodes : asReceived(ring, moves, nodes));
-  return { ring, kinds, moves, members: membersOf(ring, nodes, machines) };
+  const members = membersOf(ring, nodes, machines);
+  return { ring, kinds, moves, members, columns: columnsOf(ring, moves, kinds, members.map(({ place }) => place)) };
 }
 
 /** @param {Member | undefined} member */
 const badge = (member) =>
   h("span", { class: `owner ${member?.look ?? "act"}`, style: member?.style ?? {} }, member?.label ?? "–");
 
-/** A path along the circle through these runs. Each is drawn in halves, as one arc cannot be a full circle.
- * @param {[number, number][]} runs @param {number} total @param {number} radius */
-function arcs(runs, total, radius) {
-  const arc = (/** @type {number} */ to) => `A${radius} ${radius} 0 0 1 ${point(to / total, radius)}`;
-  return runs.map(([from, to]) => `M${point(from / total, radius)}${arc((from + to) / 2)}${arc(to)}`).join("");
+/** A path between two fractions of a turn. It is drawn in halves, as one arc cannot be a full circle.
+ * @param {number} from @param {number} to @param {number} radius */
+function arc(from, to, radius) {
+  const half = (/** @type {number} */ end) => `A${radius} ${radius} 0 0 ${Number(from < to)} ${point(end, radius)}`;
+  return `M${point(from, radius)}${half((from + to) / 2)}${half(to)}`;
 }
 
-/** The band of owners, and around it the partitions that are not well, the worst on top.
- * @param {View} view @param {string} selected */
-function bands({ ring, kinds, members, moves }, selected) {
-  const shown = shownOwners(ring, moves, members.findIndex(({ id }) => id === selected));
-  const owners = [...runsOf(sliced(shown))].filter(([member]) => member !== NOBODY).map(([member, runs]) =>
-    s("path", { d: arcs(runs, kinds.length, BAND), class: "band", style: members[member]?.style ?? {} })
-  );
-  const health = [...runsOf(kinds)].filter(([kind]) => kind !== FULL).sort(([a], [b]) => a - b).map(([kind, runs]) =>
-    s("path", { d: arcs(runs, kinds.length, HEALTH), class: `cells ${CLASSES[kind]}` })
-  );
-  const faded = !selected && kinds.some((kind) => kind >= DEGRADED);
-  return [s("circle", { r: BAND, class: "band" }), s("g", { opacity: faded ? 0.4 : 1 }, owners), ...health];
+/** The class of a run of copies, and its labels, the longest first. @param {Member} [giver] @param {Member} [taker] */
+function lookOf(giver, taker) {
+  if (!taker) return ["down", "no peer"];
+  const { name, label, word } = taker;
+  if (taker.down) return ["down", `${name} ${word}`, `${label} ${word}`, label];
+  if (giver !== taker) return ["arriving", `${giver?.name ?? ""} → ${name}`, `${giver?.label ?? ""}→${label}`];
+  return ["held", ...(taker.look === "fine" ? [] : [`${name} ${word}`]), name, label];
+}
+
+/** One band, counted from the outside. @param {View} view @param {number} index @param {string} selected */
+function band({ columns, members }, index, selected) {
+  const width = (OUTER - INNER) / Number(columns[0]?.copies.length);
+  const radius = OUTER - width * (index + 0.5);
+  const copies = columns.map(({ copies }) => copies[index]);
+  return runsOf(copies.map((copy) => `${copy?.giver} ${copy?.taker}`)).map(([first, end]) => {
+    const [giver, taker] = [members[Number(copies[first]?.giver)], members[Number(copies[first]?.taker)]];
+    const [look, ...labels] = lookOf(giver, taker);
+    const [from, to, id] = [first / columns.length, end / columns.length, `band-${index}-${first}`];
+    const label = labels.find(({ length }) => (length + 1) * LETTER_WIDTH < (to - from) * 2 * Math.PI * radius);
+    // In the lower half the path runs backwards, so that its label is upright.
+    const d = Math.abs(from + to - 1) < 0.5 ? arc(to, from, radius) : arc(from, to, radius);
+    return s(
+      "g",
+      { class: `band ${selected && selected !== taker?.id ? "other" : look}`, style: taker?.style ?? {} },
+      s("path", { id, d, "stroke-width": width - 1.5 }),
+      s("text", {}, s("textPath", { href: `#${id}`, startOffset: "50%" }, label)),
+    );
+  });
+}
+
+/** Marks the partitions that are not healthy, the worst on top. @param {View} view */
+function rim({ columns, kinds }) {
+  const shown = columns.map(({ partition }) => kinds[partition]);
+  const runs = runsOf(shown);
+  return CLASSES.map((name, kind) => {
+    const own = runs.filter(([first]) => kind !== FULL && shown[first] === kind);
+    const d = own.map(([first, end]) => arc(first / shown.length, end / shown.length, HEALTH)).join("");
+    return d && s("path", { d, class: `cells ${name}` });
+  });
 }
 
 /** @param {View} view @param {number} partition */
@@ -77,23 +107,36 @@ function about({ ring, members }, partition) {
 
 /** @param {() => View} view @param {Choice} choice @param {() => Told[]} pins */
 function circle(view, { at, selected }, pins) {
-  const total = () => view().kinds.length;
-  const turned = (/** @type {number} */ partition) => `rotate(${(360 * (partition + 0.5)) / total()})`;
+  const total = () => view().columns.length;
+  const placesOf = (/** @type {number} */ partition) =>
+    [...view().columns.keys()].filter((place) => view().columns[place]?.partition === partition);
+  // Where each peer has an arc, a partition has a place for each of its copies.
+  const aimed = signal(0);
+  const cursor = derived(() =>
+    view().columns[aimed.value]?.partition === at.value ? aimed.value : Number(placesOf(at.value)[0])
+  );
+  const go = (/** @type {number} */ place) => {
+    aimed.value = (place + total()) % total();
+    at.value = Number(view().columns[aimed.value]?.partition);
+  };
+  go(0);
+  const turned = (/** @type {number} */ place) => `rotate(${(360 * (place + 0.5)) / total()})`;
   const aim = (/** @type {PointerEvent} */ event) => {
     const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
     const angle = Math.atan2(event.clientX - box.x - box.width / 2, box.y + box.height / 2 - event.clientY);
-    at.value = Math.floor((angle / (2 * Math.PI) + 1) * total()) % total();
+    go(Math.floor(angle / (2 * Math.PI) * total()));
   };
   const step = (/** @type {KeyboardEvent} */ event) => {
-    const far = total() / 64;
-    const steps = { ArrowRight: 1, ArrowLeft: -1, ArrowUp: far, ArrowDown: -far, Home: -at.value, End: -at.value - 1 };
+    const [far, here] = [Math.ceil(total() / 64), cursor.value];
+    const steps = { ArrowRight: 1, ArrowLeft: -1, ArrowUp: far, ArrowDown: -far, Home: -here, End: -here - 1 };
     const by = steps[/** @type {keyof steps} */ (event.key)];
     if (by === undefined) return;
     event.preventDefault();
-    at.value = (at.value + by + total()) % total();
+    go(here + by);
   };
-  const pin = (/** @type {number} */ partition, /** @type {number} */ index) =>
-    s("circle", { class: index ? "pin" : "pin of-name", cy: -PINS, r: index ? 3 : 5, transform: turned(partition) });
+  const pin = (/** @type {number} */ place, /** @type {number} */ index) =>
+    s("circle", { class: index ? "pin" : "pin of-name", cy: -PINS, r: index ? 3 : 5, transform: turned(place) });
+  const verb = () => (view().ring.holders ? "has metadata on" : "belongs to");
   const owners = () => view().ring.owners[at.value].map((/** @type {number} */ index) => badge(view().members[index]));
   return h(
     "div",
@@ -101,10 +144,10 @@ function circle(view, { at, selected }, pins) {
       class: "partition-map",
       role: "slider",
       tabindex: 0,
-      "aria-label": "Partitions, clockwise by hash",
+      "aria-label": "Partitions, grouped by their peers",
       "aria-valuemin": 0,
       "aria-valuemax": () => total() - 1,
-      "aria-valuenow": () => at.value,
+      "aria-valuenow": () => cursor.value,
       "aria-valuetext": () => about(view(), at.value),
       onpointermove: aim,
       onpointerdown: aim,
@@ -113,11 +156,15 @@ function circle(view, { at, selected }, pins) {
     s(
       "svg",
       { viewBox: "-160 -160 320 320", "aria-hidden": "true" },
-      show(s("g"), () => bands(view(), selected.value)),
-      show(s("g"), () => pins().map(({ partition }, index) => pin(partition, index))),
-      s("path", { class: "cursor", d: "M0 -97V-147", transform: () => turned(at.value) }),
+      show(s("g"), () => view().columns[0]?.copies.flatMap((_, index) => band(view(), index, selected.value))),
+      show(s("g"), () => rim(view())),
+      show(
+        s("g"),
+        () => pins().flatMap(({ partition }, index) => placesOf(partition).map((place) => pin(place, index))),
+      ),
+      s("path", { class: "cursor", d: `M0 -${INNER}V-${OUTER}`, transform: () => turned(cursor.value) }),
     ),
-    h("div", { class: "hub" }, "Partition", h("b", {}, () => count(at.value)), "belongs to", show(h("div"), owners)),
+    h("div", { class: "hub" }, "Partition", h("b", {}, () => count(at.value)), verb, show(h("div"), owners)),
   );
 }
 
@@ -135,7 +182,8 @@ function transfer(verb, direction, others) {
 /** What the legend says of each member. Those in trouble or in transition come first. @param {View} view */
 function sharesOf({ ring, members, moves }) {
   const [copies, fragments, all] = [tally(ring.owners.flat()), tally(ring.holders?.flat() ?? []), moves.flat()];
-  const total = ring.owners.length * ring.owners[0].length;
+  const drawn = ring.holders ? fragments : copies;
+  const total = ring.owners.length * (ring.holders ?? ring.owners)[0].length;
   const order = (/** @type {Member} */ { look, place }) => (look === "fine" ? place : -1);
   return [...members].sort((a, b) => order(a) - order(b)).map((member) => {
     const held = copies.get(member.index) ?? 0;
@@ -148,8 +196,9 @@ function sharesOf({ ring, members, moves }) {
       transfer("gives", "to", given.map(({ taker }) => members[taker]?.name ?? "nobody")),
     ].filter(Boolean).join("; ");
     const coded = ring.holders ? `, fragments of ${count(fragments.get(member.index) ?? 0)}` : "";
-    const words = change || counted(held, "partition") + coded;
-    return { member, words, share: held / total, bar: held / Math.max(...copies.values()) };
+    const words = change ? (ring.holders ? "metadata: " : "") + change : counted(held, "partition") + coded;
+    const own = drawn.get(member.index) ?? 0;
+    return { member, words, share: own / total, bar: own / Math.max(...drawn.values()) };
   });
 }
 
@@ -191,12 +240,17 @@ function card({ ring, kinds, members, moves }, part, title) {
 }
 
 /** @param {View} view @param {string} selected */
-function caption({ ring, members, moves }, selected) {
+function caption({ ring, members, moves, columns }, selected) {
+  const copy = ring.holders ? "fragment" : "copy";
   const name = members.find(({ id }) => id === selected)?.name;
-  if (name) return `The ring shows every partition with a copy ${ring.holders ? "or a fragment " : ""}on ${name}.`;
-  return moves.length
-    ? "Only coloured partitions move. Each slice has its old owner's colour, and a thin rim, until the new owner has it."
-    : "Each slice has the colour of its first partition's first owner. Select a peer to see all its copies.";
+  if (name) return `The ring shows every ${copy} on ${name}.`;
+  return [
+    columns.length > ring.owners.length
+      ? `The ring shows every ${copy}, sorted by peer. A peer's arc is as long as its share.`
+      : `Around the ring: all data, grouped by the peers that keep it. Each band is one ${copy} of it.`,
+    moves.length ? `A faint ${copy} is on its way to a new peer.` : "",
+    members.some(({ down }) => down) ? "Red stripes mark what is on a peer that is down." : "",
+  ].join(" ");
 }
 
 /** @param {() => View} view
