@@ -232,11 +232,7 @@ def shares(peers: Iterable[Peer]) -> list[tuple[Peer, float]]:
 # --- words for numbers
 
 
-def size_words(count: int | None) -> str:
-    """Bytes for a narrow column: 0 B, 999 B, 1.5 KiB, 12 GiB. None gives a dash."""
-    return DASH if count is None else size_text(count)
-
-
+size_words = partial(size_text, unknown=DASH)
 age_words = partial(seconds_text, unknown=DASH)
 share_words = partial(share_text, unknown=DASH)
 

@@ -79,8 +79,10 @@ def progress_text(part: float | None, unknown: str = "") -> str:
     return unknown if part is None else f"{100 * part // 1:.0f} %"
 
 
-def size_text(size: float) -> str:
-    """A number of bytes as the web UI and `atoll top` show it, in three digits at most: `4.2 GiB`."""
+def size_text(size: float | None, unknown: str = "?") -> str:
+    """A number of bytes as status, `top` and the web UI show it, in three digits at most: `4.2 GiB`."""
+    if size is None:
+        return unknown
     unit = 0
     while size >= 999.5 and unit < len(_UNITS) - 1:
         size, unit = size / 1024, unit + 1

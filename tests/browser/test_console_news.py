@@ -23,7 +23,7 @@ def test_marks_come_without_a_reload_and_go_with_a_look(
         bob = Owner(cluster, page, f"news-{width}")
         page.set_viewport_size({"width": width, "height": 900})
         dots = page.get_by_role("img", name="New", exact=True)
-        asked = {"bucket": bob.drive, "prefix": "Party/", "receive": 2 * 10**9}
+        asked = {"bucket": bob.drive, "prefix": "Party/", "receive": 2 << 30}
         link = urlsplit(bob.call("POST", "/v1/shares", json.dumps(asked).encode()).json["url"]).path
         assert not dots.count()
         asked = {"bucket": bucket, "prefix": "Trip/", "user": bob.name}

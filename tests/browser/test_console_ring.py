@@ -3,39 +3,22 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
-from playwright.sync_api import Route
-
-import peer.console
 from peer.status.node_status import with_standing
-from tests.support.console.browser import browsers, until
+from tests.support.console.browser import browsers, page_without_peer, until
 from tests.support.status.busy_join import busy_join
 
-WEB = Path(peer.console.__file__).parent / "web"
 SHOW = """async (told) => {
   (await import("/link/events.js")).states.value = JSON.parse(told);
   document.body.replaceChildren((await import("/control/ring/map.js")).ringPage());
 }"""
 
 
-def serve(route: Route) -> None:
-    file = WEB / route.request.url.split("/", 3)[3]
-    if file == WEB:
-        route.fulfill(content_type="text/html", body="<!doctype html><body>")
-    elif file.is_file():
-        route.fulfill(path=file)
-    else:
-        route.fulfill(json={"epochs": []})
-
-
 def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_damaged() -> None:
     cluster, ring = busy_join()
     cluster["nodes"] = [with_standing(node) for node in cluster["nodes"]]
     with browsers() as browser:
-        page = browser.new_page()
-        page.route("**/*", serve)
-        page.goto("http://localhost/")
+        page = page_without_peer(browser)
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
         until(page, "4,096 degraded, with 3 of 3 owners up, 3 unconfirmed", ".legend")
         assert "are not confirmed yet" in until(page, "nas-1-disk2 (hangs at times): its copies", ".reasons")

@@ -125,9 +125,9 @@ def test_the_whole_state_is_printed_first_and_then_only_differences() -> None:
         "Partitions: 4096 of 4096 healthy, 0 degraded, 0 unavailable.",
         "Epoch 0.3, 3 replicas.",
         "All of this is what peer-1 sees, version 1.0.",
-        "Peer peer-1: alive, active in the ring, zone a, 2.0 KiB used, 1024.0 MiB free, 50.0 % of the ring, version 1.0,"
+        "Peer peer-1: alive, active in the ring, zone a, 2.0 KiB used, 1.0 GiB free, 50.0 % of the ring, version 1.0,"
         " API at http://h1:7401.",
-        "Peer peer-2: alive, active in the ring, zone a, 2.0 KiB used, 1024.0 MiB free, 50.0 % of the ring,"
+        "Peer peer-2: alive, active in the ring, zone a, 2.0 KiB used, 1.0 GiB free, 50.0 % of the ring,"
         " last seen 0.2 s ago, version 1.0, API at http://h2:7401.",
     ]
     nothing = "Repair: there is nothing to do, and no worker is paused or fails."

@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 from axe_playwright_python.base import AXE_SCRIPT, AxeResults
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
+
+from tests import ROOT
 
 PROGRAMS = ("chromium-headless-shell", "chromium", "chromium-browser")
 """The first is the same engine without the browser's own interface, which costs CPU time for each window."""
@@ -62,6 +64,25 @@ def page_of(
     yield page
     context.close()
     assert not wrong, wrong
+
+
+def page_without_peer(browser: Browser) -> Page:
+    """An empty page that can import the modules of the web UI. Its requests to the API stay unanswered."""
+    web = ROOT / "peer/console/web"
+
+    def serve(route: Route) -> None:
+        file = web / route.request.url.split("/", 3)[3]
+        if file == web:
+            route.fulfill(content_type="text/html", body="<!doctype html><body>")
+        else:
+            route.fulfill(path=file)
+
+    page = browser.new_page()
+    page.set_default_timeout(PATIENCE_S * 1000)
+    page.add_init_script("window.fetch = () => new Promise(() => {})")
+    page.route("**/*", serve)
+    page.goto("http://localhost/")
+    return page
 
 
 def until(page: Page, words: str, selector: str = "body", patience_s: float = PATIENCE_S) -> str:

@@ -364,7 +364,11 @@ SCENES: Final = (
     Scene("ring-down", OPERATOR, f"{ROOM}/ring", "with 2 of 3 copies", down=True),
     Scene("repair-down", OPERATOR, f"{ROOM}/repair", "peer-2", down=True),
     Scene(
-        "beliefs-down", OPERATOR, f"{ROOM}/ring/beliefs", "Gossip: which peers consider each other alive", down=True
+        "beliefs-down",
+        OPERATOR,
+        f"{ROOM}/ring/beliefs",
+        "Gossip: which peers consider each other alive",
+        down=True,
     ),
     Scene("break-down", OPERATOR, f"{ROOM}/break", "Bring", down=True),
     Scene("log-down", OPERATOR, f"{ROOM}/log", "is dead", down=True),

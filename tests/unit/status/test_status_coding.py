@@ -161,7 +161,7 @@ def test_space_is_counted_in_data_also_of_a_machine_that_never_answered() -> Non
         4 * 10**12,
         4 * 10**11,
     ]
-    assert "code 4+2: 372.5 GiB stored" in text.summary(told)
+    assert "code 4+2: 373 GiB stored" in text.summary(told)
 
 
 @pytest.mark.parametrize("code", ["2+1", ""])

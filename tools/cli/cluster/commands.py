@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from peer.base.words import seconds_text, share_text
+from peer.base.words import seconds_text, share_text, size_text
 from peer.errors import Unavailable
 from peer.status.node_status import free_bytes
 from tools.cli.cluster import ringchange
@@ -17,7 +17,7 @@ from tools.cli.cluster.text import epoch as epoch_text
 from tools.clikit.candidates import objects, peers
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import sentence
-from tools.clikit.output import Column, emit, emit_one, print_table, size_text, write
+from tools.clikit.output import Column, emit, emit_one, print_table, write
 from tools.clikit.session import connect, note, split_target
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
-from peer.base.words import counted, rate_text, seconds_text, share_text
+from peer.base.words import counted, rate_text, seconds_text, share_text, size_text
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.status.summary.facts import is_only_moving, repeats_tolerance
-from tools.clikit.output import size_text, time_text
+from tools.clikit.output import time_text
 
 if TYPE_CHECKING:
     from peer.reports.records import (

@@ -23,12 +23,13 @@ const NAMED_MOST = 4;
 // These styles are not in page.css, so that the first view of a drive stays small.
 document.head.append(h("link", { rel: "stylesheet", href: new URL("../../style/wheel.css", import.meta.url) }));
 
-/** A member that is being removed is no node any more, and has no number.
+/** The ring's members, then the peers that own nothing. A removed member is no node any more, and has no number.
  * @param {Told} ring @param {Told[]} nodes @param {Told[]} machines */
 function membersOf(ring, nodes, machines) {
   const members = /** @type {{id: string, name: string}[]} */ (ring.members);
   const badges = badgesOf(nodes, machines);
-  return members.map(({ id, name }, index) => {
+  const idle = nodes.filter((node) => !members.some(({ id }) => id === node.id));
+  return [...members, ...idle].map(({ id, name }, index) => {
     const { place = members.length, label = "–", colour = "gray" } = badges.get(id) ?? {};
     const { word, look, down } = standingOf(nodes.find((node) => node.id === id) ?? { state: "unknown" });
     return { id, name, index, place, word, look, down, label, style: { "--peer": colour } };
