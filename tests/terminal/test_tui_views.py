@@ -150,8 +150,9 @@ def test_long_lists_of_names_are_shortened_and_labels_have_equal_width() -> None
     assert [names(some) for some in ("", "a", "ab", "abcd", "abcdef")] == [
         "", "a", "a and b", "a, b, c and d", "a, b, c and 3 others",
     ]  # fmt: skip
-    peers = [{"name": f"peer-{number}"} for number in range(1, 63)]
-    assert _labels(peers[1:4]) == ["2", "3", "4"] and _labels(peers)[8:10] == [" 9", "10"]
+    peers = views(62, {})["views"]
+    assert _labels(peers[1:4], {}) == ["2", "3", "4"] and _labels(peers, {})[8:10] == [" 9", "10"]
+    assert _labels(peers[:2], {member(1): "2", member(2): "1"}) == ["2", "1"], "as on the other pages"
 
 
 def row(app: TopApp, start: str) -> str:

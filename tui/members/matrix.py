@@ -64,12 +64,15 @@ class Shown:
     columns: Sequence[int]
     observed: Mapping[str, Observed] = field(default_factory=dict)
     """By id."""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """By id, the numbers that the peers have on the other pages."""
 
 
-def _labels(views: Sequence[View]) -> list[str]:
+def _labels(views: Sequence[View], known: Mapping[str, str]) -> list[str]:
     """One character for each member if those suffice, else numbers from 1, of equal width."""
     if (count := len(views)) < len(LABELS):
-        return labels_of([view["name"] for view in views])
+        guessed = labels_of([view["name"] for view in views])
+        return [known.get(view["id"], label) for view, label in zip(views, guessed, strict=True)]
     return [str(number).rjust(len(str(count))) for number in range(1, count + 1)]
 
 
@@ -116,7 +119,7 @@ class Matrix(ScrollView, can_focus=True):
         not post `Moved`."""
         pair = self.pair
         self._shown, self._dim = shown, dim
-        self._labels = _labels(shown.views)
+        self._labels = _labels(shown.views, shown.labels)
         row, column = self._at
         if pair is not None:
             ids = [view["id"] for view in shown.views]

@@ -127,7 +127,8 @@ class Gossip(Page):
             row.id: Observed(row, self._histories.get(row.peer.name, ()), state.wall())
             for row in peer_rows(self.top, state.peers)
         }
-        return Shown(views, self._found, kept, columns, observed)
+        labels = {peer.id: peer.label for peer in state.peers}
+        return Shown(views, self._found, kept, columns, observed, labels)
 
     def _legend(self) -> Text:
         """The glyph and the word of each state, and the mark of a difference."""
