@@ -11,7 +11,7 @@ import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "../health/beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
-import { asReceived, hasDamage, isOnlyMoving } from "./owners.js";
+import { asReceived, hasDamage, isOnlyMoving, withJoinersUp } from "./owners.js";
 import { CLASSES, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
 import { isDown, standingOf } from "../health/judged.js";
 import { viewOf, wheel } from "./wheel.js";
@@ -175,7 +175,7 @@ function changes(before, after) {
 
 function ring() {
   const told = derived(() => states.value.ring);
-  const nodes = () => states.value.cluster?.nodes ?? [];
+  const nodes = () => withJoinersUp(states.value.cluster ?? { nodes: [] });
   const title =
     () => (told.value
       ? `${counted(told.value.owners.length, "partition")}, ${told.value.replicas} copies ${
@@ -184,7 +184,7 @@ function ring() {
       : "Ring");
   // The map is drawn again only when the state of a peer changes, not with each new figure.
   const standing = derived(() =>
-    JSON.stringify(nodes().map((/** @type {Told} */ one) => [one.id, one.whole, standingOf(one).word]))
+    JSON.stringify(nodes().map((/** @type {Told} */ one) => [one.id, one.whole, isDown(one), standingOf(one).word]))
   );
   const steady = () => (standing.value ? untracked(nodes) : []);
   const known = derived(() => Boolean(told.value));

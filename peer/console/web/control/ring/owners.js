@@ -63,6 +63,14 @@ export const hasDamage = (reasons) => reasons.some(({ code }) => DAMAGE.includes
 export const isOnlyMoving = ({ redundancy, losses, reasons }) =>
   Boolean(redundancy?.moving) && !losses?.checking && reasons.every((/** @type {Told} */ { code }) => MOVE.has(code));
 
+/** The nodes. During a planned change, one that is about to join is not drawn as down. @param {Told} cluster */
+export const withJoinersUp = (cluster) =>
+  cluster.nodes.map((/** @type {Told} */ node) =>
+    node.standing?.word === "joining" && isDown(node) && isOnlyMoving(cluster)
+      ? { ...node, whole: true, standing: { ...node.standing, down: false } }
+      : node
+  );
+
 /** The nodes, with those counted as complete that merely catch up during a move, and replace no failed peer. Their
  * partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.
  * @param {Told} ring @param {Move[][]} moves @param {Told[]} nodes */
