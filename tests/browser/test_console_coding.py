@@ -53,7 +53,7 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             client.command_workers("resume", "coder")
             page.keyboard.press("1")
             until(page, "All coded", ".coding")
-            until(page, "Room for about 1.9 GiB more", ".said")
+            until(page, "Room for about 2.0 GiB more", ".said")
             until(page, "1 disk", ".coding")
             assert not (found := violations(page)), found
 
