@@ -32,7 +32,7 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
         until(page, "Every copy is there")
         assert "Chunk 4" in page.inner_text(".page")
         page.keyboard.press("2")
-        page.get_by_role("link", name="peer-2").click()
+        page.locator(".peer-table").get_by_role("link", name="peer-2").click()
         until(page, "127.0.0.1", ".cards")
         assert not (found := violations(page)), found
 

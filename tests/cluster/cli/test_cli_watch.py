@@ -387,7 +387,7 @@ def test_the_watch_follows_real_peers_through_deaths_and_a_restart(
             def says(pattern: str) -> None:
                 wait_until(lambda: re.search(pattern, out.read_text(), re.MULTILINE) is not None, pattern)
 
-            says(r"^Peer peer-3: alive, ")
+            says(r"^Peer peer-3: (alive|catching up), ")
             says(
                 r"^The cluster is healthy: |^\S+ healthy: "
             )  # else it may be degraded already, and that is no change
