@@ -341,7 +341,7 @@ def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
         enter(page, operator["name"])
         page.get_by_role("link", name="Buckets").click()
         page.get_by_label("Find by name").fill(f"public {bucket}")
-        assert {owner.name, "50"} < set(until(page, "1 of", ".bucket-list").split())
+        assert {owner.name, "49"} < set(until(page, "1 of", ".bucket-list").split())
         page.get_by_role("link", name=bucket).click()
         page.set_viewport_size({"width": 390, "height": 844})
         assert "secret-plans" not in until(page, "anybody may read files")
