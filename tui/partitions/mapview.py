@@ -20,7 +20,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from peer.status.placement.partitions import UNKNOWN
-from tui.partitions.bands import Copy, Groups, bands_fit, bands_of, bars_of, cells_of
+from tui.partitions.bands import NOBODY, Copy, Groups, bands_fit, bands_of, bars_of, cells_of
 from tui.partitions.heatmap import (
     COLOURS,
     FILLS,
@@ -144,8 +144,11 @@ class MapView(Widget, can_focus=True):
         if self.digits:
             return Tile(sign_of(rank), colour_of(rank))
         vacant = copy_tile(None, is_behind=False, unicode=self.unicode)
+        # A bar names no givers: their runs would be too short for any label.
         tiles = [
-            marks.tiles.get((copy.member, copy.giver), vacant)
+            marks.tiles.get(
+                (copy.member, NOBODY if copy.giver and not self.has_bands else copy.giver), vacant
+            )
             for copy in cell
             if marks.selected is None or marks.selected in (copy.member, copy.giver)
         ] or [Tile(FILLS["other"][not self.unicode], COLOURS[UNKNOWN])]
