@@ -7,7 +7,9 @@ import json
 from peer.status.node_status import with_standing
 from tests.support.console.browser import browsers, page_without_peer, until
 from tests.support.status.busy_join import busy_join
+from tui.model import PEER_COLOURS
 
+COLOURS = "all => all.map(one => one.style.getPropertyValue('--peer'))"
 SHOW = """async (told) => {
   (await import("/link/events.js")).states.value = JSON.parse(told);
   document.body.replaceChildren((await import("/control/ring/map.js")).ringPage());
@@ -37,3 +39,5 @@ def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_dama
         cluster["nodes"][0] = dead = with_standing(busy_join()[0]["nodes"][0] | {"state": "dead"})
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
         assert "People" not in until(page, f"Down: {dead['name']}.", ".changing")
+        assert set(page.locator(".band.down").evaluate_all(COLOURS)) == {PEER_COLOURS[0]}
+        assert set(page.locator(".band.held").evaluate_all(COLOURS)) == set(PEER_COLOURS[1:5])

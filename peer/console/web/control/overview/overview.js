@@ -198,7 +198,7 @@ export function overview() {
       id,
       name,
       machine: cluster.machines ? zone : "",
-      state: standing?.down && state === "alive" ? "dead" : state,
+      state: !standing?.down ? state : standing.look === "act" ? "dead" : "suspect",
       share,
     }));
     return cluster ? JSON.stringify([peers, cluster.partitions]) : "";

@@ -11,7 +11,7 @@ import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "../health/beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
-import { asReceived, hasDamage, isOnlyMoving, withJoinersUp } from "./owners.js";
+import { asReceived, hasDamage, isOnlyMoving } from "./owners.js";
 import { CLASSES, FULL, missing, MOVED, moved, MOVING, ranked, UNKNOWN } from "./partitions.js";
 import { isDown, standingOf } from "../health/judged.js";
 import { viewOf, wheel } from "./wheel.js";
@@ -21,6 +21,8 @@ import { viewOf, wheel } from "./wheel.js";
 
 const REASONS_MOST = 4;
 const EPOCHS_MOST = 12;
+/** If so, nobody has failed: a peer that counts as down is joining, and was not heard yet. */
+const planned = derived(() => isOnlyMoving(states.value.cluster ?? {}));
 
 /** The state of a run of partitions, in words. @param {Run} run @param {Told} ring */
 function words({ kind, seats, live, up }, { replicas: copies, holders }) {
@@ -71,17 +73,16 @@ function map(ring, nodes) {
   const [at, found] = [signal(0), signal(/** @type {Told | null} */ (null))];
   const damaged = derived(() => hasDamage(states.value.cluster?.reasons ?? []));
   const machines = () => states.value.cluster?.machines?.each ?? [];
-  const view = derived(() => viewOf(ring(), nodes(), untracked(machines), damaged.value));
+  const view = derived(() => viewOf(ring(), nodes(), untracked(machines), damaged.value, planned.value));
   const pins = () => (found.value ? [found.value, ...found.value.object?.chunks ?? []] : []);
-  const planned = derived(() => isOnlyMoving(states.value.cluster ?? {}));
   const judged = () => (planned.value ? asReceived(ring(), view.value.moves, nodes()) : nodes());
   const legend = () =>
-    ranked(ring(), judged()).runs.map((run) =>
+    ranked(ring(), judged(), planned.value).runs.map((run) =>
       h("li", { class: CLASSES[run.kind] }, h("b", {}, count(run.count)), ` ${words(run, ring())}`)
     );
   return [
     show(h("ul", { class: "legend" }), legend),
-    show(h("ul", { class: "reasons" }), () => reasons(ring(), judged())),
+    show(h("ul", { class: "reasons" }), () => (planned.value ? [] : reasons(ring(), nodes()))),
     h("div", { class: "wheel" }, wheel(() => view.value, at, pins)),
     mayAct() ? locator(found, at) : "",
   ];
@@ -113,7 +114,7 @@ function changing(ring, nodes) {
   const { generation, number, kind } = ring.epoch;
   const part = far.all ? far.done / far.all : 1;
   const joint = kind === "joint";
-  const down = nodes.filter(isDown).map(({ name }) => name);
+  const down = planned.value ? [] : nodes.filter(isDown).map(({ name }) => name);
   return [
     h(
       "div",
@@ -175,7 +176,7 @@ function changes(before, after) {
 
 function ring() {
   const told = derived(() => states.value.ring);
-  const nodes = () => withJoinersUp(states.value.cluster ?? { nodes: [] });
+  const nodes = () => states.value.cluster?.nodes ?? [];
   const title =
     () => (told.value
       ? `${counted(told.value.owners.length, "partition")}, ${told.value.replicas} copies ${

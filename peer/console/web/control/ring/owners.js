@@ -60,16 +60,9 @@ export function movesOf(ring) {
 export const hasDamage = (reasons) => reasons.some(({ code }) => DAMAGE.includes(code));
 
 /** As `is_only_moving` in `peer/status/summary/facts.py`. @param {Told} cluster */
-export const isOnlyMoving = ({ redundancy, losses, reasons }) =>
-  Boolean(redundancy?.moving) && !losses?.checking && reasons.every((/** @type {Told} */ { code }) => MOVE.has(code));
-
-/** The nodes. During a planned change, one that is about to join is not drawn as down. @param {Told} cluster */
-export const withJoinersUp = (cluster) =>
-  cluster.nodes.map((/** @type {Told} */ node) =>
-    node.standing?.word === "joining" && isDown(node) && isOnlyMoving(cluster)
-      ? { ...node, whole: true, standing: { ...node.standing, down: false } }
-      : node
-  );
+export const isOnlyMoving = ({ redundancy, losses, reasons, nodes }) =>
+  Boolean(redundancy?.moving) && !losses?.checking && reasons.every((/** @type {Told} */ { code }) => MOVE.has(code)) &&
+  nodes.filter(isDown).every((/** @type {Told} */ { state }) => state === "unknown");
 
 /** The nodes, with those counted as complete that merely catch up during a move, and replace no failed peer. Their
  * partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.

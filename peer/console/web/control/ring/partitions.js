@@ -56,9 +56,9 @@ export function pendingIn(bitmap) {
   return (/** @type {number} */ partition) => ((bytes.charCodeAt(partition >> 3) >> (partition & 7)) & 1) === 1;
 }
 
-/** Ranks all partitions.
+/** Ranks all partitions. During a `planned` change, whatever a partition lacks is on its way.
  * @param {Told} ring The answer of GET /v1/cluster/ring. @param {Told[]} nodes @returns {Ranked} */
-export function ranked(ring, nodes) {
+export function ranked(ring, nodes, planned = false) {
   const known = new Map(nodes.map((node) => [node.id, node]));
   const states = ring.members.map((/** @type {Told} */ one) => known.get(one.id));
   const votes = states.map((/** @type {Told | undefined} */ one) => Boolean(one && !isDown(one)));
@@ -79,6 +79,7 @@ export function ranked(ring, nodes) {
     }
     if (is_pending(at)) found = Math.max(found, rank(MOVING, owners.length));
     if (ring.holders) found = Math.max(found, rankOfSeats(ring.holders[at], k, whole, votes));
+    if (planned && found >> 11 > MOVING) found = rank(MOVING, owners.length);
     kinds[at] = found >> 11;
     counts[found] = (counts[found] ?? 0) + 1;
   }

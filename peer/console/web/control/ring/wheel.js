@@ -36,11 +36,12 @@ function membersOf(ring, nodes, machines) {
   });
 }
 
-/** @param {Told} ring @param {Told[]} nodes @param {Told[]} machines @param {boolean} damaged */
-export function viewOf(ring, nodes, machines, damaged) {
+/** @param {Told} ring @param {Told[]} nodes @param {Told[]} machines @param {boolean} damaged
+ * @param {boolean} planned */
+export function viewOf(ring, nodes, machines, damaged, planned) {
   const moves = movesOf(ring);
-  const { kinds } = ranked(ring, damaged ? nodes : asReceived(ring, moves, nodes));
-  const members = membersOf(ring, nodes, machines);
+  const { kinds } = ranked(ring, damaged ? nodes : asReceived(ring, moves, nodes), planned);
+  const members = membersOf(ring, nodes, machines).map((member) => (planned ? { ...member, down: false } : member));
   return { ring, kinds, moves, members, columns: columnsOf(ring, moves, kinds, members.map(({ place }) => place)) };
 }
 
@@ -59,7 +60,7 @@ function arc(from, to, radius) {
 function lookOf(giver, taker) {
   if (!taker) return ["down", "no peer"];
   const { name, label, word } = taker;
-  if (taker.down) return ["down", `${name} ${word}`, `${label} ${word}`, label];
+  if (taker.down) return ["down", `${name} ${word}`, name, label];
   if (giver !== taker) return ["arriving", `${giver?.name ?? ""} → ${name}`, `${giver?.label ?? ""}→${label}`];
   return ["held", ...(taker.look === "fine" ? [] : [`${name} ${word}`]), name, label];
 }
