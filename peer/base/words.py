@@ -89,6 +89,11 @@ def size_text(size: float | None, unknown: str = "?") -> str:
     return f"{size:.1f} {_UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {_UNITS[unit]}"
 
 
+def used_text(used_bytes: int | None, unknown: str = "?") -> str:
+    """Small objects are in the database, which peers count in whole MiB. So 0 does not mean that nothing is stored."""
+    return "< 1 MiB" if used_bytes == 0 else size_text(used_bytes, unknown)
+
+
 def binary_size_text(size: float) -> str:
     """A number of bytes as the command line shows it: `1.5 MiB`."""
     if size < 1024:

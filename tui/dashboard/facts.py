@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 from textual.widgets import Static
 
+from peer.base.words import used_text
 from peer.status.node_status import free_bytes, space_severity
 from tui.background.workers import in_short
 from tui.clean import clean
@@ -94,7 +95,7 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
     if not capacity:
         return Text(DASH)
     part = used / capacity
-    words = f" {size_words(used)}/{size_words(capacity)}, {_percent(part)}"
+    words = f" {used_text(used)}/{size_words(capacity)}, {_percent(part)}"
     unknown = len(cluster.peers) - len(known)
     missing = f", {unknown} unknown" if unknown else ""
     room = min(BAR_MOST, width - LABEL - len(words) - len(missing))
@@ -109,7 +110,7 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
 
 def _code(coding: Coding) -> Text:
     """The code, and how much data it holds. The line below it has the bytes on the disks."""
-    text = Text(f"{clean(coding['code'] or 'off')}: {size_words(coding.get('used_bytes'))} of data")
+    text = Text(f"{clean(coding['code'] or 'off')}: {used_text(coding.get('used_bytes'), DASH)} of data")
     if (part := coding["part"]) is not None:
         text.append(f", {int(100 * part)} % done", style="cyan")
     return text

@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 
+from peer.base.words import used_text
 from peer.status.node_status import free_bytes
 from tui.commands.acting import ActsOnPeers
 from tui.members.machines import grouped
@@ -74,7 +75,7 @@ def _plain(
 
 def _used(peer: Peer) -> str:
     """Used and free bytes, such as "1.5 GiB/12 GiB"."""
-    return f"{size_words(peer.node.get('used_bytes'))}/{size_words(free_bytes(peer.node))}"
+    return f"{used_text(peer.node.get('used_bytes'), DASH)}/{size_words(free_bytes(peer.node))}"
 
 
 def _notes(row: PeerRow) -> Cell:

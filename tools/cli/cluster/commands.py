@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from peer.base.words import seconds_text, share_text, size_text
+from peer.base.words import seconds_text, share_text, size_text, used_text
 from peer.errors import Unavailable
 from peer.status.node_status import free_bytes
 from tools.cli.cluster import ringchange
 from tools.cli.cluster.rotate_key import rotate_key
-from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade, used_text
+from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade
 from tools.cli.cluster.text import epoch as epoch_text
 from tools.clikit.candidates import objects, peers
 from tools.clikit.common_options import connects, current, lists

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
-from peer.base.words import counted, rate_text, seconds_text, share_text, size_text
+from peer.base.words import counted, rate_text, seconds_text, share_text, size_text, used_text
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.status.summary.facts import is_only_moving, repeats_tolerance
@@ -47,11 +47,6 @@ def verdict(cluster: Cluster) -> str:
 
 def _headline(cluster: Cluster) -> str:
     return f"moving: {cluster['summary']['tolerance']}" if is_only_moving(cluster) else verdict(cluster)
-
-
-def used_text(used_bytes: int | None) -> str:
-    """Small objects are in the database, which peers count in whole MiB. So 0 does not mean that nothing is stored."""
-    return "< 1 MiB" if used_bytes == 0 else size_text(used_bytes)
 
 
 def scrubbed(cluster: Cluster) -> str:

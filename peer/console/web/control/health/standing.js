@@ -62,6 +62,9 @@ export function everybody() {
 /** The last known usage of each peer. @type {Map<string, {used_bytes: number, free_bytes: number, seen_ms: number}>} */
 const last_used = new Map();
 
+/** As `used_text` in `peer/base/words.py`: 0 does not mean that nothing is stored. @param {number} bytes */
+export const usedSize = (bytes) => (bytes ? size(bytes) : "< 1 MiB");
+
 /** The used space as a bar, and in words. @param {() => Peer} peer */
 export function usedBar(peer) {
   const bar = h("i");
@@ -79,7 +82,7 @@ export function usedBar(peer) {
       () =>
         peer().used_bytes === null || peer().used_bytes === undefined
           ? "not known"
-          : `${size(peer().used_bytes)}, ${size(freeOf(peer()))} free`,
+          : `${usedSize(peer().used_bytes)}, ${size(freeOf(peer()))} free`,
     ),
   );
 }

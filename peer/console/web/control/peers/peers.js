@@ -20,7 +20,7 @@ import { disksOf, grouped, whole } from "./machines.js";
 import { onePeer } from "./peer.js";
 import { ADD_DISK, replaceButton } from "./replace.js";
 import { badgeOf } from "../ring/ring.js";
-import { advice, everybody, heardOf, stateWord, usedBar, withCommands } from "../health/standing.js";
+import { advice, everybody, heardOf, stateWord, usedBar, usedSize, withCommands } from "../health/standing.js";
 
 /** @typedef {Record<string, any>} Peer */
 /** @typedef {{value: Peer}} Live */
@@ -210,7 +210,7 @@ function summed() {
       machines().length ? `on ${counted(zones, "machine")}` : `in ${counted(zones, "zone")}`
     }`,
     ill.size ? [...ill].map(([word, many]) => `${count(many)} ${word}`).join(", ") : "all alive",
-    `${size(used)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
+    `${usedSize(used)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
     states.value.cluster?.room?.message,
     versions.size > 1 ? `versions ${[...versions].sort().join(", ")}` : "",
   ];

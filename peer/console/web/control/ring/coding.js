@@ -2,6 +2,7 @@
 
 import { h, show } from "../../core/dom.js";
 import { count, counted, duration, size } from "../../core/format.js";
+import { usedSize } from "../health/standing.js";
 import { derived } from "../../core/signal.js";
 import { states } from "../../link/events.js";
 
@@ -38,7 +39,7 @@ function form({ code }) {
 /** @param {Told} coding @returns {Fact} */
 const space = ({ used_bytes, usable_bytes }) => ({
   title: "Data",
-  value: size(used_bytes),
+  value: usedSize(used_bytes),
   more: "Without its parity.",
   part: Math.min(1, used_bytes / (usable_bytes || 1)),
 });
