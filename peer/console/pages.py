@@ -36,6 +36,8 @@ _COMMENTS: Final = {
     "css": re.compile(r"/\*.*?\*/|^ +", re.MULTILINE | re.DOTALL),
 }
 """What is removed. In scripts, comments within a line stay, such as types."""
+_CSS_SPACE: Final = re.compile(rb"^([\w-]+:) | (\{)\n+|;\n+(\})\n+|([;},])\n+", re.MULTILINE)
+"""The space after a property's name, and at the ends of lines. Neither can be within a string."""
 _IMPORT: Final = re.compile(r'@import "\./([\w-]+\.css)";')
 
 
@@ -65,6 +67,7 @@ def pages() -> Pages:
     index = found.pop(INDEX)
     sheets = found[SHEET].decode()
     found[SHEET] = _IMPORT.sub(lambda one: found.pop(f"style/{one[1]}").decode(), sheets).encode()
+    found[SHEET] = _CSS_SPACE.sub(rb"\1\2\3\4", found[SHEET])
     hashed = hashlib.sha256(b"".join(name.encode() + content for name, content in sorted(found.items())))
     base = f"{ASSETS}{hashed.hexdigest()[:16]}/"
     assets = {base + name: _file(name, content) for name, content in found.items()}
