@@ -64,14 +64,15 @@ def test_the_page_can_be_installed(cluster: ClusterWorld, browser: Browser) -> N
 
 @pytest.mark.slow
 def test_system_files_type_names_and_buckets(cluster: ClusterWorld, browser: Browser, tmp_path: Path) -> None:
-    for name in ("Trip/.DS_Store", "Trip/my.DS_Store", "Trip/Empty/Thumbs.db", "Thumbs.db", "Letter.docx"):
+    system = ("Trip/.DS_Store", "Trip/Empty/Thumbs.db", "Trip/._1.jpg", "Trip/._2.jpg", "Trip/desktop.ini")
+    for name in (*system, "Trip/my.DS_Store", "Trip/._own/a", "Thumbs.db", "Letter.docx"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("x")
     with page_of(browser, cluster.api_url()) as page:
         ann = Owner(cluster, page, "steps-ann")
         drop(page, tmp_path / "Trip", tmp_path / "Thumbs.db", tmp_path / "Letter.docx")
-        until(page, "Left out 2 system files: .DS_Store and Thumbs.db")
-        wanted = ["Letter.docx", "Thumbs.db", "Trip/Empty/", "Trip/my.DS_Store"]
+        until(page, "Left out 5 system files: .DS_Store, ._*, Thumbs.db and desktop.ini")
+        wanted = ["Letter.docx", "Thumbs.db", "Trip/._own/a", "Trip/Empty/", "Trip/my.DS_Store"]
         wait_until(
             lambda: (
                 [one["key"] for one in ann.call("GET", "/v1/buckets/<drive>/objects").json["objects"]]

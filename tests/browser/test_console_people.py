@@ -382,5 +382,6 @@ def test_with_earlier_peers_the_page_says_why_it_cannot_share_and_makes_no_link(
             until(page, "earlier version, which cannot share with people", "dialog")
             assert ann.call("GET", "/v1/shares").json["shares"] == []
             press(page, "Done")
+            press(page, "Discard")
             page.get_by_role("link", name="Shared with me").click()
             until(page, "cannot show what is shared with you")

@@ -18,6 +18,8 @@ import { mailed } from "./you/mailed.js";
 const IDLE_MS = 200;
 const FIRST_VIEW_MS = 5_000;
 const AGAIN_MS = 2_000;
+/** `index.html` shows the same words before any script has arrived. */
+const LOADING = "Loading Atoll…";
 
 /** `rest` loads the modules that the first view does not need.
  * @typedef {{room: () => Element, rest?: () => Promise<unknown>}} Room */
@@ -57,25 +59,26 @@ const lose = () => {
 const waiting = () =>
   uploading.value ? `The upload of ${counted(uploading.value, "file")} goes on when you have signed in again.` : "";
 
-/** Shown in place of a module that could not be loaded. */
+/** Shown in place of a module that has not arrived. */
 const elsewhere = () =>
   unfinished.value
     ? [
       "A part of this page did not arrive. ",
       h("a", { class: "link", href: `${home.value}/${location.hash}` }, "Load it again"),
     ]
-    : "";
+    : LOADING;
 
 function page() {
   const empty = () => show(h("p", { class: "waiting", role: "status" }), elsewhere);
-  if (user.value === undefined) return h("p", { class: "waiting" }, () => trouble.value);
+  if (user.value === undefined) return h("p", { class: "waiting" }, () => trouble.value || LOADING);
   if (mailed.value || user.value === null) {
     if (unfinished.value) return empty();
     const begun = { told: untracked(waiting), ...linkResult.value };
-    return soon(async () => {
+    const load = async () => {
       const { signIn } = await signing();
       return () => signIn(begun);
-    }, lose);
+    };
+    return soon(load, lose, empty());
   }
   if (owner && owner !== user.value.name) {
     // The session had ended, and another user has signed in: reload, so that no data of the former user stays.
@@ -92,7 +95,7 @@ function page() {
 
 useTheme();
 if (location.pathname === "/admin" && !location.hash) location.hash = "#/~control";
-document.body.append(show(h("div", { class: "page-frame" }), page));
+show(/** @type {Element} */ (document.querySelector(".page-frame")), page);
 
 async function begin() {
   while (user.value === undefined) {

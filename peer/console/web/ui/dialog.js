@@ -5,11 +5,63 @@ import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
 import { isFull, toStorage } from "./to-storage.js";
+import { fail } from "./toast.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `does`: the label of the confirming button, which works only while `ready()`. `told`: the dialog only informs, so it
- * has no Cancel button. `stays`: it stays open after `run`.
- * @typedef {{does?: string | (() => string), danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean, stays?: boolean}} Look */
+ * has no Cancel button. `stays`: it stays open after `run`. `unsaved`: says what closing would lose now, or returns
+ * ""; by default, a dialog with a Cancel button compares its fields with how they began.
+ * @typedef {{does?: string | (() => string), danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean, stays?: boolean, unsaved?: () => string}} Look */
+
+/** For a dialog that shows a secret. @type {Look} */
+export const SHOWN_ONCE = { told: true, unsaved: () => "This cannot be shown again." };
+
+/** Returns a function that tells whether the fields have changed since now. A single line, as in Rename, does not
+ * count: there Escape is the usual way to cancel. @param {HTMLDialogElement} box */
+function watchFields(box) {
+  const fields = () => /** @type {HTMLInputElement[]} */ ([...box.querySelectorAll("input, select, textarea")]);
+  const values = () => JSON.stringify(fields().map(({ value, checked }) => [value, checked]));
+  const initial = values();
+  return () => {
+    const [first, second] = fields().filter((input) => !input.closest("[hidden]"));
+    return !(first instanceof HTMLInputElement && !second) && values() !== initial;
+  };
+}
+
+/** Holds back Escape, links to other pages and buttons with `data-leaves` while something is unsaved. Returns the
+ * warning that is shown instead. @param {HTMLDialogElement} box @param {() => string} unsaved */
+function guardExits(box, unsaved) {
+  const warning = signal("");
+  /** @type {HTMLElement | null} */
+  let clicked = null;
+  /** @param {Event} event @param {HTMLElement | null} exit */
+  const hold = (event, exit) => {
+    warning.value = unsaved();
+    if (!warning.value) return;
+    clicked = exit;
+    event.preventDefault();
+    event.stopPropagation();
+    queueMicrotask(() => box.scrollTo(0, box.scrollHeight));
+  };
+  const discard = () => {
+    box.close();
+    clicked?.click();
+  };
+  box.addEventListener("click", (event) => {
+    const exit = /** @type {Element} */ (event.target).closest("[data-leaves], a[href^='#']");
+    if (exit instanceof HTMLElement && box.open) hold(event, exit);
+  }, { capture: true });
+  // Browsers do not let a page refuse a second Escape. A file chooser's `cancel` bubbles up to here, too.
+  box.addEventListener("cancel", (event) => event.target === box && !warning.value && hold(event, null));
+  for (const type of ["input", "submit"]) box.addEventListener(type, () => (warning.value = ""));
+  return h(
+    "div",
+    { class: "unsaved", hidden: () => !warning.value },
+    icon("warn"),
+    h("p", { role: "alert" }, () => warning.value),
+    h("button", { type: "button", onclick: discard }, "Discard"),
+  );
+}
 
 /** Shows a dialog, and calls `run` when it is confirmed. The dialog stays open while `run` works, and shows its error.
  * Resolves to what `run` returned; undefined if the dialog was closed.
@@ -18,7 +70,7 @@ export function dialog(
   title,
   content,
   run,
-  { does = "OK", danger = false, ready = () => true, wide = false, told = false, stays = false } = {},
+  { does = "OK", danger = false, ready = () => true, wide = false, told = false, stays = false, unsaved } = {},
 ) {
   const busy = signal(false);
   const wrong = signal("");
@@ -37,9 +89,11 @@ export function dialog(
       } catch (error) {
         wrong.value = error instanceof Error ? error.message : String(error);
         full.value = isFull(error);
+        if (!box.open) fail(error);
       }
       busy.value = false;
     };
+    const close = () => box.close();
     const id = `dialog-${Math.random().toString(36).slice(2)}`;
     const box = /** @type {HTMLDialogElement} */ (
       h(
@@ -54,7 +108,7 @@ export function dialog(
             h("h2", { id }, title),
             h(
               "button",
-              { type: "button", class: "bare only-icon", "aria-label": "Close", onclick: () => box.close() },
+              { type: "button", class: "bare only-icon", "aria-label": "Close", "data-leaves": true, onclick: close },
               icon("close"),
             ),
           ),
@@ -64,7 +118,9 @@ export function dialog(
           h(
             "footer",
             {},
-            told ? "" : h("button", { type: "button", onclick: () => box.close() }, stays ? "Done" : "Cancel"),
+            told
+              ? ""
+              : h("button", { type: "button", "data-leaves": stays, onclick: close }, stays ? "Done" : "Cancel"),
             h(
               "button",
               { type: "submit", class: danger ? "main danger" : "main", disabled: () => busy.value || !ready() },
@@ -78,6 +134,9 @@ export function dialog(
       box.remove();
       end(result);
     });
+    const isEdited = watchFields(box);
+    const edits = () => (!told && !stays && !busy.value && isEdited() ? "What you entered is not saved." : "");
+    box.querySelector("form > footer")?.before(guardExits(box, unsaved ?? edits));
     document.body.append(box);
     box.showModal();
     const first = /** @type {HTMLElement | null} */ (

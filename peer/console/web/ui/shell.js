@@ -18,17 +18,29 @@ export function shell({ groups, tabs, foot, sheet, home, line = () => "" }) {
       ...group.places.map(place),
       group.more ?? "",
     ]);
+  const main = /** @type {HTMLElement} */ (show(h("main", { class: "sheet" }), sheet));
+  // Focusable only for the skip link, or every click on the page would move the focus here.
+  main.addEventListener("blur", () => main.removeAttribute("tabindex"));
+  const skip = (/** @type {Event} */ event) => {
+    event.preventDefault(); // the address's fragment names the page
+    const list = /** @type {HTMLElement | null} */ (main.querySelector("virtual-list[tabindex]"));
+    list?.focus();
+    if (document.activeElement === list) return;
+    main.tabIndex = -1;
+    main.focus();
+  };
   return h(
     "div",
     { class: "shell" },
     h(
       "nav",
       { class: "rail", "aria-label": "Main" },
+      h("a", { class: "skip", href: home, onclick: skip }, "Skip to the content"),
       h("a", { class: "brand", href: home }, icon("atoll"), "Atoll"),
       show(h("div", { class: "places" }), places),
       show(h("div", { class: "foot" }), foot),
     ),
-    show(h("main", { class: "sheet" }), sheet),
+    main,
     show(h("div", { class: "foot-line" }), line),
     show(h("nav", { class: "tabs", "aria-label": "Pages" }), () => tabs().map(place)),
   );

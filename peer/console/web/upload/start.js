@@ -28,7 +28,7 @@ const KEY_BYTES = 1_024;
 /** For this long the list of uploads does not say that names are being looked up. */
 const QUIET_MS = 500;
 /** What macOS and Windows leave in folders. A file that was chosen by itself has no slash in its path. */
-const SYSTEM_FILE = /\/(\.DS_Store|Thumbs\.db)$/i;
+const SYSTEM_FILE = /\/(\.DS_Store|\._[^/]+|Thumbs\.db|desktop\.ini)$/i;
 
 /** A folder that holds nothing else is kept, as an empty one. @param {Picked[]} picked */
 function withoutSystemFiles(picked) {
@@ -39,7 +39,7 @@ function withoutSystemFiles(picked) {
     for (let folder = path; folder && emptied.size; folder = folderAround(folder)) emptied.delete(folder);
   }
   for (const [path, handle] of emptied) kept.push({ path, file: null, handle });
-  return { kept, omitted: omitted.map(({ path }) => path.slice(folderAround(path).length)) };
+  return { kept, omitted: omitted.map(({ path }) => path.slice(folderAround(path).length).replace(/^\._.*/s, "._*")) };
 }
 
 /** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they

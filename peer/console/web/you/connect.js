@@ -8,7 +8,7 @@ import { makeFirst } from "../drive/drives/make.js";
 import { reachOf } from "../drive/sharing/reach.js";
 import { ask, request } from "../link/api.js";
 import { home } from "../link/members.js";
-import { copyable, dialog, field } from "../ui/dialog.js";
+import { copyable, dialog, field, SHOWN_ONCE } from "../ui/dialog.js";
 import { choice } from "./choice.js";
 
 /** @typedef {{name: string, title?: string, folders?: string[]}} Drive */
@@ -87,5 +87,5 @@ export async function connect(bucket) {
     ...forDevice(key, drives.value ?? [], ca !== ""),
     note("To disconnect the device, revoke its key under “Access keys” in your account."),
   ];
-  await dialog("Enter this in the app", content, () => true, { does: "I have it", wide: true, told: true });
+  await dialog("Enter this in the app", content, () => true, { does: "I have it", wide: true, ...SHOWN_ONCE });
 }

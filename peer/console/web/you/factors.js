@@ -3,7 +3,7 @@
 import { h, s, show } from "../core/dom.js";
 import { signal } from "../core/signal.js";
 import { ask, mails, renewPass, user } from "../link/api.js";
-import { copyable, dialog, field } from "../ui/dialog.js";
+import { copyable, dialog, field, SHOWN_ONCE } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { saveButton } from "./save.js";
 import { passwordField } from "./secret.js";
@@ -55,7 +55,7 @@ const keep = (codes) =>
       h("p", {}, saveButton("atoll-recovery-codes.txt", `${codes.join("\n")}\n`)),
     ],
     () => true,
-    { does: "I have them", told: true },
+    { does: "I have them", ...SHOWN_ONCE },
   );
 
 /** Sets up a second factor: asks for the password, then for a first code. The first factor also brings recovery codes.

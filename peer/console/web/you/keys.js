@@ -9,7 +9,7 @@ import { loadDrives } from "../drive/drives/load.js";
 import { ask, query, request } from "../link/api.js";
 import { home, members } from "../link/members.js";
 import { allOf, BUILT_IN, explained } from "../link/policies.js";
-import { copyable, dialog, field } from "../ui/dialog.js";
+import { copyable, dialog, field, SHOWN_ONCE } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { check } from "./check.js";
 import { choice } from "./choice.js";
@@ -69,7 +69,7 @@ async function tell(made, title, all) {
       here?.s3_url ? "" : h("p", { class: "soft" }, "S3 clients need another address here: ask an operator."),
     ],
     () => true,
-    { does: "I have it", wide: true, told: true },
+    { does: "I have it", wide: true, ...SHOWN_ONCE },
   );
 }
 

@@ -36,13 +36,14 @@ async function invite({ name, email }) {
     throw new Error(`${why} ${name} has an account, but no invitation; the user's menu makes one, or sets a password.`);
   });
   const [sending, outcome] = [signal(false), signal("")];
-  const mail = async () => {
+  const mail = async (/** @type {Event} */ { target }) => {
     [sending.value, outcome.value] = [true, "Sending…"];
     try {
       await ask(path, { method: "POST", json: { invite: true, mail: true } }).catch(orOlder("mail an invitation"));
       outcome.value = `The invitation was mailed to ${email}.`;
     } catch (error) {
       [sending.value, outcome.value] = [false, /** @type {Error} */ (error).message];
+      if (target instanceof Node && !target.isConnected) fail(error);
     }
   };
   await dialog(

@@ -16,6 +16,7 @@ import { chosenBar, chosenDetails, hasPanel, lostText, panelButton } from "./cho
 import { heads, order } from "./columns.js";
 import { fileList } from "./files.js";
 import { details, place, share, tray, viewer } from "../later.js";
+import { follow } from "../listing/changes.js";
 import { layOut } from "./layout.js";
 import { listenToKeys } from "./list-keys.js";
 import { listState } from "./list-state.js";
@@ -104,6 +105,11 @@ export function listPage(
   { here, reading, name, bar, nothing, about, ground, where, area = {}, from = "", above = "", below = "" },
 ) {
   const selection = new Selection();
+  follow((bucket, { come: [entry] = [], former }, renaming) => {
+    if (bucket !== here.bucket || !entry || !former) return;
+    selection.rename(former, entry.key);
+    renaming.catch(() => selection.rename(entry.key, former));
+  });
   const work = workOn(here, selection, () => list.reveal(selection.at));
   const { list, keys } = fileList(selection, {
     bucket: here.bucket,

@@ -24,6 +24,8 @@ export class Selection {
   #typed_at = 0;
   /** Whether End was pressed last: then the last entry stays the current one while names arrive. */
   #to_end = false;
+  /** The current entry's new key, until the list has it: a search finds it only after the rename. */
+  #renamed = "";
 
   /** The index of the current entry. */
   get at() {
@@ -57,7 +59,7 @@ export class Selection {
 
   /** Takes over a new state of the list. Entries that still exist stay selected. `arriving`: it is still being read
    * for the first time; a file that somebody adds later must not take the selection.
-   * @param {Entry[]} entries @returns {boolean} Whether the current entry moved with the end. */
+   * @param {Entry[]} entries @returns {boolean} Whether the current entry moved, with the end or by a rename. */
   fill(entries, arriving = true) {
     const at = this.at;
     const anchor = this.entries.value[this.#anchor]?.key;
@@ -66,12 +68,24 @@ export class Selection {
       this.#choose(entries.length - 1);
       return true;
     }
+    if (this.chosen.value.has(this.#renamed) && entries.some(({ key }) => key === this.#renamed)) {
+      [this.current.value, this.#renamed] = [this.#renamed, ""];
+      this.#anchor = this.at;
+      return true;
+    }
     if (entries[at]?.key !== this.current.value) {
       const now = this.at;
       this.current.value = entries[now]?.key ?? "";
       if (entries[this.#anchor]?.key !== anchor) this.#anchor = now;
     }
     return false;
+  }
+
+  /** Keeps an entry current and selected under its new key. Call it before `fill`. @param {string} from @param {string} to */
+  rename(from, to) {
+    if (this.current.value === from) this.current.value = this.#renamed = to;
+    const next = new Set(this.chosen.value);
+    if (next.delete(from)) this.chosen.value = next.add(to);
   }
 
   /** @param {number} index */

@@ -9,7 +9,8 @@ import { Names } from "./names.js";
 /** `next`: what to ask for the following page with, "" at the end. `looked`: how many names were looked at.
  * @typedef {{entries: Entry[], next: string, looked: number}} Page */
 /** @typedef {(after: string, ended: AbortSignal) => Promise<Page>} Read */
-/** Names that were removed and added since they were read. @typedef {{gone?: string[], come?: Entry[]}} Change */
+/** Names that were removed and added since they were read. `former`: the key that the only added entry had before.
+ * @typedef {{gone?: string[], come?: Entry[], former?: string}} Change */
 /**
  * @typedef {object} State
  * @property {Entry[]} entries

@@ -141,7 +141,8 @@ async function move(bucket, to_bucket, pairs, done) {
   const go = (one, gone, come, title) => {
     const work = run(one, title);
     changed(one.bucket, { gone: gone.map(({ key }) => key) }, work);
-    changed(one.to_bucket, { come }, work);
+    const former = bucket === to_bucket && gone.length === 1 ? gone[0]?.key : undefined;
+    changed(one.to_bucket, { come, former }, work);
     return work;
   };
   const files = await go(there, left, made);

@@ -126,27 +126,35 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
     group.value = Boolean(who.group);
     /** @type {HTMLSelectElement} */ (kind).value = who.group ? "group" : "user";
     input.value = who.user ?? who.group ?? "";
+    input.dispatchEvent(new Event("input", { bubbles: true }));
     input.focus();
+  };
+  let sending = "";
+  // Only Add shares: half of a name may be somebody else's whole name.
+  const unsaved = () => {
+    const name = input.value.trim();
+    return name && name !== sending ? `“${name}” is not added yet. Press Add to share.` : "";
   };
   const add = async () => {
     wrong.value = "";
     if (all.length > MAX_SHARES) throw new Error(`For more than ${MAX_SHARES} items, share a folder or make a link.`);
-    const terms = { bucket, [group.value ? "group" : "user"]: input.value.trim(), edit: edit.value };
+    const name = sending = input.value.trim();
+    const terms = { bucket, [group.value ? "group" : "user"]: name, edit: edit.value };
     let made;
     try {
       for (const [done, { key, folder }] of all.entries()) {
         const json = { ...terms, [folder ? "prefix" : "key"]: key };
         made = await ask("/v1/shares", { method: "POST", json }).catch(explained).catch((error) => {
           if (done) error.message = `Only ${done} of ${all.length} are shared. ${error.message}`;
-          if (!input.isConnected) fail(error);
           throw error;
         });
       }
     } finally {
+      sending = "";
       if (made) noted(made, made);
       if (several) loadOwn().catch(() => {});
     }
-    input.value = typed.value = "";
+    if (input.value.trim() === name) input.value = typed.value = ""; // the user may be typing the next name
     input.focus();
     say(`Shared with ${whoOf(made)}`);
   };
@@ -182,10 +190,10 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
       h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
       several
         ? h("p", {}, () => commonHolders(bucket, all))
-        : holders(bucket, entry.key, (error) => (wrong.value = error.message)),
+        : holders(bucket, entry.key, (error) => input.isConnected ? (wrong.value = error.message) : fail(error)),
       links,
     ],
     add,
-    { does: "Add", stays: true },
+    { does: "Add", stays: true, unsaved },
   );
 }

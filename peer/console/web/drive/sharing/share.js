@@ -178,9 +178,9 @@ export function share(bucket, entry, all = [entry], album) {
     h(
       "div",
       {},
-      h("button", { type: "button", onclick: byLink(false) }, icon("link"), "Share by link…"),
+      h("button", { type: "button", "data-leaves": true, onclick: byLink(false) }, icon("link"), "Share by link…"),
       alone && entry.folder
-        ? h("button", { type: "button", onclick: byLink(true) }, icon("upload"), "Receive files…")
+        ? h("button", { type: "button", "data-leaves": true, onclick: byLink(true) }, icon("upload"), "Receive files…")
         : "",
     ),
   );
