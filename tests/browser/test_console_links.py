@@ -68,7 +68,7 @@ def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_i
         until(page, "with a password", ".toasts")
         assert links(owner) == [made | {"password": True}]
         page.get_by_role("link", name="Shared by me").click()
-        page.get_by_role("button", name="Change").click()
+        page.locator(".all-links").get_by_role("button", name="Change").click()
         page.get_by_label("Remove").check()
         page.get_by_label("Last day").fill("2091-06-15")
         press(page, "Save")
