@@ -46,13 +46,14 @@ BAD_ROWS = ("bad_rows", "bad_references")
 class Reporter:
     """Turns news and changes of one peer into entries of its journal. Call all methods on the event loop's thread."""
 
-    def __init__(self, journal: Journal) -> None:
+    def __init__(self, journal: Journal, epoch: Epoch | None = None) -> None:
+        """`epoch` is the stored ring, with which the first change is compared."""
         self._journal = journal
         self.on_damage: Callable[[], None] = lambda: None
         """A callback for when the disk has returned wrong bytes."""
         self._states: dict[str, tuple[str, int]] = {}
         """For each member, its last known state in gossip and the number of its start."""
-        self._epoch: Epoch | None = None
+        self._epoch = epoch
         self._flags: frozenset[str] = frozenset()
         self._last_report: Report = {}
         self._failing: dict[str, int] = {}

@@ -61,6 +61,18 @@ def test_a_removal_is_a_move_also_before_any_peer_has_begun_it(tmp_path: Path) -
         assert "metadata of 0 partition" not in world.atoll("status").stdout
 
 
+def test_the_journal_names_a_join_that_is_the_first_change_after_a_start(tmp_path: Path) -> None:
+    with closing(ClusterWorld(tmp_path, peers=2)) as world:
+        world.start(0)
+        world.wait_ready(0)
+        world.kill(0)
+        world.start(0)
+        world.wait_ready(0)
+        world.start(1)
+        world.wait_ready(1)
+        assert any("peer-2 joins" in entry["about"] for entry in world.json_of("/v1/cluster/log")["events"])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("code", ["", "2+1"])
 def test_every_sample_of_a_join_and_a_removal_is_healthy_or_moving(tmp_path: Path, code: str) -> None:
