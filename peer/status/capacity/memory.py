@@ -37,7 +37,7 @@ def _shortage(peers: Sequence[CacheReport], *, is_service: bool) -> str:
     needed = budget.least_bytes + max(sum(sizes), MEMORY_PART * max(sizes))
     if sum(sizes) < NOTABLE_BYTES or needed <= budget.memory_bytes:
         return ""
-    advised_gb = -(-needed * 11 // (10_000 * MB))  # a tenth more, because the kernel keeps some; rounded up
+    advised_gib = -(-needed * 11 // (10 << 30))  # a tenth more, because the kernel keeps some; rounded up
     how = (
         "run `sudo atoll setup --rows DIR` there"
         if is_service
@@ -45,7 +45,7 @@ def _shortage(peers: Sequence[CacheReport], *, is_service: bool) -> str:
     )
     return (
         f"take {size_text(sum(sizes))}, too much to cache beside Atoll in {size_text(budget.memory_bytes)} of memory."
-        f" On hard disks, that slows requests and repairs. Restart Atoll with {advised_gb} GB of memory, or move them"
+        f" On hard disks, that slows requests and repairs. Restart Atoll with {advised_gib} GiB of memory, or move them"
         f" to an SSD: {how}. With fewer than three machines, DIR must be on a mirror; declare that first with"
         " `touch DIR/mirrored`."
     )
