@@ -73,8 +73,8 @@ def browser_lines(layout: Layout, link: SignInLink | None) -> list[tuple[str, st
         who = f"   sign in as {ADMIN}, password {password}" if password else ""
         return [("browser", layout.places[0].api_url + who)]
     until = link.expires.astimezone().strftime("%H:%M")
-    later = f", or {ADMIN} with {password}" if password else ""
-    return [("browser", link.url), ("", f"works once, until {until}; then `atoll dev link`{later}")]
+    later = [("", f"or sign in as {ADMIN} with {password}")] if password else []
+    return [("browser", link.url), ("", f"works once, until {until}; `atoll dev link` makes another"), *later]
 
 
 def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:

@@ -36,14 +36,14 @@ def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Te
 
     Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
     map shows as healthy although they are not."""
-    text = Text()
+    text = Text("partitions:")
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:
             continue
         sign = MISSING if number == DEGRADED and not digits else SIGNS.get(number, "")
         if not counts[name] or (number < DEGRADED and not digits):
             sign = ""
-        text.append("  " if text else "")
+        text.append("  ")
         text.append(f"{sign} " if sign else "", style=COLOURS[number])
         text.append(f"{WORDS[number]} ")
         text.append(f"{counts[name]:,}", style=f"bold {COLOURS[number]}")
