@@ -253,6 +253,19 @@ def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once()
     play(events(), story)
 
 
+def test_a_map_that_changes_while_it_is_hidden_keeps_its_width() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await shown(app, pilot, "3")
+        view = app.query_one(MapView)
+        before = view.under
+        await pilot.press("4")
+        assert not view.size
+        view.relay()
+        assert view.under == before
+
+    play(events(), story, size=(160, 48))
+
+
 def test_the_legend_counts_no_more_full_partitions_than_the_peer_reports() -> None:
     """Goal: the legend never counts more full partitions than the answering peer reports."""
 

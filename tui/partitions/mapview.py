@@ -15,6 +15,7 @@ from rich.segment import Segment
 from rich.style import Style
 from textual import events
 from textual.binding import Binding, BindingType
+from textual.geometry import Size
 from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
@@ -99,6 +100,7 @@ class MapView(Widget, can_focus=True):
         self._tiles: list[list[Tile]] = []
         self._spots: dict[tuple[int, int], str] = {}
         self._dim = False
+        self._room = Size()
         self._lane = self._x = 0
         self._cursor, self.exact = 0, False
 
@@ -115,7 +117,9 @@ class MapView(Widget, can_focus=True):
 
     def relay(self) -> None:
         """Fit the map to the current size and draw it."""
-        marks, ranks, (width, height) = self._marks, self._ranks, self.size
+        # A page that is just being shown has no size yet, and draws one frame before it has.
+        self._room = self.size or self._room or self.screen.size
+        marks, ranks, (width, height) = self._marks, self._ranks, self._room
         self.has_bands = bands_fit(marks.groups, width - AXIS, height)
         if self.has_bands:
             lanes = bands_of(marks.groups, ranks, marks.pending)
