@@ -9,7 +9,6 @@ sooner after an event that is `URGENT`. It sends no requests by itself: what the
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
@@ -97,9 +96,7 @@ class TopApp(Top, TellsTroubles):
     ) -> None:
         """Set up the app on page 1. It receives events only after the first picture (`_begin`)."""
         super().__init__()
-        if (
-            "NO_COLOR" in os.environ
-        ):  # Textual would turn red, and so every alarm, into a grey that is almost black
+        if self.no_color:  # Textual would turn red, and so every alarm, into a grey that is almost black
             self.ansi_theme_dark = TerminalTheme(
                 (0, 0, 0), (255, 255, 255), [(150, 150, 150), *[(255, 255, 255)] * 7]
             )

@@ -43,9 +43,5 @@ def s3_names() -> Iterator[None]:
         yield
     except Invalid as error:
         if error.code == "InvalidLifecycle":
-            error.args = (_renamed(str(error)),)
+            error.args = (re.sub(_QUOTED_OR_NAME, lambda match: _NAMES.get(match[0], match[0]), str(error)),)
         raise
-
-
-def _renamed(text: str) -> str:
-    return re.sub(_QUOTED_OR_NAME, lambda match: _NAMES.get(match[0], match[0]), text)

@@ -255,7 +255,7 @@ class ClusterView:
         return health
 
     def is_only_moving(self, snapshot: Snapshot, health: records.Health) -> bool:
-        """As `facts.is_only_moving`, without the cost of the whole overview."""
+        """Apply `facts.is_only_moving` to just the facts that it reads, since the whole overview is costly."""
         redundancy = Redundancy(snapshot, self._partitions.coded(snapshot), ring=self._ring).to_map()
         needed = {"redundancy": redundancy, "losses": losses(snapshot), "nodes": self._nodes(snapshot)}
         return facts.is_only_moving(cast(records.ClusterFacts, {**health, **needed}))

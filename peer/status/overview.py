@@ -29,9 +29,7 @@ from peer.status.verdict.redundancy import Redundancy
 class Overview:
     """Builds one answer. `partitions` counts the partitions that are available, or would be without some members."""
 
-    def __init__(
-        self, snapshot: Snapshot, partitions: Partitions, replica: Replica, ring: RingView | None = None
-    ) -> None:
+    def __init__(self, snapshot: Snapshot, partitions: Partitions, replica: Replica, ring: RingView) -> None:
         self._ring = ring
         self._snapshot = snapshot
         self._partitions = partitions

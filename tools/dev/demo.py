@@ -175,7 +175,7 @@ class _Tour:
             raise DevError("bob can see ann's file")
 
     async def _show_chunks(self, operator: AsyncClient) -> None:
-        placement = await _observe(
+        placement = await observe(
             lambda: operator.lookup("ann-files", FILE, chunks=True),
             lambda answer: all(_all_hold(_owners(chunk)) for chunk in answer["object"]["chunks"]),
             "ann's file still lacks a copy",
@@ -194,7 +194,7 @@ class _Tour:
             "Peers ping each other and gossip about the answers: a silent peer is first suspect, and then dead."
         )
         # The journals also have a suspicion that began and ended between two polls.
-        log = await _observe(
+        log = await observe(
             operator.log, lambda log: _is_dead_for_all(log, name), f"gossip has not declared {name} dead"
         )
         for event in _gossip_about(log, name):
@@ -210,24 +210,24 @@ class _Tour:
         )
         await bob.put("bob-files", MISSED_FILE, b"written while a peer was dead")
         guide.show(f"bob stores {MISSED_FILE}: two of three copies are a majority")
-        workers = await _observe(operator.workers, _waiting_hints, "no peer keeps a hint")
+        workers = await observe(operator.workers, _waiting_hints, "no peer keeps a hint")
         for keeper, count in _waiting_hints(workers).items():
             guide.show(f"{keeper} keeps {counted(count, 'hint')}")
         await guide.explain(f"{name} starts again, asks for its hints, and fetches what it has missed.")
         began_s = time.monotonic()
         await self._cluster.revive(victim, START_S)
-        await _observe(
+        await observe(
             operator.workers,
             lambda answer: not answer["failed"] and not _waiting_hints(answer),
             "a hint is still waiting",
         )
-        await _observe(
+        await observe(
             lambda: operator.lookup("bob-files", MISSED_FILE, chunks=True),
             lambda answer: _all_hold(answer["owners"]),
             f"{MISSED_FILE} still lacks a copy",
         )
         guide.show(f"every hint is delivered, and {name} has {MISSED_FILE}")
-        await _observe(operator.cluster, lambda info: _is_whole(info, PEERS), "the cluster has not healed")
+        await observe(operator.cluster, lambda info: _is_whole(info, PEERS), "the cluster has not healed")
         guide.show(
             f"every object has its three copies again, after {seconds_text(time.monotonic() - began_s)}"
         )
@@ -239,7 +239,7 @@ class _Tour:
         )
         joiner = await self._cluster.add()
         await self._cluster.wait_for(joiner, START_S)
-        info = await _observe(
+        info = await observe(
             operator.cluster, lambda info: _is_whole(info, PEERS + 1), "the join has not finished"
         )
         shares = ", ".join(f"{node.name} {100 * node.raw['share']:.0f} %" for node in info.nodes)
@@ -267,12 +267,7 @@ class _Tour:
         return key.access_key, key.secret_key or ""
 
 
-async def until(holds: Callable[[], Awaitable[bool]], problem: str) -> None:
-    """Wait for a condition. Raises DevError with `problem` after CHANGE_S."""
-    await _observe(holds, bool, problem)
-
-
-async def _observe(ask: Callable[[], Awaitable[T]], holds: Callable[[T], object], problem: str) -> T:
+async def observe(ask: Callable[[], Awaitable[T]], holds: Callable[[T], object], problem: str) -> T:
     """Ask until `holds` accepts an answer, and return that answer. Raises DevError with `problem` after CHANGE_S."""
     try:
         async with asyncio.timeout(CHANGE_S):

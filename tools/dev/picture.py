@@ -19,7 +19,7 @@ import click
 from peer.client import AsyncClient
 from peer.errors import AtollError
 from tools.dev.cluster import DevCluster
-from tools.dev.demo import until
+from tools.dev.demo import observe
 from tools.dev.layout import Layout, Place, check_ports, peer_command
 from tui.app import TopApp
 from tui.partitions.owners import moves_of
@@ -67,7 +67,7 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
             async def has_ring() -> bool:
                 return app.state.ranking().table is not None
 
-            await until(has_ring, "the view did not show the ring")
+            await observe(has_ring, bool, "the view did not show the ring")
             await pilot.press("3")
             new = await cluster.add()
 
@@ -82,7 +82,7 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
                     return False
                 return 0.4 < len(ranking.pending) / max(1, len(moves_of(ranking.table))) < 0.75
 
-            await until(under_way, "the view did not show the join half done")
+            await observe(under_way, bool, "the view did not show the join half done")
             app.screen.set_focus(None)  # hides the cursor
             app.redraw()
             await pilot.pause()

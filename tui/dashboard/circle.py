@@ -178,7 +178,7 @@ def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:
     for offset, text in enumerate(lines):
         start = (width - len(text)) // 2
         for index, char in enumerate(text):
-            if 0 <= first + offset < height and 0 <= start + index < width:
+            if 0 <= first + offset < height:
                 cells[first + offset][start + index] = Cell(char)
 
 

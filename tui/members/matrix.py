@@ -8,7 +8,7 @@ row marks a difference in it, so that nothing depends on colour.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
 from rich.cells import set_cell_size
@@ -62,9 +62,9 @@ class Shown:
     found: Differing
     rows: Sequence[int]
     columns: Sequence[int]
-    observed: Mapping[str, Observed] = field(default_factory=dict)
+    observed: Mapping[str, Observed]
     """By id."""
-    labels: Mapping[str, str] = field(default_factory=dict)
+    labels: Mapping[str, str]
     """By id, the numbers that the peers have on the other pages."""
 
 

@@ -219,7 +219,3 @@ class Gossip(Page):
                     f"{one['name']}\t{known.get(m, m)}\t{state}" for m, state in one["believes"].items()
                 ]
         return "\n".join(lines)
-
-
-# The former name, kept for programs that import it.
-Views = Gossip

@@ -138,7 +138,7 @@ class MapView(Widget, can_focus=True):
             for x, cell in enumerate(cells)
             if (kind := max(marks.spots.get(copy.partition, "") for copy in cell))
         }
-        self._place_cursor(self._lane, self._x)
+        self._place_cursor()
 
     def _rank(self, cell: list[Copy]) -> int:
         return max(self._ranks[copy.partition] for copy in cell)
@@ -188,15 +188,15 @@ class MapView(Widget, can_focus=True):
     def go(self, partition: int) -> None:
         """Put the cursor on a partition, and post `Moved`."""
         self._cursor, self.exact = max(0, min(partition, len(self._ranks) - 1)), True
-        self._place_cursor(self._lane, self._x)
+        self._place_cursor()
         self.post_message(self.Moved())
 
     def _go_to_cell(self, lane: int, x: int) -> None:
-        self.exact = False
-        self._place_cursor(lane, x)
+        self._lane, self._x, self.exact = lane, x, False
+        self._place_cursor()
         self.post_message(self.Moved())
 
-    def _place_cursor(self, lane: int, x: int) -> None:
+    def _place_cursor(self) -> None:
         """Draw the cursor on the nearest cell, or, if it is `exact`, on the first copy of its partition."""
         if self.exact:
             places = (
@@ -205,10 +205,10 @@ class MapView(Widget, can_focus=True):
                 for column, cell in enumerate(cells)
                 if any(copy.partition == self._cursor for copy in cell)
             )
-            lane, x = next(places, (lane, x))
+            self._lane, self._x = next(places, (self._lane, self._x))
         if self._cells:
-            self._lane = max(0, min(lane, len(self._cells) - 1))
-            self._x = max(0, min(x, len(self._cells[self._lane]) - 1))
+            self._lane = max(0, min(self._lane, len(self._cells) - 1))
+            self._x = max(0, min(self._x, len(self._cells[self._lane]) - 1))
         self.refresh()
 
     def go_to_trouble(self) -> bool:

@@ -83,7 +83,6 @@ class Ring(Page):
         self._table: Ownership | None = None
         self._moves: Moves = {}
         self._groups: Groups = {}
-        self._order: list[str] = []
         self._tiles: dict[tuple[str, str | None], Tile] = {}
         self._transfers = ""
         self._drawn_ranks = self._worded_ranks = b""
@@ -122,16 +121,16 @@ class Ring(Page):
 
     def _learn(self, state: State) -> None:
         """Compute ranks and owners. Keep the epoch's peak of pending partitions, for the progress bar."""
+        former_ids = list(self._peers)
         self._peers, self._ranking = {peer.id: peer for peer in state.peers}, state.ranking()
         epoch, pending = state.ring and state.ring["epoch"], len(self._ranking.pending)
         self._most_pending = max(self._most_pending, pending) if pending and epoch == self._epoch else pending
         self._epoch = epoch
         if (table := self._ranking.table) is None:
             return
-        if table is not self._table or self._order != list(self._peers):
+        if table is not self._table or former_ids != list(self._peers):
             self._table, self._moves = table, moves_of(table)
-            self._order = list(self._peers)
-            self._groups = groups_of(table, self._moves, self._order)
+            self._groups = groups_of(table, self._moves, list(self._peers))
             self.set_class(bool(self._moves), "moving")
         if self._whose not in table.now.held:
             self._whose = None

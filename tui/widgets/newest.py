@@ -16,8 +16,6 @@ SAME_S = 30.0
 """Another peer's equal message is folded into the first one if it comes within this time."""
 LOOKED_MOST = 300
 SEVERAL = {
-    "peer_joins": "join the cluster",
-    "peer_leaves": "leave the cluster",
     "peer_suspect": "are suspect",
     "peer_dead": "are dead",
     "peer_left": "have stopped",
@@ -25,6 +23,8 @@ SEVERAL = {
     "peer_restarted": "were restarted",
 }
 """By code, the words for several peers of one machine."""
+_SEVERAL = SEVERAL | {"peer_joins": "join the cluster", "peer_leaves": "leave the cluster"}
+"""With the codes that the Gossip page derives from changes of the ring. No peer sends these."""
 
 
 @dataclass(slots=True)
@@ -41,12 +41,10 @@ class Newest(Static):
     _lines: Sequence[FoldedEntry] = ()
 
     def show(self, journal: Journal, machine_of: Mapping[str, str] | None = None) -> None:
-        """Draw as many lines as fit, folded from the journal's newest LOOKED_MOST entries. `machine_of`: by the name of
-        a peer."""
         self.show_entries(journal.newest(LOOKED_MOST), machine_of or {})
 
     def show_entries(self, entries: Sequence[Entry], machine_of: Mapping[str, str]) -> None:
-        """Like `show`, for a selection of entries."""
+        """Fold the entries, and draw as many lines as fit. `machine_of` maps a peer's name to its machine."""
         self._lines = by_machine(folded(entries, LOOKED_MOST), machine_of)
         self.on_resize()
 
@@ -82,13 +80,13 @@ def by_machine(lines: Sequence[FoldedEntry], machine_of: Mapping[str, str]) -> l
         first, peers = begun.get(key, (line, {peer}))
         if (
             machine
-            and code in SEVERAL
+            and code in _SEVERAL
             and peer not in peers
             and (line.entry.at - first.entry.at).total_seconds() <= SAME_S
         ):
             peers.add(peer)
             first.nodes |= line.nodes
-            first.entry = replace(first.entry, message=f"{len(peers)} peers of {machine} {SEVERAL[code]}")
+            first.entry = replace(first.entry, message=f"{len(peers)} peers of {machine} {_SEVERAL[code]}")
         else:
             begun[key] = line, {peer}
             found.append(line)

@@ -49,7 +49,7 @@ class HealthJournal:
         self._replica = replica
         self._cluster = cluster
         self._journal = journal
-        self._last_verdict = ""
+        self._last_state = ""
         self._skewed: dict[str, str] = {}
         """The names of the members whose clocks are wrong, by id."""
         self._faulty_disks: dict[tuple[str, str], str] = {}
@@ -72,7 +72,7 @@ class HealthJournal:
         Any other peer forgets what it wrote, so that it writes the full state if it takes over.
         """
         if self._cluster.living()[:1] != [self._replica.me]:
-            self._last_verdict, self._skewed, self._faulty_disks, self._backup_warnings = "", {}, {}, {}
+            self._last_state, self._skewed, self._faulty_disks, self._backup_warnings = "", {}, {}, {}
             self._is_recoding = False
             return
         await self._cluster.refresh()
@@ -88,13 +88,13 @@ class HealthJournal:
         """Write an entry if the verdict has changed, or a start or a move has turned into a fault."""
         verdict = health["verdict"]
         state: str = verdict
-        if verdict != "healthy" and self._last_verdict in ("", STARTING) and _is_start(snapshot, health):
+        if verdict != "healthy" and self._last_state in ("", STARTING) and _is_start(snapshot, health):
             state = STARTING
         elif verdict == "degraded" and self._cluster.is_only_moving(snapshot, health):
             state = "moving data"
-        if state == self._last_verdict:
+        if state == self._last_state:
             return
-        self._last_verdict = state
+        self._last_state = state
         message = f"the cluster is {state}"
         if state != verdict:
             self._journal.note(INFO, RING, f"verdict_{verdict}", message)

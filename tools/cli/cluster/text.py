@@ -152,7 +152,7 @@ def upgrade(state: Mapping[str, object]) -> str:
 def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
     """The lines that `atoll status` prints above its table: a title, four questions with their answers, what to do
     first and about each reason, disk or machine, and the verdict with its reasons, warnings and notes.
-    `for_people` leaves out the lines that repeat the title or an answer, and that scripts may search for."""
+    `for_people` leaves out lines that only repeat the title or an answer. Scripts get them, as they may search for them."""
     short = cluster["summary"]
     if short["title"]:
         yield f"{short['title']}. {short['told']}"

@@ -61,8 +61,6 @@ export function folded(entries) {
 
 /** By code, the words for several peers of one machine. @type {Record<string, string>} */
 export const SEVERAL = {
-  peer_joins: "join the cluster",
-  peer_leaves: "leave the cluster",
   peer_suspect: "are suspect",
   peer_dead: "are dead",
   peer_left: "have stopped",
