@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import Any
 
 import pytest
@@ -305,6 +306,7 @@ def test_a_join_a_kill_and_a_return_of_the_twelfth_peer_can_be_followed(size: tu
             assert f"{state} {clock} " in row(app, "c peer-12") and " 0.4 s 12 " in row(app, "c peer-12")
             assert row(app, clock) == f"{clock} peer-12 {words} (2 peers say so)"
         assert size[0] == 80 or "joined → suspect → dead → alive" in screen(app)
+        assert "SWIM: peers ping each other" in screen(app)
 
     play(events(views(12, {})), story, size=size)
 
@@ -320,3 +322,7 @@ def test_without_colours_the_word_dead_stays_bright(monkeypatch: pytest.MonkeyPa
         assert style and style.color and min(style.color.get_truecolor()) > 128
 
     play(healthy_events(cluster(nodes=[node(1), node(2, "dead"), node(3)])), story)
+
+
+def test_the_page_keeps_its_released_module_and_name() -> None:
+    assert import_module("tui.views").Views.TITLE == "Gossip"

@@ -219,3 +219,6 @@ class Gossip(Page):
                     f"{one['name']}\t{known.get(m, m)}\t{state}" for m, state in one["believes"].items()
                 ]
         return "\n".join(lines)
+
+
+Views = Gossip  # its released name
