@@ -16,6 +16,16 @@ MOVING_CODES: Final = frozenset(
 """The health codes of a cluster that is repairing or moving data by itself."""
 PLANNED_CODES: Final = MOVING_CODES | {"leaving", "peer_down"}
 """The health codes that a planned change can cause. If a fault causes one of them, `redundancy` has no `moving`."""
+START_CODES: Final = PLANNED_CODES | {
+    "silent",
+    "no_quorum",
+    "fragments_unreadable",
+    "too_few_peers",
+    "not_ready",
+}
+"""The health codes of a cluster whose peers have yet to find each other."""
+START_S: Final = 60.0
+"""For this long after its start, a peer may not have heard of the others."""
 RESTORE_CODES: Final = frozenset({"restoring", "restore_stopped"})
 TOO_FEW_CODES: Final = frozenset({"too_few_peers", "seats_vacant"})
 LOW_TOLERANCE_CODES: Final = TOO_FEW_CODES | {"no_machine_may_fail", "no_failures_tolerated"}
@@ -130,6 +140,16 @@ def may_be_starting(cluster: ClusterFacts) -> bool:
     missing = [node for node in cluster["nodes"] if is_down(node)]
     return bool(missing) and all(
         node["state"] == "unknown" and not node_status.has_unusable_disk(node) for node in missing
+    )
+
+
+def is_starting(cluster: ClusterFacts) -> bool:
+    """Whether data is unavailable only because this peer has just started, and has not heard of enough others."""
+    return (
+        cluster.get("verdict") == "unavailable"
+        and may_be_starting(cluster)
+        and cluster["peer"].get("uptime_s", START_S) < START_S
+        and codes_of(cluster["reasons"]) <= START_CODES
     )
 
 

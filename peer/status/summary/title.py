@@ -57,6 +57,8 @@ def title_of(cluster: ClusterFacts, hangs: Sequence[Reason], refused: Refused, *
 
 
 def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
+    if facts.is_starting(cluster):
+        return "Starting, and not yet available"
     if cluster["partitions"]["unavailable"]:
         return "Storage is offline" if facts.is_offline(cluster) else "Storage is partly offline"
     with_good_certificate, with_refused_certificate = facts.split_by_certificate(cluster)

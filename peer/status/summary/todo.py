@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 PAUSED: Final = "Repair is paused: atoll repair resume"
 BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
+STARTING: Final = "Wait a minute for the other peers to start, and then ask again."
 NEED_A_MAJORITY: Final = LOW_TOLERANCE_CODES | {
     "objects_damaged",
     "rolled_back",
@@ -45,6 +46,8 @@ def advice_lines(
     lines = list(dict.fromkeys(entry["remedy"] for entry in todo))
     if "room" in cluster and (for_space := cluster["room"].get("remedy")) and for_space not in lines:
         lines.append(for_space)
+    if facts.is_starting(cluster):
+        return [STARTING]
     if paused:
         return [*lines, PAUSED]
     return [BY_ITSELF, *lines] if _heals_by_itself(cluster, todo, hangs) else lines

@@ -12,7 +12,6 @@ from typing import NoReturn
 
 from peer.base.words import counted
 from peer.jobs.loops import every
-from peer.replication.healing.witness import START_S
 from peer.replication.replica import Replica
 from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
@@ -20,7 +19,7 @@ from peer.status.disks import problem_text
 from peer.status.health_texts import STARTING
 from peer.status.members import Snapshot
 from peer.status.node_status import DISK_CODES, is_skewed
-from peer.status.summary.facts import PLANNED_CODES, codes_of
+from peer.status.summary.facts import START_CODES, START_S, codes_of
 from peer.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.verdict.clocks import skew_of
 
@@ -28,8 +27,6 @@ EVERY_S = 5.0
 REASONS_MOST = 3
 """An entry about the verdict names at most this many reasons."""
 LEVELS: dict[str, Level] = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
-START_CODES = PLANNED_CODES | {"silent", "no_quorum", "fragments_unreadable", "too_few_peers", "not_ready"}
-"""The health codes of a cluster whose peers have yet to find each other."""
 
 
 def _is_start(snapshot: Snapshot, health: Health) -> bool:

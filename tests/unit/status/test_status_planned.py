@@ -13,7 +13,8 @@ import pytest
 
 from peer.replication.healing.witness import START_S, Witness
 from peer.status.placement.partitions import pending_in
-from peer.status.summary.facts import is_only_moving
+from peer.status.summary.facts import is_only_moving, is_starting
+from peer.status.summary.todo import STARTING
 from peer.status.timeline.health_journal import HealthJournal
 from peer.status.timeline.journal import Journal
 from ring.changes import completed, drained, joined, joint_of, removed
@@ -156,6 +157,20 @@ def test_a_restart_names_no_new_owners() -> None:
     assert "new owners" not in str(world.told())
     world.report("m1-1", **world.witness.report(START_S))
     assert "new owners" in str(world.told())
+
+
+def test_status_shows_a_start_without_a_majority_as_a_start_for_a_minute() -> None:
+    world = Changing()
+    world.unheard = {"m2-1", "m3-1", "m4-1"}
+    cluster = world.told()
+    assert cluster["verdict"] == "unavailable"
+    assert (cluster["summary"]["title"], cluster["summary"]["advice"]) == (
+        "Starting, and not yet available",
+        [STARTING],
+    )
+    assert not is_starting({**cluster, "peer": {"uptime_s": START_S}})
+    world.dead.add(world.unheard.pop())
+    assert world.told()["summary"]["title"] == "Storage is offline"
 
 
 def test_the_log_shows_a_start_and_a_move_calmly_until_they_become_faults() -> None:
